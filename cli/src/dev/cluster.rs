@@ -1,4 +1,4 @@
-//! A cluster of three nodes on this machine.
+//! Creates, starts and inspects a group of local node processes.
 
 use client::{Client, Options};
 use futures_util::future::try_join_all;
@@ -9,26 +9,29 @@ use status::Status;
 use tezos::PublicKey;
 
 use super::config::{self, Plan};
-use super::deadline::{STEP_MAX, wait_for};
+use super::deadline::{STEP_TIMEOUT, wait_for};
 use super::keys;
 use super::ports::Ports;
 use super::process::NodeProcess;
 use crate::Result;
 
-/// A cluster of three nodes. Dropping it kills them.
+/// A local cluster. Dropping it kills its nodes.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<NodeProcess>,
     keys: Vec<PublicKey>,
+    /// The signature mode to enroll the keys with.
     signatures: &'static str,
 }
 
 impl Cluster {
-    /// Creates the files of the cluster, and keeps those of an earlier run. Starts no node.
+    /// Prepares the cluster's files, reusing those of a previous run, without starting any node.
     pub async fn create(plan: &Plan) -> Result<Self> {
-        let ports = (1..).zip(Ports::plan(plan.signer_port, 3)?);
-        let nodes = ports.map(|(id, ports)| config::create_node(plan, id, ports));
-        let nodes: Vec<NodeProcess> = nodes.collect::<Result<_, _>>()?;
+        let mut nodes = Vec::new();
+        for (id, ports) in (1..).zip(Ports::plan(plan.signer_port, 3)?) {
+            nodes.push(config::create_node(plan, id, ports)?);
+        }
+
         Ok(Self {
             keys: keys::create(plan, &nodes).await?,
             nodes,
@@ -45,16 +48,17 @@ impl Cluster {
         }
     }
 
-    /// Starts the nodes, bootstraps the cluster and enrolls its keys. Waits until all nodes can sign.
+    /// Starts and bootstraps the nodes, enrolls the keys, and waits until every node can sign.
     pub async fn start(&mut self) -> Result<()> {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)?;
         let members = self.members().await?;
         try_join_all(self.nodes.iter().map(|node| node.bootstrap(&members))).await?;
+
         self.enroll().await?;
         self.ready().await
     }
 
-    /// Returns the nodes, by id.
+    /// Returns the nodes in order of their IDs.
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes
     }
@@ -70,14 +74,18 @@ impl Cluster {
 
     /// Returns a node, to inspect it or run commands on it.
     pub fn get(&self, id: u64) -> Result<&NodeProcess> {
-        let node = self.nodes.iter().find(|node| node.id() == id);
-        node.ok_or_else(|| no_node(id))
+        self.nodes
+            .iter()
+            .find(|node| node.id() == id)
+            .ok_or_else(|| unknown_node(id))
     }
 
     /// Returns a node, to start or kill it.
     pub fn node(&mut self, id: u64) -> Result<&mut NodeProcess> {
-        let node = self.nodes.iter_mut().find(|node| node.id() == id);
-        node.ok_or_else(|| no_node(id))
+        self.nodes
+            .iter_mut()
+            .find(|node| node.id() == id)
+            .ok_or_else(|| unknown_node(id))
     }
 
     /// Returns the enrolled keys, in the order of the curves.
@@ -87,10 +95,12 @@ impl Cluster {
 
     /// Creates a client that tries these nodes in this order.
     pub fn client(&self, ids: &[u64]) -> Result<Client> {
-        let node = |id: &u64| self.nodes.iter().find(|node| node.id() == *id);
-        let urls = ids.iter().filter_map(node).map(NodeProcess::signer_url);
-        let endpoints = urls.map(|url| url.parse()).collect::<Result<_, _>>();
-        let endpoints = endpoints.map_err(ExitError::failed)?;
+        let endpoints = ids
+            .iter()
+            .filter_map(|id| self.get(*id).ok())
+            .map(|node| node.signer_url().parse())
+            .collect::<Result<_, _>>()
+            .map_err(ExitError::failed)?;
         Client::new(endpoints, Options::default()).map_err(ExitError::failed)
     }
 
@@ -99,19 +109,20 @@ impl Cluster {
         self.get(id)?.admin()?.status().await
     }
 
-    /// Returns all keys with their policies and high watermarks, as a node has them.
+    /// Returns all keys with their policies and high watermarks, as a node sees them.
     pub async fn key_reports(&self, id: u64) -> Result<Vec<KeyReport>> {
         Ok(self.get(id)?.admin()?.keys().await?.keys)
     }
 
-    /// Waits until all running nodes have the same leader, and returns its id.
+    /// Waits until all running nodes agree on a leader, and returns its ID.
     pub async fn leader(&self) -> Result<u64> {
-        wait_for("a leader", STEP_MAX, || async {
+        wait_for("a leader", STEP_TIMEOUT, || async {
             let mut leaders = Vec::new();
             for id in self.running() {
                 let status = self.status(id).await;
                 leaders.push(status.map_err(|error| error.to_string())?.leader);
             }
+
             match leaders.first() {
                 Some(Some(leader)) if leaders.iter().all(|other| *other == Some(*leader)) => {
                     Ok(*leader)
@@ -133,19 +144,20 @@ impl Cluster {
     /// Waits until these nodes can serve signing requests. Fails if one of them exits.
     pub async fn nodes_ready(&mut self, ids: &[u64]) -> Result<()> {
         let http = http_client::builder()
-            .timeout(STEP_MAX)
+            .timeout(STEP_TIMEOUT)
             .build()
             .map_err(ExitError::failed)?;
+
         for &id in ids {
             let node = self.node(id)?;
             let url = format!("{}/readyz", node.ops_url());
             let check = || async {
-                let response = http
-                    .get(&url)
+                http.get(&url)
                     .send()
                     .await
-                    .and_then(reqwest::Response::error_for_status);
-                response.map(drop).map_err(|error| error.to_string())
+                    .and_then(reqwest::Response::error_for_status)
+                    .map(drop)
+                    .map_err(|error| error.to_string())
             };
             node.wait_for_step(&format!("node {id} to be ready"), check)
                 .await?;
@@ -153,16 +165,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until a node that was just started answers.
+    /// Waits until a newly started node responds.
     pub async fn first_status(&mut self, id: u64) -> Result<Status> {
         let node = self.node(id)?;
         let admin = node.admin()?;
         let check = || async { admin.status().await.map_err(|error| error.to_string()) };
-        node.wait_for_step(&format!("node {id} to answer"), check)
+        node.wait_for_step(&format!("node {id} to respond"), check)
             .await
     }
 
-    /// Waits until all nodes answer, and returns the arguments for `quorate cluster bootstrap`.
+    /// Waits until all nodes respond, and returns the arguments for `quorate cluster bootstrap`.
     pub async fn members(&mut self) -> Result<Vec<String>> {
         let mut members = Vec::new();
         for id in 1..=3 {
@@ -175,18 +187,30 @@ impl Cluster {
         let [first, ..] = self.nodes.as_slice() else {
             return Ok(());
         };
-        let missing = self.not_enrolled(first.id()).await?;
-        let enrolled = missing.iter().map(|key| async move {
-            let command = ["key", "enroll", key, "--yes", "--any-chain-from", "0"];
-            let options = ["--signatures", self.signatures];
-            first.run(&[&command[..], &options].concat()).await
-        });
-        try_join_all(enrolled).await?;
+
+        let missing = self.unenrolled_keys(first.id()).await?;
+        try_join_all(missing.iter().map(|key| async move {
+            first
+                .run(&[
+                    "key",
+                    "enroll",
+                    key,
+                    "--yes",
+                    "--any-chain-from",
+                    "0",
+                    "--signatures",
+                    self.signatures,
+                ])
+                .await
+        }))
+        .await?;
+
+        // A follower can apply the enrollment some time after the command has returned.
         for node in &self.nodes {
-            wait_for("all nodes to know the keys", STEP_MAX, || async {
-                match self.not_enrolled(node.id()).await {
+            wait_for("the keys to reach every node", STEP_TIMEOUT, || async {
+                match self.unenrolled_keys(node.id()).await {
                     Ok(missing) if missing.is_empty() => Ok(()),
-                    Ok(missing) => Err(format!("node {} does not know {missing:?}", node.id())),
+                    Ok(missing) => Err(format!("node {} is missing {missing:?}", node.id())),
                     Err(error) => Err(error.to_string()),
                 }
             })
@@ -195,18 +219,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the keys that are not enrolled yet, as a node has them.
-    async fn not_enrolled(&self, id: u64) -> Result<Vec<String>> {
+    /// Returns the keys that are not enrolled yet, as a node sees them.
+    async fn unenrolled_keys(&self, id: u64) -> Result<Vec<String>> {
         let reports = self.key_reports(id).await?;
-        let enrolled = |key: &&PublicKey| {
-            let mut reports = reports.iter();
-            reports.any(|report| report.public_key == **key && report.enrolled.is_some())
-        };
-        let missing = self.keys.iter().filter(|key| !enrolled(key));
-        Ok(missing.map(ToString::to_string).collect())
+        let enrolled: Vec<&PublicKey> = reports
+            .iter()
+            .filter(|report| report.enrolled.is_some())
+            .map(|report| &report.public_key)
+            .collect();
+
+        Ok(self
+            .keys
+            .iter()
+            .filter(|key| !enrolled.contains(key))
+            .map(ToString::to_string)
+            .collect())
     }
 }
 
-fn no_node(id: u64) -> ExitError {
+fn unknown_node(id: u64) -> ExitError {
     ExitError::failed(format!("there is no node {id}"))
 }

@@ -1,6 +1,6 @@
-//! What to create, and the files that a node needs before its first start.
+//! Describes a local cluster, and creates each node's configuration and data directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use node::config::Config;
 use node::exit::ExitError;
@@ -15,19 +15,19 @@ use crate::Result;
 /// What kind of cluster to create, and where.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The absolute path of the directory that has all files of the cluster.
+    /// The absolute path of the directory for all of the cluster's files.
     pub dir: PathBuf,
-    /// The path of `quorate`.
+    /// The path of the `quorate` executable.
     pub program: PathBuf,
     /// The signer port of node 1. The other ports follow; 0 chooses free ones.
     pub signer_port: u16,
-    /// The curves to create one key for each.
+    /// One key is generated on each of these curves.
     pub curves: Vec<tezos::Curve>,
-    /// `--signatures` of `quorate key enroll`.
+    /// The signature mode, as passed to `quorate key enroll --signatures`.
     pub signatures: &'static str,
-    /// The ids of the nodes that have their keys in a SoftHSM token.
+    /// The IDs of the nodes that keep their keys in a SoftHSM token.
     pub tokens: Vec<u64>,
-    /// More settings for every `node.toml`, such as `times.heartbeat_ms = 50`.
+    /// Additional settings for every `node.toml`, such as `times.heartbeat_ms = 50`.
     pub settings: &'static str,
 }
 
@@ -37,11 +37,14 @@ pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProc
     disk::create_dir(&dir).map_err(ExitError::failed)?;
     let ports = available_ports(&dir.join("node.toml"), ports)?;
     let node = NodeProcess::new(id, &plan.program, dir, ports);
-    let tokens = match plan.tokens.contains(&id) {
-        true => token::keystores(&node)?,
-        false => String::new(),
+
+    let keystores = if plan.tokens.contains(&id) {
+        token::keystores(&node)?
+    } else {
+        String::new()
     };
-    write(&node, plan.settings, &tokens)?;
+    write(&node, plan.settings, &keystores)?;
+
     match DataDir::create(&node.data_dir()) {
         Ok(_) | Err(DataDirError::Exists { .. }) => Ok(node),
         Err(error) => Err(error.into()),
@@ -49,11 +52,13 @@ pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProc
 }
 
 /// Writes the `node.toml` of a node. `settings` contains extra lines with dotted keys, and
-/// `keystores` contains extra `[[keystore]]` tables. Nodes in sibling directories share a password file.
+/// `keystores` contains extra `[[keystore]]` tables. Nodes in sibling directories share a password
+/// file.
 pub fn write(node: &NodeProcess, settings: &str, keystores: &str) -> Result<()> {
     let Ports { signer, peers, ops } = node.ports();
     let text = format!(
-        "# `quorate dev` writes this file at every start. deploy/node.toml explains the settings.\n\
+        "# `quorate dev` writes this file at every start. \
+         deploy/node.toml explains the settings.\n\
          data_dir = \"data\"\n\
          peers.listen = \"127.0.0.1:{peers}\"\n\
          signer.listen = \"127.0.0.1:{signer}\"\n\
@@ -64,22 +69,24 @@ pub fn write(node: &NodeProcess, settings: &str, keystores: &str) -> Result<()> 
     disk::write_atomically(&node.config(), &[text.as_bytes()]).map_err(ExitError::failed)
 }
 
-/// Checks that a node can listen on its ports. The peers port of an existing node stays, because
+/// Checks that a node can listen on its ports. An existing node keeps its peer port, because
 /// the other nodes have stored it.
-fn available_ports(config: &std::path::Path, mut ports: Ports) -> Result<Ports> {
+fn available_ports(config: &Path, mut ports: Ports) -> Result<Ports> {
     let exists = config.exists();
     if exists {
         let config = Config::load(config)?;
         ports.peers = config.peers_listen.port();
     }
+
     let Some((port, error)) = ports.unavailable() else {
         return Ok(ports);
     };
-    let other = match exists && port == ports.peers {
-        true => "create a new cluster with `--dir`",
-        false => "choose free ports with `--signer-port 0`",
+    let alternative = if exists && port == ports.peers {
+        "create a new cluster with `--dir`"
+    } else {
+        "choose free ports with `--signer-port 0`"
     };
     Err(ExitError::failed(format!(
-        "port {port} is not available: {error}; stop the program that uses it, or {other}"
+        "port {port} is not available: {error}; stop the program that uses it, or {alternative}"
     )))
 }

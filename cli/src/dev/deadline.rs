@@ -1,4 +1,4 @@
-//! Waiting for a condition, with a limit.
+//! Polls for a condition until a deadline.
 
 use std::time::Duration;
 
@@ -7,12 +7,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::Result;
 
-/// The pause between checks grows with the time spent waiting, because most checks cost the nodes CPU time.
+/// The pause between checks grows with the time spent waiting, because most checks cost the nodes
+/// CPU time.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// The time limit for each step of starting a cluster. Steps take a second or two on an idle machine.
-pub(super) const STEP_MAX: Duration = Duration::from_secs(30);
+/// The time limit for each step of starting a cluster. Steps take a second or two on an idle
+/// machine.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A point in time after which waiting is an error.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +24,6 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// Creates a deadline this long from now.
     pub fn after(limit: Duration) -> Self {
         Self {
             start: Instant::now(),
@@ -30,19 +31,19 @@ impl Deadline {
         }
     }
 
-    /// Returns the time that is left.
     pub fn left(&self) -> Duration {
         self.limit.saturating_sub(self.start.elapsed())
     }
 
-    /// Returns whether no time is left.
     pub fn passed(&self) -> bool {
         self.left().is_zero()
     }
 }
 
-/// Calls `check` until it succeeds, and returns its result. Its errors say what was found instead.
-pub async fn wait_for<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T>
+/// Calls `check` until it succeeds, and returns its result.
+///
+/// On a timeout, the error reads "waiting for `goal`", followed by the last error from `check`.
+pub async fn wait_for<T, F>(goal: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T, String>>,
 {
@@ -50,21 +51,15 @@ where
     loop {
         match check().await {
             Ok(found) => return Ok(found),
-            Err(instead) if deadline.passed() => {
+            Err(last_error) if deadline.passed() => {
                 let seconds = limit.as_secs();
                 return Err(ExitError::failed(format!(
-                    "timed out after {seconds} s waiting for {what}: {instead}"
+                    "timed out after {seconds} s waiting for {goal}: {last_error}"
                 )));
             }
             Err(_) => {
-                sleep(
-                    deadline
-                        .start
-                        .elapsed()
-                        .mul_f64(0.1)
-                        .clamp(MIN_PAUSE, MAX_PAUSE),
-                )
-                .await
+                let pause = deadline.start.elapsed().mul_f64(0.1);
+                sleep(pause.clamp(MIN_PAUSE, MAX_PAUSE)).await;
             }
         }
     }

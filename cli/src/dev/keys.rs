@@ -1,4 +1,4 @@
-//! The keys of the cluster: one for each curve, the same on every node.
+//! Generates the test keys, one per curve, and stores a copy on every node.
 
 use std::fs;
 use std::path::Path;
@@ -11,31 +11,40 @@ use tezos::{PublicKey, SecretKey};
 
 use super::config::Plan;
 use super::process::NodeProcess;
-use super::token::{self, random};
+use super::token::{self, random_password};
 use crate::Result;
 
-/// Returns the public keys. Creates the keys first, unless an earlier run did.
+/// Creates the keys unless a previous run did, and returns their public keys.
 pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<PublicKey>> {
-    let list = plan.dir.join("public-keys");
-    if let Ok(text) = fs::read_to_string(&list) {
-        let keys = text.lines().map(str::parse);
-        return keys.collect::<Result<_, _>>().map_err(ExitError::failed);
+    let list_file = plan.dir.join("public-keys");
+    if let Ok(text) = fs::read_to_string(&list_file) {
+        return text
+            .lines()
+            .map(str::parse)
+            .collect::<Result<_, _>>()
+            .map_err(ExitError::failed);
     }
-    let file = plan.dir.join("password");
-    if let Some(keys) = listed_by_files(nodes, &file) {
+    let password_file = plan.dir.join("password");
+    if let Some(keys) = from_key_files(nodes, &password_file) {
         return Ok(keys);
     }
-    // Other keys may be encrypted with it.
-    if !file.exists() {
-        disk::write_atomically(&file, &[random()?.as_bytes()]).map_err(ExitError::failed)?;
+
+    // Keep an existing password, because other keys may be encrypted with it.
+    if !password_file.exists() {
+        disk::write_atomically(&password_file, &[random_password()?.as_bytes()])
+            .map_err(ExitError::failed)?;
     }
-    let password = PasswordSource::File(file).read()?;
+    let password = PasswordSource::File(password_file).read()?;
+
     let mut secrets = Vec::new();
     for curve in &plan.curves {
         let secret = SecretKey::generate(*curve).map_err(ExitError::failed)?;
-        let encrypted = secret.encrypt(password.as_bytes());
-        secrets.push((secret, encrypted.map_err(ExitError::failed)?));
+        let encrypted = secret
+            .encrypt(password.as_bytes())
+            .map_err(ExitError::failed)?;
+        secrets.push((secret, encrypted));
     }
+
     for node in nodes {
         let dir = node.data_dir().join("keys");
         disk::create_dir(&dir).map_err(ExitError::failed)?;
@@ -47,19 +56,29 @@ pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<Pub
             file::write(&dir, secret.public_key(), encrypted).map_err(ExitError::failed)?;
         }
     }
-    // Last: if this run is interrupted before, the next one creates all keys again.
-    let keys = secrets.iter().map(|(secret, _)| secret.public_key());
-    let text: String = keys.clone().map(|key| format!("{key}\n")).collect();
-    disk::write_atomically(&list, &[text.as_bytes()]).map_err(ExitError::failed)?;
-    Ok(keys.cloned().collect())
+
+    // Write the list last, because it tells the next run that every node has its keys.
+    let keys: Vec<PublicKey> = secrets
+        .iter()
+        .map(|(secret, _)| secret.public_key().clone())
+        .collect();
+    let text: String = keys.iter().map(|key| format!("{key}\n")).collect();
+    disk::write_atomically(&list_file, &[text.as_bytes()]).map_err(ExitError::failed)?;
+    Ok(keys)
 }
 
-/// Returns the keys of a cluster that 5d0fd31 has created. It wrote no list.
-fn listed_by_files(nodes: &[NodeProcess], password: &Path) -> Option<Vec<PublicKey>> {
-    let password = PasswordSource::File(password.to_owned()).read().ok()?;
-    let of_node = |node: &NodeProcess| public_keys(&node.data_dir().join("keys"), &password).ok();
-    let keys: Vec<_> = nodes.iter().map(of_node).collect::<Option<_>>()?;
-    let first = keys.first()?;
-    let is_complete = !first.is_empty() && keys.iter().all(|keys| keys == first);
-    is_complete.then(|| first.clone())
+/// Reads the keys from the nodes' key files, provided that all nodes have the same ones. This
+/// covers clusters created by the pre-release build 5d0fd31, which wrote no list.
+fn from_key_files(nodes: &[NodeProcess], password_file: &Path) -> Option<Vec<PublicKey>> {
+    let password = PasswordSource::File(password_file.to_owned()).read().ok()?;
+    let keys_by_node: Vec<_> = nodes
+        .iter()
+        .map(|node| public_keys(&node.data_dir().join("keys"), &password).ok())
+        .collect::<Option<_>>()?;
+
+    let first = keys_by_node.first()?;
+    if first.is_empty() || keys_by_node.iter().any(|keys| keys != first) {
+        return None;
+    }
+    Some(first.clone())
 }

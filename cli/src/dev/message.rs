@@ -1,11 +1,11 @@
 //! Blocks and attestations as a baker sends them, for the demo and the tests.
 //!
-//! The layouts are those of octez: `block_header_repr.ml` and `operation_repr.ml`. Nothing here uses
-//! the decoder in `tezos`, so a mistake there shows.
+//! The layouts follow `block_header_repr.ml` and `operation_repr.ml` in Octez. This encoder is
+//! independent of the decoder in `tezos`, so that the tests can expose mistakes in the decoder.
 
 use tezos::{ChainId, Curve, Kind, LevelRound};
 
-/// Returns the bytes to sign. Messages with another `content` differ in the payload hash only.
+/// Returns the bytes to sign. Varying `content` changes only the payload hash.
 pub fn consensus(
     curve: Curve,
     kind: Kind,
@@ -15,30 +15,49 @@ pub fn consensus(
 ) -> Vec<u8> {
     match kind {
         Kind::Block => block(chain, level_round, content),
-        Kind::Preattestation => attestation(curve, 0x12, [20, 40], chain, level_round, content),
-        Kind::Attestation => attestation(curve, 0x13, [21, 41], chain, level_round, content),
+        Kind::Preattestation => attestation(curve, PREATTESTATION, chain, level_round, content),
+        Kind::Attestation => attestation(curve, ATTESTATION, chain, level_round, content),
     }
 }
 
-/// With a tz4 key, these have another tag and no committee slot, so that they can be aggregated.
+/// The bytes that distinguish a preattestation from an attestation.
+struct Tags {
+    magic_byte: u8,
+    operation: u8,
+    bls_operation: u8,
+}
+
+const PREATTESTATION: Tags = Tags {
+    magic_byte: 0x12,
+    operation: 20,
+    bls_operation: 40,
+};
+const ATTESTATION: Tags = Tags {
+    magic_byte: 0x13,
+    operation: 21,
+    bls_operation: 41,
+};
+
 fn attestation(
     curve: Curve,
-    magic: u8,
-    [tag, bls_tag]: [u8; 2],
+    tags: Tags,
     chain: ChainId,
     level_round: LevelRound,
     content: u64,
 ) -> Vec<u8> {
-    let mut bytes = vec![magic];
+    let mut bytes = vec![tags.magic_byte];
     bytes.extend(chain.as_bytes());
     bytes.extend(BRANCH);
+
     match curve {
-        Curve::Bls12_381 => bytes.push(bls_tag),
+        // A tz4 key omits the committee slot so that its signatures can be aggregated.
+        Curve::Bls12_381 => bytes.push(tags.bls_operation),
         Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => {
-            bytes.push(tag);
+            bytes.push(tags.operation);
             bytes.extend(COMMITTEE_SLOT.to_be_bytes());
         }
     }
+
     bytes.extend(level_round.level.get().to_be_bytes());
     bytes.extend(level_round.round.get().to_be_bytes());
     bytes.extend(payload_hash(content));
@@ -48,6 +67,7 @@ fn attestation(
 fn block(chain: ChainId, level_round: LevelRound, content: u64) -> Vec<u8> {
     let level = level_round.level.get().to_be_bytes();
     let round = level_round.round.get().to_be_bytes();
+
     let mut bytes = vec![0x11];
     bytes.extend(chain.as_bytes());
     bytes.extend(level);
@@ -56,12 +76,14 @@ fn block(chain: ChainId, level_round: LevelRound, content: u64) -> Vec<u8> {
     bytes.extend(TIMESTAMP.to_be_bytes());
     bytes.push(4); // validation passes
     bytes.extend([0x0a; 32]); // operations hash
+
     bytes.extend(33_u32.to_be_bytes()); // fitness: five items, no locked round
-    for item in [&[2][..], &level, &[], &NO_PREDECESSOR_ROUND, &round] {
+    for item in [&[2][..], &level, &[], &PREDECESSOR_ROUND_ZERO, &round] {
         let length = u32::try_from(item.len()).unwrap_or(u32::MAX);
         bytes.extend(length.to_be_bytes());
         bytes.extend(item);
     }
+
     bytes.extend([0x0c; 32]); // context hash
     bytes.extend(payload_hash(content));
     bytes.extend(round); // payload round
@@ -82,8 +104,8 @@ fn payload_hash(content: u64) -> [u8; 32] {
 const BRANCH: [u8; 32] = [0xb5; 32];
 const COMMITTEE_SLOT: u16 = 7;
 const TIMESTAMP: i64 = 1_780_000_000;
-/// -1 - 0: the predecessor is of round 0.
-const NO_PREDECESSOR_ROUND: [u8; 4] = [0xff; 4];
+/// The fitness encodes the predecessor's round as `-1 - round`.
+const PREDECESSOR_ROUND_ZERO: [u8; 4] = [0xff; 4];
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
-//! `quorate dev`: a cluster of three nodes on this machine, and a demo.
+//! A three-node cluster on this machine, for `quorate dev` and the end-to-end tests.
 //!
-//! **Invariant:** nothing here signs, decides or stores. It starts the same processes, and gives
-//! them the same commands, as an operator on three machines.
+//! **Invariant:** this module never signs, makes signing decisions or stores watermarks. It starts
+//! the same processes and runs the same commands as an operator would on three machines.
 
 pub mod cluster;
 pub mod config;
@@ -28,7 +28,7 @@ use tokio::time::sleep;
 use self::cluster::Cluster;
 use self::config::Plan;
 use crate::Result;
-use crate::ui::output::line as print;
+use crate::ui::{Progress, Style, Text, output};
 
 /// Which cluster to run, and whether to stop after the demo.
 pub(crate) struct DevOptions {
@@ -39,24 +39,25 @@ pub(crate) struct DevOptions {
     pub(crate) demo: bool,
 }
 
-/// How long a killed `quorate dev` and its nodes may take to end.
-const ENDED_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for a previous `quorate dev` and its nodes to exit.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a node that was killed stays down.
-const RESTART_AFTER: Duration = Duration::from_secs(10);
+/// How long a killed node stays down, which gives the user time to observe the outage.
+const RESTART_DELAY: Duration = Duration::from_secs(10);
 
-/// Runs `quorate dev` until Ctrl-C. Call this on the main thread: the kernel kills the nodes when
-/// the thread that started them ends.
+/// Runs `quorate dev` until Ctrl-C. Call this on the main thread, because the kernel kills the
+/// nodes when the thread that started them exits.
 pub(crate) fn run(options: &DevOptions) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().map_err(ExitError::failed)?;
     runtime.block_on(async {
         let mut signals = Signals::catch().map_err(ExitError::failed)?;
-        // Dropping the cluster kills its nodes, whatever it is doing.
+
+        // A signal cancels `run_cluster`, which drops the cluster and thereby kills its nodes.
         tokio::select! {
-            ended = run_cluster(options) => return ended,
+            result = run_cluster(options) => return result,
             _ = signals.next() => {}
         }
-        print("\nAll nodes have stopped.");
+        output::line("\nAll nodes have stopped.");
         Ok(())
     })
 }
@@ -69,109 +70,135 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
     disk::create_dir(&dir).map_err(ExitError::failed)?;
     let dir = dir.canonicalize().map_err(file_error(&dir))?;
     let _lock = lock(&dir).await?;
-    let plan = Plan {
-        // A separate cluster: nodes with files cannot sign with the keys of nodes with tokens.
-        dir: if options.hsm { dir.join("hsm") } else { dir },
-        program: env::current_exe().map_err(ExitError::failed)?,
-        signer_port: options.signer_port,
-        curves: match options.keys.is_empty() {
-            true => Curve::ALL.to_vec(),
-            false => options.keys.clone(),
-        },
-        signatures: "auto",
-        tokens: if options.hsm {
-            vec![1, 2, 3]
-        } else {
-            Vec::new()
-        },
-        settings: "",
-    };
-    print(&format!(
-        "Starting three nodes on this machine, in {}",
-        plan.dir.display()
-    ));
-    let mut cluster = Cluster::create(&plan).await?;
-    cluster.start().await.map_err(|error| {
-        ExitError::failed(format!(
-            "{error}\nto begin again with new nodes, delete {}",
-            plan.dir.display()
-        ))
-    })?;
-    for node in cluster.nodes() {
-        let (id, pid) = (node.id(), node.pid().unwrap_or_default());
-        print(&format!(
-            "   node {id}: {}, process {pid}",
-            node.signer_url()
-        ));
-    }
+
+    let mut cluster = start(&plan(options, dir)?).await?;
     demo::run(&mut cluster).await?;
+
     if options.demo {
         drop(cluster);
-        print("\nAll nodes have stopped. What you can do next:");
-        print("   Keep the nodes running and use them: run the same command without `--demo`");
-        print("   Install Quorate on three machines: see docs/install.md");
-        print("   Move your keys from another signer: see docs/migrate.md");
+        demo::print_closing_note();
         return Ok(());
     }
+
     demo::print_next_steps(&cluster).await?;
-    print("\nThe nodes keep running. Press Ctrl-C to stop them.");
-    restart_ended(&mut cluster).await
+    output::line("\nThe cluster is still running. Press Ctrl-C to stop it.");
+    supervise(&mut cluster).await
 }
 
-/// Starts nodes again that have ended, such as one that the user has killed.
-async fn restart_ended(cluster: &mut Cluster) -> Result<()> {
+fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
+    let mut plan = Plan {
+        dir,
+        program: env::current_exe().map_err(ExitError::failed)?,
+        signer_port: options.signer_port,
+        curves: options.keys.clone(),
+        signatures: "auto",
+        tokens: Vec::new(),
+        settings: "",
+    };
+
+    if plan.curves.is_empty() {
+        plan.curves = Curve::ALL.to_vec();
+    }
+    if options.hsm {
+        // Use a separate cluster, because a later run without `--hsm` couldn't access these keys.
+        plan.dir.push("hsm");
+        plan.tokens = vec![1, 2, 3];
+    }
+    Ok(plan)
+}
+
+async fn start(plan: &Plan) -> Result<Cluster> {
+    let dir = plan.dir.display();
+    output::print(
+        &Text::new(Style::Heading, "Starting a three-node cluster")
+            .then(Style::Plain, " in ")
+            .then(Style::Verbatim, dir.to_string()),
+    );
+
+    let progress = Progress::start("Preparing the test keys");
+    let mut cluster = Cluster::create(plan).await?;
+    progress.update("Waiting for the nodes to start", None);
+    cluster.start().await.map_err(|error| {
+        ExitError::failed(format!(
+            "{error}\nto start over with a new cluster, delete {dir}"
+        ))
+    })?;
+    drop(progress);
+
+    for node in cluster.nodes() {
+        output::line(&format!(
+            "   node {}: {}, process {}",
+            node.id(),
+            node.signer_url(),
+            node.pid().unwrap_or_default()
+        ));
+    }
+    Ok(cluster)
+}
+
+/// Restarts nodes that exit, so that the user can experiment with killing them.
+async fn supervise(cluster: &mut Cluster) -> Result<()> {
     loop {
         for id in 1..=3 {
             let node = cluster.node(id)?;
-            if let Some(status) = node.ended()? {
-                if status.code() == Some(Exit::Identity.code().into()) {
-                    // It was removed from the cluster, for example.
-                    let log = node.log();
-                    print(&format!(
-                        "Node {id} ended ({status}). It stays stopped, for the reason in {}",
-                        log.display()
-                    ));
-                    continue;
-                }
-                let seconds = RESTART_AFTER.as_secs();
-                print(&format!(
-                    "Node {id} ended ({status}). It starts again in {seconds} seconds."
-                ));
-                sleep(RESTART_AFTER).await;
-                node.start()?;
+            let Some(status) = node.ended()? else {
+                continue;
+            };
+            let exited = Text::new(Style::Warning, format!("Node {id} exited ({status}). "));
+
+            // A node that was removed from the cluster, or lost its data, would only exit again.
+            if status.code() == Some(Exit::Identity.code().into()) {
+                output::print(
+                    &exited
+                        .then(Style::Plain, "It won't be restarted. For the reason, see ")
+                        .then(Style::Verbatim, node.log().display().to_string()),
+                );
+                continue;
             }
+
+            let notice = format!("It will restart in {} seconds.", RESTART_DELAY.as_secs());
+            output::print(&exited.then(Style::Plain, notice));
+            let _progress =
+                Progress::countdown(&format!("Waiting to restart node {id}"), RESTART_DELAY);
+            sleep(RESTART_DELAY).await;
+            node.start()?;
         }
         sleep(Duration::from_millis(200)).await;
     }
 }
 
-/// Locks the directory until this process and its nodes have ended: they inherit the open file.
+/// Locks the directory until this process and all of its nodes have exited.
 async fn lock(dir: &Path) -> Result<File> {
     let path = dir.join("lock");
     let file = File::create(&path).map_err(file_error(&path))?;
+    // Clear close-on-exec so that the nodes inherit the lock.
     fcntl_setfd(&file, FdFlags::empty()).map_err(ExitError::failed)?;
-    let locked = deadline::wait_for("the lock", ENDED_WITHIN, || async {
+
+    let _progress = Progress::countdown("Waiting for the previous run to exit", LOCK_TIMEOUT);
+    let locked = deadline::wait_for("the lock", LOCK_TIMEOUT, || async {
         file.try_lock().map_err(|error| error.to_string())
-    });
-    match locked.await {
-        Ok(()) => Ok(file),
-        Err(_) => Err(ExitError::failed(format!(
-            "{} is in use by another `quorate dev`; stop it, or choose another directory with `--dir`",
+    })
+    .await;
+    if locked.is_err() {
+        return Err(ExitError::failed(format!(
+            "{} is in use by another `quorate dev`; stop it, or choose another directory with \
+             `--dir`",
             dir.display()
-        ))),
+        )));
     }
+    Ok(file)
 }
 
-/// Adds the path to an error of the file system.
+/// Adds the path to an I/O error.
 fn file_error(path: &Path) -> impl FnOnce(io::Error) -> ExitError {
     move |error| ExitError::failed(format!("{}: {error}", path.display()))
 }
 
 fn default_dir() -> Result<PathBuf> {
-    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-    let home = env::home_dir().map(|home| home.join(".local/state"));
-    let state = state.filter(|dir| dir.is_absolute()).or(home);
-    let state =
-        state.ok_or_else(|| ExitError::failed("HOME is not set; name a directory with `--dir`"))?;
-    Ok(state.join("quorate/dev"))
+    let state_dir = env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .filter(|dir| dir.is_absolute())
+        .or_else(|| env::home_dir().map(|home| home.join(".local/state")))
+        .ok_or_else(|| ExitError::failed("HOME is not set; specify a directory with `--dir`"))?;
+    Ok(state_dir.join("quorate/dev"))
 }

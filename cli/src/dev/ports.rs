@@ -1,4 +1,4 @@
-//! The ports of nodes on one machine.
+//! Assigns ports to local nodes, so that several clusters can run side by side.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,26 +17,27 @@ use crate::Result;
 pub struct Ports {
     /// The signer API.
     pub signer: u16,
-    /// The other nodes.
+    /// Connections from the other nodes.
     pub peers: u16,
-    /// Health and metrics.
+    /// The status page, health checks and metrics.
     pub ops: u16,
 }
 
-/// The distances between the default ports: 6732, 7101 and 7201.
+/// The offsets between the default ports: 6732, 7101 and 7201.
 const PEERS_ABOVE_SIGNER: u16 = 369;
 const OPS_ABOVE_SIGNER: u16 = 469;
 
-/// Where to look for free ports. Linux uses higher ports for outgoing connections: one of those
-/// could take the port of a node that restarts.
-const FREE_FROM: u16 = 10_000;
+/// The start of the range to search. The range ends below the ephemeral ports of Linux, because an
+/// outgoing connection could otherwise take the port of a node that is restarting.
+const SEARCH_START: u16 = 10_000;
 /// Clusters of up to four nodes share no port if their first ports are a multiple of this apart.
-const STEP: u16 = 15;
-const STEPS: u16 = 1_300;
-const TRIES: usize = 200;
+const STRIDE: u16 = 15;
+const CANDIDATES: u16 = 1_300;
+const ATTEMPTS_MAX: usize = 200;
 
-/// Reserves the last first ports that this process has chosen, because their nodes may be stopped
-/// just now. Each has a socket with its name, which no other process can get until this one ends.
+/// This process's most recent reservations. A port that looks free may belong to a stopped node, so
+/// each cluster also holds an abstract Unix socket named after its first port. The kernel makes
+/// that name exclusive, and releases it when the process exits.
 static RESERVED: Mutex<VecDeque<UnixDatagram>> = Mutex::new(VecDeque::new());
 const RESERVED_MAX: usize = 500;
 
@@ -45,18 +46,23 @@ impl Ports {
     /// free ports.
     pub fn plan(first: u16, count: u16) -> Result<Vec<Self>> {
         if first != 0 {
-            return Self::from(first, count).ok_or_else(|| {
-                let what = "too high: the nodes also use the ports above it";
-                ExitError::failed(format!("`--signer-port {first}` is {what}"))
+            return Self::consecutive(first, count).ok_or_else(|| {
+                ExitError::failed(format!(
+                    "`--signer-port {first}` is too high: the nodes also use the ports above it"
+                ))
             });
         }
-        for _ in 0..TRIES {
+
+        for _ in 0..ATTEMPTS_MAX {
             let mut random = [0; 2];
             getrandom::fill(&mut random).map_err(ExitError::failed)?;
-            let offset = (u16::from_be_bytes(random) % STEPS).saturating_mul(STEP);
-            let first = FREE_FROM.saturating_add(offset);
-            if let Ok(reservation) = reserve(first)
-                && let Some(ports) = Self::from(first, count)
+            let offset = (u16::from_be_bytes(random) % CANDIDATES).saturating_mul(STRIDE);
+            let first = SEARCH_START.saturating_add(offset);
+
+            let Ok(reservation) = reserve(first) else {
+                continue;
+            };
+            if let Some(ports) = Self::consecutive(first, count)
                 && ports.iter().all(|node| node.unavailable().is_none())
             {
                 let mut reserved = RESERVED.lock();
@@ -65,19 +71,22 @@ impl Ports {
                 return Ok(ports);
             }
         }
-        Err(ExitError::failed("found no free ports"))
+        Err(ExitError::failed(
+            "cannot find free ports; choose them with `--signer-port`",
+        ))
     }
 
-    fn from(first: u16, count: u16) -> Option<Vec<Self>> {
-        let node = |index| {
-            let signer = first.checked_add(index)?;
-            Some(Self {
-                signer,
-                peers: signer.checked_add(PEERS_ABOVE_SIGNER)?,
-                ops: signer.checked_add(OPS_ABOVE_SIGNER)?,
+    fn consecutive(first: u16, count: u16) -> Option<Vec<Self>> {
+        (0..count)
+            .map(|index| {
+                let signer = first.checked_add(index)?;
+                Some(Self {
+                    signer,
+                    peers: signer.checked_add(PEERS_ABOVE_SIGNER)?,
+                    ops: signer.checked_add(OPS_ABOVE_SIGNER)?,
+                })
             })
-        };
-        (0..count).map(node).collect()
+            .collect()
     }
 
     /// Returns the first port that a node cannot listen on now, and why.
@@ -92,8 +101,8 @@ impl Ports {
     }
 }
 
-/// Binds to a port without listening on it. A process that another thread is spawning inherits the socket for a
-/// moment, and a listening socket would keep the port busy until then.
+/// Binds to a port without listening on it. A process that another thread is spawning inherits the
+/// socket for a moment, and a listening socket would keep the port busy until then.
 fn probe(port: u16) -> io::Result<()> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

@@ -1,4 +1,4 @@
-//! One `quorate node` process, which ends with the process that started it.
+//! Controls a `quorate node` child process, which never outlives its parent.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -13,7 +13,7 @@ use node::config::PARENT_PID;
 use node::exit::ExitError;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::deadline::{STEP_MAX, wait_for};
+use super::deadline::{STEP_TIMEOUT, wait_for};
 use super::file_error;
 use super::ports::Ports;
 use crate::Result;
@@ -35,9 +35,9 @@ pub enum Waited<T> {
 #[derive(Debug)]
 pub struct NodeProcess {
     id: u64,
-    /// The path of `quorate`, for the next start.
+    /// The `quorate` executable. Upgrade tests replace it between starts.
     pub program: PathBuf,
-    /// The directory that has all files of this node.
+    /// The directory that contains `node.toml` and all of the node's other files.
     pub dir: PathBuf,
     ports: Ports,
     environment: BTreeMap<String, String>,
@@ -45,7 +45,7 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Describes a node without starting it. `program` is `quorate`, `dir` has the `node.toml`.
+    /// Describes a node without starting it.
     pub fn new(id: u64, program: &Path, dir: PathBuf, ports: Ports) -> Self {
         Self {
             id,
@@ -57,17 +57,15 @@ impl NodeProcess {
         }
     }
 
-    /// Adds an environment variable, from the next start on.
+    /// Sets an environment variable, which takes effect at the next start.
     pub fn env(&mut self, name: &str, value: impl Into<String>) {
         self.environment.insert(name.to_owned(), value.into());
     }
 
-    /// Returns the id of the node in its cluster.
     pub const fn id(&self) -> u64 {
         self.id
     }
 
-    /// Returns the ports.
     pub const fn ports(&self) -> Ports {
         self.ports
     }
@@ -77,7 +75,6 @@ impl NodeProcess {
         self.dir.join("node.toml")
     }
 
-    /// Returns the data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
@@ -87,24 +84,23 @@ impl NodeProcess {
         self.dir.join("node.log")
     }
 
-    /// Returns the URL of the signer API.
     pub fn signer_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports.signer)
     }
 
-    /// Returns the URL of health and metrics.
+    /// Returns the URL of the status page, health checks and metrics.
     pub fn ops_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports.ops)
     }
 
-    /// Returns the process id, if the node is running.
+    /// Returns the process ID, if the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
     /// Creates a client for the node's admin socket.
     pub fn admin(&self) -> Result<AdminClient> {
-        AdminClient::new(&self.data_dir().join("admin.sock"), STEP_MAX)
+        AdminClient::new(&self.data_dir().join("admin.sock"), STEP_TIMEOUT)
     }
 
     /// Runs a `quorate` command with the configuration of this node, and returns its output.
@@ -115,7 +111,7 @@ impl NodeProcess {
             .arg(self.config())
             .env(PARENT_PID, std::process::id().to_string())
             .stdin(Stdio::null())
-            // Ctrl-C is for `quorate dev`, which then kills this process.
+            // Keep Ctrl-C from reaching the child. The parent handles it and kills the child.
             .process_group(0)
             .kill_on_drop(true)
             .output()
@@ -124,6 +120,7 @@ impl NodeProcess {
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
         }
+
         let error = String::from_utf8_lossy(&output.stderr);
         Err(ExitError::failed(format!(
             "`quorate {}` failed on node {} with {}:\n{}",
@@ -141,23 +138,24 @@ impl NodeProcess {
         self.run(&arguments).await.map(drop)
     }
 
-    /// Starts the node. The kernel kills it when the calling thread ends.
+    /// Starts the node. The kernel kills it when the calling thread exits.
     pub fn start(&mut self) -> Result<()> {
         let log = self.log();
-        let out = OpenOptions::new()
+        let stdout = OpenOptions::new()
             .create(true)
             .append(true)
             .open(&log)
             .map_err(file_error(&log))?;
-        let errors = out.try_clone().map_err(file_error(&log))?;
+        let stderr = stdout.try_clone().map_err(file_error(&log))?;
+
         let child = Command::new(&self.program)
             .args(["node", "--config"])
             .arg(self.config())
             .envs(&self.environment)
             .env(PARENT_PID, std::process::id().to_string())
             .stdin(Stdio::null())
-            .stdout(out)
-            .stderr(errors)
+            .stdout(stdout)
+            .stderr(stderr)
             .process_group(0)
             .spawn()
             .map_err(file_error(&self.program))?;
@@ -165,7 +163,6 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let child = self
             .child
@@ -174,20 +171,24 @@ impl NodeProcess {
         kill_process(Pid::from_child(child), signal).map_err(|error| self.error(&error.into()))
     }
 
-    /// Kills the node and waits until it has ended. Does nothing if it is not running.
+    /// Kills the node and waits until it has exited. Does nothing if it is not running.
     pub fn kill(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
         };
-        let ended = child.kill().and_then(|()| child.wait());
-        ended.map(drop).map_err(|error| self.error(&error))
+        child
+            .kill()
+            .and_then(|()| child.wait())
+            .map(drop)
+            .map_err(|error| self.error(&error))
     }
 
-    /// Returns the exit status if the node has ended since it was started.
+    /// Reaps the node if it has exited. Only the first call after an exit returns the status.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else {
             return Ok(None);
         };
+
         let status = child.try_wait().map_err(|error| self.error(&error))?;
         if status.is_some() {
             self.child = None;
@@ -195,12 +196,15 @@ impl NodeProcess {
         Ok(status)
     }
 
-    /// Waits until the node has ended.
+    /// Waits until the node has exited.
     pub async fn wait_ended(&mut self, limit: Duration) -> Result<ExitStatus> {
-        let what = format!("node {} to end", self.id);
-        wait_for(&what, limit, || {
-            let ended = self.ended().map_err(|error| error.to_string());
-            ready(ended.and_then(|status| status.ok_or_else(|| "it still runs".to_owned())))
+        let goal = format!("node {} to exit", self.id);
+        wait_for(&goal, limit, || {
+            ready(match self.ended() {
+                Ok(Some(status)) => Ok(status),
+                Ok(None) => Err("it is still running".to_owned()),
+                Err(error) => Err(error.to_string()),
+            })
         })
         .await
     }
@@ -208,7 +212,7 @@ impl NodeProcess {
     /// Like [`wait_for`], but stops waiting as soon as the node exits.
     pub async fn wait_for_or_exit<T, F>(
         &mut self,
-        what: &str,
+        goal: &str,
         limit: Duration,
         check: impl Fn() -> F,
     ) -> Result<Waited<T>>
@@ -216,7 +220,7 @@ impl NodeProcess {
         F: Future<Output = Result<T, String>>,
     {
         let check = &check;
-        wait_for(what, limit, || {
+        wait_for(goal, limit, || {
             let ended = self.ended().map_err(|error| error.to_string());
             async move {
                 match ended? {
@@ -228,25 +232,23 @@ impl NodeProcess {
         .await
     }
 
-    /// Waits for a step of the node's startup. Fails like [`Self::check_running`] if the node exits.
+    /// Waits for a step of the node's startup. Fails like [`Self::check_running`] if the node
+    /// exits.
     pub(super) async fn wait_for_step<T, F>(
         &mut self,
-        what: &str,
+        goal: &str,
         check: impl Fn() -> F,
     ) -> Result<T>
     where
         F: Future<Output = Result<T, String>>,
     {
-        match self.wait_for_or_exit(what, STEP_MAX, check).await? {
+        match self.wait_for_or_exit(goal, STEP_TIMEOUT, check).await? {
             Waited::Found(found) => Ok(found),
             Waited::Exited(status) => Err(self.unexpected_exit(status)),
         }
     }
 
-    /// Checks that the node has not ended since it was started.
-    ///
-    /// # Errors
-    /// Returns an error with the exit status and the last lines of the log if it has.
+    /// Fails with the exit status and the end of the log if the node has exited.
     pub fn check_running(&mut self) -> Result<()> {
         let Some(status) = self.ended()? else {
             return Ok(());
@@ -257,12 +259,13 @@ impl NodeProcess {
     fn unexpected_exit(&self, status: ExitStatus) -> ExitError {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let shown = lines.len().saturating_sub(LOG_LINES_SHOWN);
+        let tail_start = lines.len().saturating_sub(LOG_LINES_SHOWN);
+
         ExitError::failed(format!(
-            "node {} ended with {status}; its log is {}:\n{}",
+            "node {} exited with {status}; last lines of {}:\n{}",
             self.id,
             self.log().display(),
-            lines.get(shown..).unwrap_or_default().join("\n")
+            lines.get(tail_start..).unwrap_or_default().join("\n")
         ))
     }
 
@@ -273,7 +276,7 @@ impl NodeProcess {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // If this fails, the kernel kills the node when this thread ends.
+        // If this fails, the kernel kills the node when this thread exits.
         drop(self.kill());
     }
 }
