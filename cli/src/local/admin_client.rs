@@ -1,7 +1,6 @@
-//! The client of the admin socket.
+//! The client for the local node's admin API, which is JSON over HTTP on a Unix socket.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,9 +24,14 @@ use serde::de::DeserializeOwned;
 use status::Status;
 use tezos::{PublicKeyHash, Signature};
 
+use super::http::root_cause;
 use crate::Result;
+use crate::ui::Progress;
 
-/// A client of the running node on this machine. Each request returns an error if the node is
+/// Sending keys is slow, because a receiving HSM generates an RSA wrapping key for each one.
+const SEND_KEYS_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// T client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.
 #[derive(Debug)]
 pub struct AdminClient {
@@ -36,7 +40,8 @@ pub struct AdminClient {
 }
 
 impl AdminClient {
-    /// Creates a client. `deadline` is the node's own deadline for a command.
+    /// Creates a client. `deadline` is the node's own time limit for a command. We wait longer than
+    /// that, so that the operator sees the node's explanation rather than a bare timeout.
     pub fn new(socket: &Path, deadline: Duration) -> Result<Self> {
         super::user::check_links(socket)?;
         let http = http_client::builder()
@@ -50,18 +55,20 @@ impl AdminClient {
         })
     }
 
-    /// Makes the node a member of the cluster of these members.
+    /// Forms a cluster from these members, which must include the local node.
     pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<BootstrapResponse> {
+        let _progress = Progress::start("Waiting for the cluster to form");
         let mut result = self.post("/cluster/bootstrap", members).await;
-        // Only a cluster that has started has applied something.
+
+        // If no node has applied an entry, the cluster never started and can safely be recreated.
         if let Err(error) = &mut result
             && let Ok(status) = self.status().await
             && status.cluster_id.is_some()
             && status.nodes.iter().all(|node| node.applied.is_none())
         {
             error.what.push_str(
-                "\nthe cluster of this node has never started. If one of its lines was wrong, stop this \
-                 node, run `quorate init --again`, start it, and try again",
+                "\nthis node's cluster has never started. If a member's address or fingerprint \
+                 was wrong, stop this node, run `quorate init --again`, start it, and try again",
             );
         }
         result
@@ -82,7 +89,7 @@ impl AdminClient {
         self.send(self.http.get(url("/nodes"))).await
     }
 
-    /// Notes the result of a drill.
+    /// Records the result of a drill.
     pub async fn note_drill(&self, failed: bool) -> Result<()> {
         self.post("/drill", &failed).await
     }
@@ -92,12 +99,12 @@ impl AdminClient {
         self.send(self.http.get(url("/keys"))).await
     }
 
-    /// Returns the high watermarks of all keys after one entry.
+    /// Returns the high watermarks of all keys, as of a single log entry.
     pub async fn watermarks(&self) -> Result<WatermarkExport> {
         self.send(self.http.get(url("/watermarks"))).await
     }
 
-    /// Commits a command that doesn't activate a key. A refusal is an error.
+    /// Commits a command that doesn't activate a key. T refusal is an error.
     #[expect(clippy::disallowed_methods, reason = "activations are rejected first")]
     pub async fn propose(&self, command: OperatorCommand) -> Result<Committed> {
         if let Some(key) = activated_key(&command) {
@@ -110,32 +117,36 @@ impl AdminClient {
 
     /// Commits any command. Clippy reserves this method for the preflight check's `Clearance`.
     pub(crate) async fn propose_unchecked(&self, command: OperatorCommand) -> Result<Committed> {
+        let _progress = Progress::start("Waiting for a quorum to commit the change");
         self.post("/commands", &command).await
     }
 
     /// Waits until no node holds a grant from before an entry, or until the deadline.
     pub async fn outstanding(&self, entry: EntryId) -> Result<OutstandingGrants> {
+        let _progress = Progress::start("Waiting for signatures in progress to finish");
         self.post("/outstanding", &entry).await
     }
 
     /// Makes the node reload key files and reconnect to HSMs. `retry_pins` tries rejected PINs
     /// once more.
     pub async fn reload(&self, retry_pins: bool) -> Result<ReloadResponse> {
+        let _progress = Progress::start("Reloading the keystores");
         self.post("/keys/reload", &retry_pins).await
     }
 
-    /// Returns whether the node has started with these keystores, and could open their files again.
+    /// Returns whether the node was started with these keystores and can still open their files.
     pub async fn files_open(&self, keystores: &[KeystoreConfig]) -> Result<bool> {
         self.post("/keys/files", &format!("{keystores:?}")).await
     }
 
     /// Returns whether each node can sign with these keys, and why not.
     pub async fn key_status(&self, keys: &[PublicKeyHash]) -> Result<Vec<NodeKeyStatus>> {
+        let _progress = Progress::start("Checking the keys on every node");
         self.post("/keys/status", keys).await
     }
 
-    /// Returns the shares of each node, or why it does not say. With `delete_old`, each node first deletes the shares
-    /// that no node needs any longer.
+    /// Returns the shares of each node, or the reason why they couldn't be listed. With
+    /// `delete_old`, each node first deletes the shares that are no longer needed.
     pub async fn shares(
         &self,
         delete_old: bool,
@@ -148,15 +159,15 @@ impl AdminClient {
         self.post("/keys/prove", &key).await
     }
 
-    /// Sends secret keys to the nodes with these node keys. Returns what has failed.
+    /// Sends secret keys to the nodes with these fingerprints. Returns a message for each failure.
     pub async fn send_keys(
         &self,
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>> {
+        let _progress = Progress::start("Sending keys to the other nodes");
         let request = self.http.post(url("/keys/send")).json(&(nodes, keys));
-        // HSMs generate an RSA key for each.
-        self.send(request.timeout(Duration::from_secs(600))).await
+        self.send(request.timeout(SEND_KEYS_TIMEOUT)).await
     }
 
     /// Returns the invitation of the node, if it has one.
@@ -164,7 +175,7 @@ impl AdminClient {
         self.send(self.http.get(url("/invitation"))).await
     }
 
-    /// Replaces the invitation, unless it differs from the one that was `seen`.
+    /// Replaces the invitation if it still equals `seen`, so that concurrent changes are not lost.
     pub async fn replace_invitation(
         &self,
         seen: Option<&Invitation>,
@@ -173,60 +184,78 @@ impl AdminClient {
         self.post("/invitation", &[seen, new]).await
     }
 
-    async fn post<A: DeserializeOwned>(
+    async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
         body: &(impl Serialize + ?Sized),
-    ) -> Result<A> {
+    ) -> Result<T> {
         self.send(self.http.post(url(path)).json(body)).await
     }
 
-    async fn send<A: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<A> {
-        let response = request
-            .send()
+    async fn send<T: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<T> {
+        let _progress = Progress::start("Waiting for the local node to respond");
+        let response = match request.send().await {
+            Ok(response) => response,
+            Err(error) if error.is_connect() => return Err(self.connect_error(&error)),
+            Err(error) => return Err(self.unknown_outcome(&error)),
+        };
+        let status = response.status();
+        let body = response
+            .bytes()
             .await
-            .map_err(|error| match error.is_connect() {
-                true => self.not_connected(&error),
-                false => self.lost(&error),
-            })?;
-        let succeeded = response.status().is_success();
-        let body = response.bytes().await.map_err(|error| self.lost(&error))?;
-        if succeeded {
-            return serde_json::from_slice(&body).map_err(|error| {
-                let what =
-                    "the node runs another version, so its reply is not understood; restart it";
-                ExitError::failed(format!("{what} ({error})"))
-            });
+            .map_err(|error| self.unknown_outcome(&error))?;
+
+        if !status.is_success() {
+            return Err(parse_error_response(&body));
         }
-        Err(match serde_json::from_slice::<ErrorBody>(&body) {
-            Ok(body) => ExitError::failed(body.error),
-            Err(_not_json) => ExitError::failed(format!(
-                "the node does not know this request; restart it if it still runs an earlier version: {}",
-                String::from_utf8_lossy(&body)
-            )),
+        serde_json::from_slice(&body).map_err(|error| {
+            ExitError::failed(format!(
+                "cannot parse the node's response ({error}); it is probably running a different \
+                 version of Quorate, so restart it"
+            ))
         })
     }
 
-    fn not_connected(&self, error: &reqwest::Error) -> ExitError {
-        let (socket, cause) = (self.socket.display(), root_cause(error));
-        let kind = cause.downcast_ref().map(io::Error::kind);
-        ExitError::failed(match kind == Some(io::ErrorKind::PermissionDenied) {
-            true => format!("{socket} belongs to another user; run this command with `sudo`"),
-            false => format!(
-                "no node runs at {socket}: {cause}; `systemctl status quorate` says why it stopped, and \
-                 `systemctl start quorate` starts it (without systemd: `quorate node`)"
-            ),
-        })
-    }
+    fn connect_error(&self, error: &reqwest::Error) -> ExitError {
+        let socket = self.socket.display();
+        let cause = root_cause(error);
 
-    /// Returns the error for a node that was reached, but sent no valid response.
-    fn lost(&self, error: &(dyn Error + 'static)) -> ExitError {
+        let problem = match cause.downcast_ref().map(io::Error::kind) {
+            Some(io::ErrorKind::PermissionDenied) => {
+                return ExitError::failed(format!(
+                    "{socket} belongs to another user; run this command with `sudo`"
+                ));
+            }
+            Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
+                format!("the node is not running (nothing is listening on {socket})")
+            }
+            _ => format!("cannot connect to the node at {socket}: {cause}"),
+        };
         ExitError::failed(format!(
-            "no valid response from the node at {} ({}), so the command may or may not have worked; \
-             check with `quorate status` or `quorate key list`, then try again",
+            "{problem}; find out why with `systemctl status quorate`, and start it with \
+             `systemctl start quorate` (without systemd: `quorate node`)"
+        ))
+    }
+
+    /// Builds the error for a request that may have reached the node, but got no complete response.
+    fn unknown_outcome(&self, error: &reqwest::Error) -> ExitError {
+        ExitError::failed(format!(
+            "no valid response from the node at {} ({}), so the command may or may not have \
+             worked; check with `quorate status` or `quorate key list`, then try again",
             self.socket.display(),
             root_cause(error)
         ))
+    }
+}
+
+fn parse_error_response(body: &[u8]) -> ExitError {
+    match serde_json::from_slice::<ErrorBody>(body) {
+        Ok(body) => ExitError::failed(body.error),
+        Err(_not_json) => ExitError::failed(format!(
+            "the node does not support this request; restart it if it is still running an earlier \
+             version: {}",
+            String::from_utf8_lossy(body)
+        )),
     }
 }
 
@@ -241,15 +270,7 @@ pub(crate) fn activated_key(command: &OperatorCommand) -> Option<PublicKeyHash> 
     None
 }
 
-/// HTTP needs a host, but the socket is the address.
+/// The host name is a placeholder, because every request goes to the socket.
 fn url(path: &str) -> String {
     format!("http://admin{path}")
-}
-
-fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause
 }

@@ -1,72 +1,129 @@
-//! Sends single HTTP requests to nodes and load balancers.
+//! Sends one-off HTTP requests to nodes and load balancers.
 
+use std::error::Error;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
-use node::http_client::{self, describe};
+use node::http_client;
 use node::peers::resolver::Resolver;
-use reqwest::Url;
 use reqwest::redirect::Policy;
+use reqwest::{Client, Url};
 
-/// With this header, HAProxy takes a request to one node, and names the node that has answered.
+/// In a request, this header asks our HAProxy for a specific node. In a response, it names the node
+/// that served the request.
 pub(crate) const NODE_HEADER: &str = "x-quorate-node";
-/// The roster of 1,000 keys is shorter.
+
+/// Large enough for the node list of a cluster with 1,000 keys.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// The answer to a request.
+/// An HTTP response, with any status.
 pub(crate) struct Got {
     pub(crate) status: u16,
     pub(crate) body: String,
-    /// The node that has given it, if that is known.
+    /// The node that responded, if the load balancer named it.
     pub(crate) node: Option<String>,
 }
 
-/// Sends a request. A load balancer of ours takes it to this `node`, if that is ready.
+/// Sends a GET request. Our load balancer routes it to `node`, provided that node is ready.
+///
+/// The error is a short diagnosis, such as "connection refused".
 pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<Got, String> {
-    let mut http = if url.starts_with("https:") {
+    let mut request = client_for(url).await?.get(url);
+    if let Some(node) = node {
+        request = request.header(NODE_HEADER, node);
+    }
+    let response = request.send().await.map_err(diagnose)?;
+
+    let status = response.status().as_u16();
+    let node = response
+        .headers()
+        .get(NODE_HEADER)
+        .and_then(|name| name.to_str().ok())
+        .map(str::to_owned);
+    let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| format!("cannot read the response: {}", root_cause(&*error)))?;
+
+    Ok(Got {
+        status,
+        node,
+        body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+    })
+}
+
+async fn client_for(url: &str) -> Result<Client, String> {
+    let mut builder = if url.starts_with("https:") {
         http_client::https_builder()
     } else {
         http_client::builder()
     };
 
-    // Reqwest would count the DNS lookup toward the connect timeout. It replaces port 0 with the URL's port.
+    // Resolve the name first, because reqwest would count the lookup toward the connect timeout. It
+    // replaces port 0 with the URL's port.
     if let Some(name) = Url::parse(url).ok().as_ref().and_then(Url::domain) {
         let resolver = Resolver::shared(&format!("{name}:0")).map_err(|error| error.to_string())?;
         let addresses = resolver
             .resolve()
             .await
             .map_err(|error| error.to_string())?;
-        http = http.resolve_to_addrs(name, &addresses);
+        builder = builder.resolve_to_addrs(name, &addresses);
     }
 
-    let asked = async {
-        let http = http
-            .connect_timeout(Duration::from_secs(3))
-            .timeout(Duration::from_secs(10))
-            .redirect(Policy::none());
-        node.into_iter()
-            .fold(http.build()?.get(url), |request, name| {
-                request.header(NODE_HEADER, name)
-            })
-            .send()
-            .await
-    };
-    let answer = asked
-        .await
-        .map_err(|error| describe(&error.without_url()))?;
-    let node = answer
-        .headers()
-        .get(NODE_HEADER)
-        .and_then(|name| name.to_str().ok())
-        .map(str::to_owned);
-    let status = answer.status().as_u16();
-    let body = Limited::new(reqwest::Body::from(answer), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .map_err(|it| it.to_string())?;
-    Ok(Got {
-        status,
-        node,
-        body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),
-    })
+    builder
+        .connect_timeout(Duration::from_secs(3))
+        .timeout(Duration::from_secs(10))
+        .redirect(Policy::none())
+        .build()
+        .map_err(diagnose)
+}
+
+fn diagnose(error: reqwest::Error) -> String {
+    if error.is_timeout() {
+        let stage = if error.is_connect() {
+            "connection"
+        } else {
+            "request"
+        };
+        return format!("{stage} timed out");
+    }
+
+    // The URL can contain a password.
+    let error = error.without_url();
+    let cause = root_cause(&error);
+    match cause.downcast_ref().map(io::Error::kind) {
+        Some(
+            kind @ (ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionReset
+            | ErrorKind::HostUnreachable
+            | ErrorKind::NetworkUnreachable),
+        ) => kind.to_string(),
+        _ => cause.to_string(),
+    }
+}
+
+pub(super) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_closed_port_is_diagnosed_without_the_error_chain() {
+        // Binding without listening keeps other tests off the port.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let url = format!("http://{}/", socket.local_addr().unwrap());
+
+        assert_eq!(get(&url, None).await.err().unwrap(), "connection refused");
+    }
 }

@@ -8,28 +8,15 @@ use tezos::printed::shell;
 use super::machine::run;
 use crate::Result;
 
-/// A command that is shown before it runs.
+/// A complete command line, including any prefix that switches to another user.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Line(Vec<String>);
 
 impl Line {
-    /// Creates a command that runs as a user. So root runs no program of another user, and writes no file of one.
+    /// Creates a command that runs as `user`, so that root never executes another user's programs
+    /// or writes to their files.
     pub(crate) fn of<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
-        let mut line = match account(user) {
-            _ if user == Uid::effective() => Vec::new(),
-            Some(account) => ["runuser", "-u", &account.name, "--"]
-                .map(str::to_owned)
-                .into(),
-            // `runuser` needs an account, which the owner of a container's volume often lacks.
-            None => [
-                "setpriv",
-                &format!("--reuid={user}"),
-                "--regid=65534",
-                "--clear-groups",
-            ]
-            .map(str::to_owned)
-            .into(),
-        };
+        let mut line = switch_user_prefix(user);
         line.extend(words.into_iter().map(str::to_owned));
         Self(line)
     }
@@ -43,7 +30,8 @@ impl Line {
         self.run_for("10").unwrap_or_default()
     }
 
-    /// Runs it without this terminal, which a program of another user could read and type into.
+    /// Runs the command with a time limit. It's detached from our terminal, because another user's
+    /// program could otherwise read from the terminal or inject input.
     pub(crate) fn run_for(&self, seconds: &str) -> Result<String> {
         run(Command::new("setsid")
             .args(["--wait", "timeout", "--verbose", "-s", "KILL", seconds])
@@ -51,9 +39,27 @@ impl Line {
             .current_dir("/"))
     }
 
+    /// Returns the command, quoted for a shell.
     pub(crate) fn text(&self) -> String {
         Vec::from_iter(self.0.iter().map(shell)).join(" ")
     }
+}
+
+fn switch_user_prefix(user: Uid) -> Vec<String> {
+    if user == Uid::effective() {
+        return Vec::new();
+    }
+    if let Some(account) = account(user) {
+        return ["runuser", "-u", &account.name, "--"]
+            .map(str::to_owned)
+            .into();
+    }
+
+    // `runuser` needs an account, which the owner of a container's volume often lacks.
+    let set_user = format!("--reuid={user}");
+    ["setpriv", &set_user, "--regid=65534", "--clear-groups"]
+        .map(str::to_owned)
+        .into()
 }
 
 pub(crate) fn account(user: Uid) -> Option<User> {

@@ -1,11 +1,11 @@
-//! The node of this machine, from outside: starts it, stops it, and runs commands for it.
+//! Creates, starts, stops and queries the local node, with or without systemd.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use node::admin::WatermarkExport;
@@ -24,54 +24,67 @@ use tokio::time::{Instant, sleep};
 use super::worker::{Task, exit_from_code, quorate_command};
 use super::{AdminClient, runtime, user};
 use crate::Result;
-use crate::ui::output::note;
+use crate::ui::{Progress, output};
 
-/// The pause between two looks at the node.
+/// The interval at which to poll the node.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a node may take to reach the others.
+/// How long a newly started node gets to connect to its peers.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
+/// How long a new node listens for an existing cluster that expects a member at its address. Such a
+/// cluster tries to connect once a second.
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(2);
 
-/// A node that is damaged, was removed or lost its data ends with one of these.
+/// The exit codes of a node that can't be restarted, because it was removed or its data is corrupt
+/// or missing.
 pub(crate) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
 
-/// A node that fails ends its log with this and its exit code. Without systemd, nothing else keeps that.
+/// Precedes the exit code on the last line of a failed node's log. Without systemd, there is no
+/// other record of it.
 pub(crate) const EXIT_CODE: &str = "exit_code=";
 
-/// A machine, by the configuration file of its node. That need not exist yet.
+/// The local machine, identified by its node's configuration file, which doesn't have to exist yet.
 pub(crate) struct Machine {
     pub(crate) file: PathBuf,
 }
 
 impl Machine {
-    /// Runs a command that may start a service, and may have a secret in memory.
+    /// Runs `work` after checking for the privileges that it needs, and hardening the process so
+    /// that it can hold secrets.
     pub(crate) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<()> {
         let machine = Self {
             file: std::path::absolute(file).map_err(ExitError::io)?,
         };
-        let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
-        let data_dir = machine.config().map(|config| fs::read_dir(config.data_dir));
-        let is_foreign = data_dir.is_ok_and(|read| read.is_err_and(is_denied));
-        if (machine.is_installed() || is_foreign) && !geteuid().is_root() {
+        if (machine.is_installed() || machine.is_data_dir_forbidden()) && !geteuid().is_root() {
             return Err(user::needs_root());
         }
+
         harden()?;
         runtime()?.block_on(work(&machine))
     }
 
-    /// Returns whether the node has the directories of the package. Otherwise, all its files are beside its configuration.
+    fn is_data_dir_forbidden(&self) -> bool {
+        let Ok(config) = self.config() else {
+            return false;
+        };
+        fs::read_dir(config.data_dir)
+            .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    }
+
+    /// Returns whether the node uses the package's standard directories. Otherwise, all of its
+    /// files are next to its configuration file.
     pub(crate) fn is_installed(&self) -> bool {
         self.file == Path::new(CONFIG)
     }
 
+    /// Returns whether systemd manages the node.
     pub(crate) fn is_service(&self) -> bool {
         self.is_installed()
             && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
     }
 
+    /// Returns the path of a file in the configuration directory.
     pub(crate) fn beside(&self, name: &str) -> PathBuf {
         self.file.with_file_name(name)
     }
@@ -80,7 +93,7 @@ impl Machine {
         Config::load(&self.file)
     }
 
-    /// Returns the other signers that its node asks.
+    /// Returns the addresses of the hardware signers that the node uses.
     pub(crate) fn signers(&self) -> Vec<SignerAddress> {
         self.config()
             .iter()
@@ -101,23 +114,29 @@ impl Machine {
 
     /// Returns the status, once the node has had time to reach the others.
     pub(crate) async fn status(&self) -> Result<Status> {
+        let _progress = Progress::start("Waiting for this node to connect to its peers");
         self.status_when(SETTLE_TIMEOUT, |status| !status.settling)
             .await?;
-        // One late hello is no dead node.
-        let all_answer = |status: &Status| status.nodes.iter().all(|node| node.answers());
-        self.status_when(Duration::from_secs(1), all_answer).await
+
+        // Don't report a peer as down just because one status message is late.
+        let all_respond = |status: &Status| status.nodes.iter().all(|node| node.answers());
+        self.status_when(Duration::from_secs(1), all_respond).await
     }
 
-    /// Returns the first status that is good, or the last one within a time.
+    /// Polls until the status satisfies `condition`. After `timeout`, returns the status
+    /// regardless.
     pub(crate) async fn status_when(
         &self,
-        within: Duration,
-        is_good: impl Fn(&Status) -> bool,
+        timeout: Duration,
+        condition: impl Fn(&Status) -> bool,
     ) -> Result<Status> {
-        let (node, start) = (self.node()?, Instant::now());
+        let node = self.node()?;
+        let start = Instant::now();
+        let _progress = Progress::start("Waiting for the cluster");
+
         loop {
             let status = node.status().await?;
-            if is_good(&status) || start.elapsed() > within {
+            if condition(&status) || start.elapsed() > timeout {
                 return Ok(status);
             }
             sleep(PAUSE).await;
@@ -131,14 +150,17 @@ impl Machine {
         })
     }
 
-    /// Gives a cluster that knows this address the time to announce itself to a node that was just created.
+    /// Gives a cluster that knows this address the time to announce itself to a node that was just
+    /// created.
     pub(crate) async fn listen_for_other_clusters(&self) -> Result<()> {
+        let _progress = Progress::start("Checking for an existing cluster");
         self.status_when(DISCOVERY_WINDOW, |status| !status.rivals.is_empty())
             .await?;
         Ok(())
     }
 
-    /// Creates and starts a node that waits for these members. An earlier node is put aside, and its directory returned.
+    /// Creates and starts a node that waits for these members. If that moves a previous node aside,
+    /// returns its new location.
     pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>> {
         self.stop().await?;
         let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
@@ -152,8 +174,8 @@ impl Machine {
         Task::ExportDisk.run(&self.file)
     }
 
-    /// Makes the node a cluster of one, unless it is in a cluster. It then takes the requests of a baker, so this comes
-    /// after the last check.
+    /// Bootstraps a single-node cluster, unless the node already belongs to one. Call this only
+    /// after all checks have passed, because the node then starts accepting the baker's requests.
     pub(crate) async fn found_cluster(&self) -> Result<()> {
         let status = self.node()?.status().await?;
         if status.me.is_none() {
@@ -162,74 +184,89 @@ impl Machine {
         Ok(())
     }
 
-    /// Starts the node, unless it runs. The error is the one that it ended with.
+    /// Starts the node if it isn't running. If the node exits, returns the error that it logged.
     pub(crate) async fn start(&self) -> Result<()> {
         let node = self.node()?;
         if node.status().await.is_ok() {
             return Ok(());
         }
+
+        let _progress = Progress::start("Starting the node");
         if self.is_service() {
-            systemctl("enable quorate")?;
-            if systemctl("start quorate").is_err() {
-                let (why, exit) = self.why_off();
-                return Err(ExitError::new(exit, why));
-            }
-            return systemctl("enable --now quorate-backup.timer").map(drop);
+            return self.start_service();
         }
-        let path = self.beside("node.log");
-        user::check_links(&path)?;
-        if !path.exists() {
-            note("There is no service for this node. After a reboot, run `quorate node`.");
-        }
-        let log = || {
-            File::options()
-                .append(true)
-                .create(true)
-                .open(&path)
-                .map_err(|error| ExitError::io(disk::at(&path, error)))
-        };
-        let mut command = quorate_command(&self.file, "node");
-        // In its own group, Ctrl-C does not reach it.
-        command
-            .process_group(0)
-            .stdin(Stdio::null())
-            .stdout(log()?)
-            .stderr(log()?);
-        let mut child = command.spawn().map_err(ExitError::io)?;
+
+        let mut child = self.spawn_node()?;
         while node.status().await.is_err() {
-            if let Some(ended) = child.try_wait().map_err(ExitError::io)? {
-                return Err(ExitError::new(
-                    exit_from_code(ended.code()),
-                    self.why_off().0,
-                ));
+            if let Some(status) = child.try_wait().map_err(ExitError::io)? {
+                let (reason, _) = self.why_off();
+                return Err(ExitError::new(exit_from_code(status.code()), reason));
             }
             sleep(PAUSE).await;
         }
         Ok(())
     }
 
-    /// Returns the process of the node, if it runs.
+    fn start_service(&self) -> Result<()> {
+        systemctl("enable quorate")?;
+        let started = systemctl("start quorate");
+        if started.is_err() {
+            let (reason, exit) = self.why_off();
+            return Err(ExitError::new(exit, reason));
+        }
+
+        systemctl("enable --now quorate-backup.timer")?;
+        Ok(())
+    }
+
+    /// Runs the node in the background, for machines on which systemd doesn't manage it.
+    fn spawn_node(&self) -> Result<Child> {
+        let log = self.beside("node.log");
+        user::check_links(&log)?;
+        if !log.exists() {
+            output::paragraph(
+                "This node has no systemd service. After a reboot, run `quorate node`.",
+            );
+        }
+
+        let open_log = || {
+            File::options()
+                .append(true)
+                .create(true)
+                .open(&log)
+                .map_err(|error| ExitError::io(disk::at(&log, error)))
+        };
+        quorate_command(&self.file, "node")
+            // A separate process group keeps Ctrl-C from reaching the node.
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(open_log()?)
+            .stderr(open_log()?)
+            .spawn()
+            .map_err(ExitError::io)
+    }
+
+    /// Returns the ID of the process that listens on the admin socket, if any.
     pub(crate) fn pid(&self) -> Result<Option<Pid>> {
         let path = self.config()?.admin_socket();
         user::check_links(&path)?;
-        Ok(UnixStream::connect(path)
-            .ok()
-            .and_then(|socket| socket_peercred(socket).ok())
-            .map(|node| node.pid))
+
+        let Ok(socket) = UnixStream::connect(path) else {
+            return Ok(None);
+        };
+        Ok(socket_peercred(socket).ok().map(|peer| peer.pid))
     }
 
     pub(crate) async fn stop(&self) -> Result<()> {
+        let _progress = Progress::start("Stopping the node");
         if self.is_service() {
             systemctl("stop quorate")?;
         }
+
+        // Even if there is a service, the operator may have started the node manually.
         if let Some(pid) = self.pid()? {
             kill_process(pid, Signal::TERM).map_err(ExitError::io)?;
-            // It may stay as a zombie. Its files are closed when its other threads have ended.
-            let runs =
-                |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
-            while fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()))
-                .is_ok_and(runs)
-            {
+            while !has_exited(pid) {
                 sleep(PAUSE).await;
             }
         }
@@ -241,51 +278,65 @@ impl Machine {
         self.start().await
     }
 
-    /// Returns the last words of a node that is off, and its exit code.
+    /// Returns the error that a stopped node last logged, and its exit code.
     pub(crate) fn why_off(&self) -> (String, Exit) {
-        let log = match self.is_service() {
-            true => run(Command::new("journalctl").args([
-                "--identifier=quorate",
-                "--output=cat",
-                "--lines=10",
-            ]))
-            .ok(),
-            false => fs::read_to_string(self.beside("node.log")).ok(),
-        };
-        let (mut lines, mut code) = (Vec::new(), None);
-        for line in log
-            .iter()
-            .flat_map(|log| log.lines().rev())
-            .map_while(|line| line.strip_prefix("quorate: "))
-        {
-            match line.strip_prefix(EXIT_CODE) {
-                Some(number) if lines.is_empty() => code = number.parse().ok(),
-                // The end of the start before.
-                Some(_) => break,
-                None => lines.insert(0, line),
-            }
+        if !self.is_service() {
+            let log = fs::read_to_string(self.beside("node.log")).unwrap_or_default();
+            let (reason, code) = final_error(&log);
+            return (reason, exit_from_code(code));
         }
-        lines.dedup();
-        if self.is_service() {
-            code = systemctl("show --value -p ExecMainStatus quorate")
-                .ok()
-                .and_then(|code| code.parse().ok());
-        }
-        match lines.is_empty() {
-            true => (
-                "it was stopped, or ended without a message".to_owned(),
-                exit_from_code(code),
-            ),
-            false => (lines.join("\n"), exit_from_code(code)),
-        }
+
+        let options = ["--identifier=quorate", "--output=cat", "--lines=10"];
+        let log = run(Command::new("journalctl").args(options)).unwrap_or_default();
+        let (reason, _) = final_error(&log);
+        let code = systemctl("show --value -p ExecMainStatus quorate")
+            .ok()
+            .and_then(|code| code.parse().ok());
+        (reason, exit_from_code(code))
     }
 }
 
+/// Extracts the error message and exit code from the end of a node's log.
+fn final_error(log: &str) -> (String, Option<i32>) {
+    let error_lines = log
+        .lines()
+        .rev()
+        .map_while(|line| line.strip_prefix("quorate: "));
+
+    let mut lines = Vec::new();
+    let mut code = None;
+    for line in error_lines {
+        match line.strip_prefix(EXIT_CODE) {
+            Some(number) if lines.is_empty() => code = number.parse().ok(),
+            // This exit code belongs to the previous run.
+            Some(_) => break,
+            None => lines.insert(0, line),
+        }
+    }
+
+    lines.dedup();
+    if lines.is_empty() {
+        lines.push("it was stopped, or exited without logging an error");
+    }
+    (lines.join("\n"), code)
+}
+
+fn has_exited(pid: Pid) -> bool {
+    let Ok(status) = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())) else {
+        return true;
+    };
+
+    // Nobody may ever reap the process. A zombie has released its files once its other threads are
+    // gone.
+    status.contains("State:\tZ") && status.contains("Threads:\t1\n")
+}
+
+/// Runs `systemctl` with space-separated arguments.
 pub(crate) fn systemctl(words: &str) -> Result<String> {
     run(Command::new("systemctl").args(words.split(' ')))
 }
 
-/// Runs another program, and returns its output or its error.
+/// Runs a program and returns its standard output, or its standard error if it fails.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| {
         ExitError::io(format!(
@@ -296,6 +347,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
+
     let error = String::from_utf8_lossy(&output.stderr);
     Err(ExitError::new(
         exit_from_code(output.status.code()),

@@ -1,4 +1,5 @@
-//! This machine: its node, the node's user, and the bakers and signers that run here.
+//! Inspects and controls this machine: its node, the node's user, and the bakers and signers that
+//! run here.
 
 mod admin_client;
 pub(crate) mod http;
@@ -25,7 +26,7 @@ use crate::Result;
 pub use admin_client::AdminClient;
 pub(crate) use admin_client::activated_key;
 
-/// Runs `work` with a client of the node's admin socket.
+/// Runs `work` with a client for the node that `file` configures.
 pub(crate) fn with_node<T>(
     file: &Path,
     work: impl AsyncFnOnce(AdminClient) -> Result<T>,

@@ -6,6 +6,7 @@ use std::path::Path;
 use toml_edit::visit_mut::{self, VisitMut};
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
+/// [`remove_keystores`] recognizes this text in existing files, so it must not change.
 const DEFAULT_KEYSTORE_COMMENT: &str =
     "\n# The password is random, and encrypts the key files of this machine only.\n";
 

@@ -34,6 +34,7 @@ impl Process {
             .then_some(process)
     }
 
+    /// Returns its command line.
     pub(crate) fn words(self) -> Vec<String> {
         self.read("cmdline")
             .unwrap_or_default()
@@ -56,15 +57,12 @@ impl Process {
     }
 
     pub(crate) fn age(self) -> Option<Duration> {
-        // The start time is field 22. Field 2 is the name, which is in parentheses and can contain anything.
-        let ticks: u64 = self
-            .read("stat")?
-            .rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .nth(19)?
-            .parse()
-            .ok()?;
+        // The start time is field 22. Field 2 is the name, which is in parentheses and can contain
+        // anything.
+        let stat = self.read("stat")?;
+        let (_, after_name) = stat.rsplit_once(')')?;
+        let ticks: u64 = after_name.split_whitespace().nth(19)?.parse().ok()?;
+
         let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
         Some(uptime.saturating_sub(Duration::from_millis(ticks.saturating_mul(TICK_MS))))
     }
@@ -105,23 +103,20 @@ impl Process {
     pub(super) fn host_path(self, inside: &Path) -> Option<PathBuf> {
         let root = File::open(self.path("root")).ok()?;
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let dir =
-            File::from(openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT).ok()?)
-                .metadata()
-                .ok()?;
+        let dir = openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT).ok()?;
+        let metadata = File::from(dir).metadata().ok()?;
 
-        // Symbolic links can hide which mount contains the directory, so try them all and compare the inodes.
+        // Symbolic links can hide which mount contains the directory, so try them all and compare
+        // the inodes.
         let sources = mount_sources(
             &self.read("mountinfo")?,
             &fs::read_to_string("/proc/self/mountinfo").ok()?,
         );
-        let suffixes = inside
+        inside
             .ancestors()
-            .filter_map(|prefix| inside.strip_prefix(prefix).ok());
-        let mut candidates =
-            suffixes.flat_map(|suffix| sources.iter().map(move |source| source.join(suffix)));
-        candidates
-            .find(|path| inode(path) == Some((dir.dev(), dir.ino())))?
+            .filter_map(|prefix| inside.strip_prefix(prefix).ok())
+            .flat_map(|suffix| sources.iter().map(move |source| source.join(suffix)))
+            .find(|path| inode(path) == Some((metadata.dev(), metadata.ino())))?
             .canonicalize()
             .ok()
     }
@@ -161,16 +156,12 @@ fn mount_sources(container: &str, host: &str) -> Vec<PathBuf> {
 
     let mut sources = Vec::new();
     for mount in container.lines().filter_map(Mount::parse) {
-        for outer in host_mounts
-            .iter()
-            .filter(|outer| outer.device == mount.device)
-        {
-            sources.extend(
-                mount
-                    .root
-                    .strip_prefix(&outer.root)
-                    .map(|rest| outer.mount_point.join(rest)),
-            );
+        for host_mount in &host_mounts {
+            if host_mount.device == mount.device
+                && let Ok(relative) = mount.root.strip_prefix(&host_mount.root)
+            {
+                sources.push(host_mount.mount_point.join(relative));
+            }
         }
     }
     sources
@@ -205,7 +196,8 @@ mod tests {
     fn a_volume_is_traced_to_its_host_directory() {
         let host =
             "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:2 /@data /srv rw - btrfs /dev/sda2 rw";
-        let container = "7 6 0:50 / / rw - overlay overlay rw\n8 7 8:2 /@data/my\\040wallet /client rw - btrfs /dev/sda2 rw";
+        let container = "7 6 0:50 / / rw - overlay overlay rw\n\
+                         8 7 8:2 /@data/my\\040wallet /client rw - btrfs /dev/sda2 rw";
         assert_eq!(
             mount_sources(container, host),
             [PathBuf::from("/srv/my wallet")]

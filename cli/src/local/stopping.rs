@@ -1,6 +1,7 @@
 //! Decides whether a baker or signer can be stopped without affecting anything else.
 //!
-//! **Invariant:** every command that stops a baker or signer, whether we run it or only print it, comes from here.
+//! **Invariant:** every command that stops a baker or signer, whether we run it or only print it,
+//! comes from here.
 
 use std::collections::BTreeSet;
 use std::iter::successors;
@@ -28,7 +29,8 @@ const PLUMBING: [&str; 11] = [
     "(sd-pam)",
 ];
 
-/// Programs that only wait for their child. Any other parent could be a daemon that a start script ran with `exec`.
+/// Programs that only wait for their child. Any other parent could be a daemon that a start script
+/// ran with `exec`.
 const LAUNCHERS: [&str; 12] = [
     "sh", "bash", "dash", "zsh", "su", "sudo", "runuser", "timeout", "flock", "tini", "docker",
     "podman",
@@ -45,70 +47,67 @@ const STOP_PROPAGATION: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,Propag
 /// # Errors
 /// Returns an explanation in full sentences if no command is known to stop this program alone.
 pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
-    let Some(service) = program
-        .service
-        .as_ref()
-        .filter(|_| program.container.is_none())
-    else {
-        return match program.pid {
-            Some(pid) if program.container.is_none() => {
-                Ok(Line::of(Uid::effective(), ["kill", &pid.to_string()]))
-            }
-            _ if program.is_baker => {
-                Err("It runs in a container, which you must stop and start yourself.".to_owned())
-            }
-            _ => Err(
-                "It runs in a container. Stop the container, and make sure that it never restarts."
-                    .to_owned(),
-            ),
-        };
-    };
-
-    let name = &service.unit.name;
-    let others = other_programs(program, service);
-    if !others.is_empty() {
-        let shared = format!("Stopping {name} would also stop {}.", and(others));
-        if program.is_baker {
-            return Err(shared);
+    match (&program.container, &program.service, program.pid) {
+        (None, Some(service), _) if program.is_baker => stop_baker_service(program, service),
+        (None, Some(service), _) => stop_signer_service(program, service),
+        (None, None, Some(pid)) => Ok(Line::of(Uid::effective(), ["kill", &pid.to_string()])),
+        _ if program.is_baker => {
+            Err("It runs in a container, which you must stop and start yourself.".to_owned())
         }
-        let place = locate_signer(&service.unit);
-        return Err(format!(
-            "{shared} Remove the signer from {place}, and restart the unit."
-        ));
+        _ => Err(
+            "It runs in a container. Stop the container, and make sure that it never restarts."
+                .to_owned(),
+        ),
+    }
+}
+
+fn stop_baker_service(baker: &Program, service: &Service) -> Result<Line, String> {
+    let name = &service.unit.name;
+    let others = other_programs(baker, service);
+    if !others.is_empty() {
+        return Err(format!("Stopping {name} would also stop {}.", and(others)));
     }
 
-    if !program.is_baker && !starts_only_signer(&service.unit) {
+    let dependents = dependents(baker, service);
+    if !dependents.is_empty() {
+        let names = and(dependents.iter().map(|unit| &unit.name));
+        return Err(format!("Stopping {name} would also stop {names}."));
+    }
+    Ok(unit_to_stop(service).systemctl("stop"))
+}
+
+fn stop_signer_service(signer: &Program, service: &Service) -> Result<Line, String> {
+    let name = &service.unit.name;
+    let others = other_programs(signer, service);
+    if !others.is_empty() {
+        return Err(format!(
+            "Stopping {name} would also stop {}. Remove the signer from {}, and restart the unit.",
+            and(others),
+            locate_signer(&service.unit)
+        ));
+    }
+    if !starts_only_signer(&service.unit) {
         return Err(format!(
             "{name} may start other programs too. Remove the signer from {}, and restart the unit.",
             locate_signer(&service.unit)
         ));
     }
 
-    let dependents = dependents(program, service);
-    if dependents.is_empty() {
-        return Ok(if program.is_baker {
-            unit_to_stop(service).systemctl("stop")
-        } else {
-            service.handle.systemctl("disable --now")
-        });
+    let instructions: Vec<String> = dependents(signer, service)
+        .iter()
+        .map(|dependent| how_to_unbind(dependent, &service.unit))
+        .collect();
+    if !instructions.is_empty() {
+        return Err(instructions.join("\n"));
     }
-    if program.is_baker {
-        return Err(format!(
-            "Stopping {name} would also stop {}.",
-            and(dependents.iter().map(|unit| &unit.name))
-        ));
-    }
-    Err(Vec::from_iter(
-        dependents
-            .iter()
-            .map(|dependent| how_to_unbind(dependent, &service.unit)),
-    )
-    .join("\n"))
+    Ok(service.handle.systemctl("disable --now"))
 }
 
-/// Returns whether a baker's unit can be restarted even if others depend on it, because systemd restarts those too.
+/// Returns whether a baker's unit can be restarted even if others depend on it, because systemd
+/// restarts those too.
 pub(crate) fn can_restart(baker: &Program) -> bool {
-    // A wrapper stops and starts the inner unit separately, which leaves that unit's dependents off.
+    // A wrapper stops and starts the inner unit separately, which leaves that unit's dependents
+    // off.
     baker.service.as_ref().is_some_and(|service| {
         service.unit == service.handle && other_programs(baker, service).is_empty()
     })
@@ -135,6 +134,7 @@ fn starts_only_signer(unit: &Unit) -> bool {
     if starts_baker(unit) {
         return false;
     }
+
     match Program::from_unit(unit) {
         Some(program) => {
             !program.is_baker
@@ -152,11 +152,10 @@ fn starts_only_signer(unit: &Unit) -> bool {
 
 /// Returns the stop command, or else the explanation, indented for a list.
 pub(crate) fn stop_instruction(program: &Program) -> String {
-    let instruction = stop_command(program).map_or_else(
-        |why| format!("# {}", why.replace('\n', " ")),
-        |line| line.text(),
-    );
-    format!("\n    {instruction}")
+    match stop_command(program) {
+        Ok(command) => format!("\n    {}", command.text()),
+        Err(explanation) => format!("\n    # {}", explanation.replace('\n', " ")),
+    }
 }
 
 /// Explains how to keep a unit from starting, or stopping with, a signer.
@@ -167,7 +166,8 @@ pub(crate) fn how_to_unbind(dependent: &Unit, signer: &Unit) -> String {
         "systemctl daemon-reload"
     };
     format!(
-        "{} depends on {}, and starts it even if it is disabled.\nRemove the signer from {}, then run `{reload}`.",
+        "{} depends on {}, and starts it even if it is disabled.\n\
+         Remove the signer from {}, then run `{reload}`.",
         dependent.name,
         signer.name,
         dependent.locate_dependency(signer)
@@ -186,8 +186,13 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
     }));
     let is_launcher = |process: &Process| {
         let is_parent = lineage.contains(process) || process.words() == program.words;
-        is_parent && LAUNCHERS.contains(&file_name(process.words().first()))
+        is_parent
+            && process
+                .words()
+                .first()
+                .is_some_and(|executable| LAUNCHERS.contains(&file_name(executable)))
     };
+
     Process::all()
         .filter(|process| {
             process.service_group().as_ref() == Some(&group) && !process.words().is_empty()

@@ -72,6 +72,8 @@ impl Unit {
                 let names = list
                     .lines()
                     .filter_map(|line| line.split_whitespace().next());
+
+                // Skip templates such as `baker@.service`, which can't run themselves.
                 units.extend(names.filter(|name| !name.contains("@.")).map(|name| Self {
                     name: name.to_owned(),
                     uid,
@@ -142,14 +144,18 @@ impl Unit {
         false
     }
 
-    /// Returns the user who must log in before this unit can start, because their service manager doesn't linger.
+    /// Returns the user who must log in before this unit can start, because their service manager
+    /// doesn't linger.
     pub(crate) fn waits_for_login(&self) -> Option<String> {
         let name = account(self.user()?)?.name;
-        (!Path::new("/var/lib/systemd/linger").join(&name).exists()).then_some(name)
+        if Path::new("/var/lib/systemd/linger").join(&name).exists() {
+            return None;
+        }
+        Some(name)
     }
 
-    /// Searches the scripts that `ExecStart=` names for a regular expression, outside of comments, and says where it is.
-    /// The line itself isn't quoted, because it may contain a password.
+    /// Searches the scripts that `ExecStart=` names for a regular expression, outside of comments,
+    /// and says where it is. The line itself isn't quoted, because it may contain a password.
     pub(super) fn locate_in_script(&self, pattern: &str) -> Option<String> {
         let reader = self.user().unwrap_or_else(Uid::effective);
         let pattern = format!("^[^#]*({pattern})");
@@ -201,7 +207,8 @@ fn systemctl<'a>(uid: Option<u32>, words: impl Iterator<Item = &'a str>) -> Line
     )
 }
 
-/// Finds the lines that name a dependency in the output of `systemctl cat`, where a comment introduces each file.
+/// Finds the lines that name a dependency in the output of `systemctl cat`, where a comment
+/// introduces each file.
 fn find_dependency(files: &str, dependency: &str) -> Option<String> {
     const DIRECTIVES: [&str; 6] = [
         "Requires",
@@ -229,7 +236,11 @@ fn find_dependency(files: &str, dependency: &str) -> Option<String> {
             places.push(format!("the line `{line}` in {file}"));
         }
     }
-    (!places.is_empty()).then(|| places.join(" and "))
+
+    if places.is_empty() {
+        return None;
+    }
+    Some(places.join(" and "))
 }
 
 #[cfg(test)]
@@ -239,7 +250,8 @@ mod tests {
     #[test]
     fn a_dependency_is_traced_to_its_drop_in() {
         let files = "# /lib/baker@.service\n[Unit]\nRequires=node.service\n\n\
-                     # /etc/override.conf\nAfter=signer@main.service\nBindsTo = signer@%i.service\n";
+                     # /etc/override.conf\nAfter=signer@main.service\n\
+                     BindsTo = signer@%i.service\n";
         assert_eq!(
             find_dependency(files, "signer@main.service").unwrap(),
             "the line `BindsTo = signer@%i.service` in /etc/override.conf"

@@ -1,5 +1,5 @@
-//! Runs commands as the user of the node, also if root types them. Otherwise, the node could not read the
-//! files that a command writes.
+//! Drops from root to the node's user, so that the node can read the files that a command writes.
+//! Also keeps root from following symbolic links that another user has planted.
 
 use std::fs::{self, DirBuilder, Metadata};
 use std::io;
@@ -16,87 +16,100 @@ use tezos::printed::shell;
 
 use crate::Result;
 
-/// The data directory of the package. It belongs to the user of the service.
+/// The package's data directory, which belongs to the service user.
 pub(crate) const PACKAGE_DIR: &str = "/var/lib/quorate";
 
-/// Makes this process the owner of the node, if root has started it.
+/// Switches to the node's user if we are root. Otherwise, checks that we already are that user.
 ///
-/// Call this before any thread starts and before a secret is read: Linux changes the user of one thread,
-/// and new threads inherit it.
+/// Call this before starting a thread or reading a secret. Linux changes the user only for the
+/// calling thread and the threads that it starts later.
 pub(crate) fn become_owner(config: &Config) -> Result<()> {
     become_owner_of(&config.data_dir)
 }
 
-/// The same for the data directory of any node.
-///
-/// # Errors
-/// Returns the same errors.
+/// Like [`become_owner`], for any node's data directory.
 pub(crate) fn become_owner_of(dir: &Path) -> Result<()> {
     let user = geteuid();
     if user.is_root() {
-        check_links(dir)?;
-        // In a container, root can run a node in the directory of another user.
-        let owner = match fs::symlink_metadata(dir.join("identity")) {
-            Ok(node) if node.is_file() && node.nlink() == 1 => Ok(Some(node)),
-            Ok(_) | Err(_) => metadata(dir),
-        };
-        let owner = owner.map_err(|error| ExitError::io(disk::at(dir, error)))?;
-        return match owner {
-            Some(owner) if owner.uid() != 0 => switch_to(&owner).map_err(|error| {
-                ExitError::io(format!("cannot become user {}: {error}", owner.uid()))
-            }),
-            Some(_) | None => {
-                let mut paths = fs::read_dir(dir).into_iter().flatten().flatten();
-                paths.try_for_each(|it| check_links(&it.path()))
-            }
-        };
+        return drop_privileges(dir);
     }
+
     match metadata(&dir.join("identity")) {
-        Ok(Some(node)) if node.uid() != user.as_raw() => Err(other_user(dir)),
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(other_user(dir)),
+        Ok(Some(identity)) if identity.uid() != user.as_raw() => Err(wrong_user_error(dir)),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(wrong_user_error(dir)),
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Runs work that becomes the user of the node, while the rest of the command stays root.
+fn drop_privileges(dir: &Path) -> Result<()> {
+    check_links(dir)?;
+
+    // Prefer the owner of the identity file, because in a container, root can run a node in another
+    // user's directory. A link doesn't count, since it could lead to any of root's files.
+    let owner = match fs::symlink_metadata(dir.join("identity")) {
+        Ok(identity) if identity.is_file() && identity.nlink() == 1 => Some(identity),
+        Ok(_) | Err(_) => metadata(dir).map_err(|error| ExitError::io(disk::at(dir, error)))?,
+    };
+    if let Some(owner) = owner
+        && owner.uid() != 0
+    {
+        return switch_to(&owner).map_err(|error| {
+            ExitError::io(format!("cannot become user {}: {error}", owner.uid()))
+        });
+    }
+
+    // We remain root, so nothing in the directory must redirect our writes.
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        check_links(&entry.path())?;
+    }
+    Ok(())
+}
+
+/// Runs `work` on a separate thread, so that it can become the node's user while the caller remains
+/// root.
 pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(work).join())
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Checks that no link on a path leads root from another user's directory to a file that is not that user's.
+/// When running as root, rejects a path that passes through another user's symbolic link, unless
+/// that user also owns the target. Such a link could trick root into reading or overwriting any
+/// file.
 pub(crate) fn check_links(path: &Path) -> Result<()> {
-    // With a slash at its end, a link looks like its target.
+    if !geteuid().is_root() {
+        return Ok(());
+    }
+
+    // Remove any trailing slash, which would make a link look like its target.
     let path: PathBuf = path.components().collect();
-    for part in path.ancestors().filter(|_| geteuid().is_root()) {
-        let (Ok(link), Ok(to)) = (fs::symlink_metadata(part), fs::read_link(part)) else {
+    for ancestor in path.ancestors() {
+        let Ok(link) = fs::symlink_metadata(ancestor) else {
             continue;
         };
-        let target = fs::metadata(part);
-        if link.uid() != 0
-            && !target
-                .as_ref()
-                .is_ok_and(|target| target.uid() == link.uid())
-        {
-            return Err(ExitError::new(
-                Exit::Config,
-                format!(
-                    "{} is a link of user {} to a file that is not that user's, so root does not follow it; if you have made \
-                 it, run `chown -h root {0}`",
-                    shell(part),
-                    link.uid()
-                ),
-            ));
+        let Ok(destination) = fs::read_link(ancestor) else {
+            continue;
+        };
+
+        let target_owner = fs::metadata(ancestor).ok().map(|target| target.uid());
+        if link.uid() != 0 && target_owner != Some(link.uid()) {
+            let path = shell(ancestor);
+            let message = format!(
+                "{path} is a symbolic link whose owner (user {}) does not own its target, so root \
+                 does not follow it; if you created the link, run `chown -h root {path}`",
+                link.uid()
+            );
+            return Err(ExitError::new(Exit::Config, message));
         }
-        // A loop has no target.
-        if target.is_ok() {
-            check_links(&part.with_file_name(to))?;
+
+        // A cycle of links has no target, so the recursion terminates.
+        if target_owner.is_some() {
+            check_links(&ancestor.with_file_name(destination))?;
         }
     }
     Ok(())
 }
 
-/// Opens a file that the user has named.
+/// Opens a file that the operator specified.
 pub(crate) fn open(path: &Path) -> Result<fs::File> {
     check_links(path)?;
     fs::File::open(path).map_err(|error| {
@@ -108,31 +121,39 @@ pub(crate) fn open(path: &Path) -> Result<fs::File> {
     })
 }
 
-/// Gives an empty or missing directory to the user of the service, if root creates the node for that.
+/// Hands a new or empty data directory to the service user, if we are root and the package is
+/// installed.
 pub(crate) fn give_to_service(dir: &Path) -> Result<()> {
     let Ok(Some(service)) = metadata(Path::new(PACKAGE_DIR)) else {
         return Ok(());
     };
     check_links(dir)?;
-    let is_empty = || fs::read_dir(dir).is_ok_and(|mut names| names.all(is_lost_and_found));
-    let give = || {
-        // Others must be able to reach the directory.
-        if let Some(parent) = dir.parent() {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o755)
-                .create(parent)?;
-        }
-        disk::create_dir(dir)?;
-        match fs::metadata(dir)?.uid() == 0 && is_empty() {
-            true => chown(dir, Some(service.uid()), Some(service.gid())),
-            false => Ok(()),
-        }
-    };
-    match geteuid().is_root() && service.uid() != 0 {
-        true => give().map_err(ExitError::io),
-        false => Ok(()),
+
+    if !geteuid().is_root() || service.uid() == 0 {
+        return Ok(());
     }
+    create_dir_for(&service, dir).map_err(ExitError::io)
+}
+
+fn create_dir_for(owner: &Metadata, dir: &Path) -> io::Result<()> {
+    // The new owner must be able to traverse the parent directories.
+    if let Some(parent) = dir.parent() {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(parent)?;
+    }
+    disk::create_dir(dir)?;
+
+    if fs::metadata(dir)?.uid() == 0 && is_empty(dir) {
+        chown(dir, Some(owner.uid()), Some(owner.gid()))?;
+    }
+    Ok(())
+}
+
+/// Ignores `lost+found`, which even a newly formatted volume contains.
+fn is_empty(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut entries| entries.all(is_lost_and_found))
 }
 
 fn is_lost_and_found(entry: io::Result<fs::DirEntry>) -> bool {
@@ -152,37 +173,53 @@ pub(crate) fn needs_root() -> ExitError {
     let words: Vec<_> = std::env::args_os().skip(1).map(shell).collect();
     ExitError::new(
         Exit::Config,
-        format!("this needs root. Run: sudo quorate {}", words.join(" ")),
+        format!(
+            "this command requires root. Run: sudo quorate {}",
+            words.join(" ")
+        ),
     )
 }
 
-fn other_user(dir: &Path) -> ExitError {
-    let is_own = fs::metadata(dir).is_ok_and(|found| found.uid() == geteuid().as_raw());
+fn wrong_user_error(dir: &Path) -> ExitError {
+    let we_own_dir = fs::metadata(dir).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw());
     let dir = shell(dir);
-    let what = match is_own {
-        true => format!(
-            "the files in {dir} belong to another user; run `sudo chown -R --reference={dir} {dir}`"
-        ),
-        false => format!("the node in {dir} belongs to another user; run this command with `sudo`"),
+
+    let message = if we_own_dir {
+        format!(
+            "the files in {dir} belong to another user; run \
+             `sudo chown -R --reference={dir} {dir}`"
+        )
+    } else {
+        format!("the node in {dir} belongs to another user; run this command with `sudo`")
     };
-    ExitError::new(Exit::Config, what)
+    ExitError::new(Exit::Config, message)
 }
 
 fn switch_to(owner: &Metadata) -> io::Result<()> {
+    let user = Uid::from_raw(owner.uid());
     let groups = groups(owner.uid());
-    let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
-    let group = groups.first().copied().unwrap_or(group);
+    let group = groups
+        .first()
+        .copied()
+        .unwrap_or_else(|| Gid::from_raw(owner.gid()));
+
+    // Some HSMs are accessible only through a supplementary group. Change the user last, because
+    // that gives up the right to change groups.
     set_thread_groups(&groups)?;
     set_thread_res_gid(group, group, group)?;
     Ok(set_thread_res_uid(user, user, user)?)
 }
 
-/// Returns the groups of a user, the primary one first. Some HSMs are only for a group. A container may not
-/// know the user.
+/// Returns a user's groups, starting with the primary one. The list is empty if the user has no
+/// account, which is common in containers.
 fn groups(user: u32) -> Vec<Gid> {
-    let ids = Command::new("id").arg("-G").arg(user.to_string()).output();
-    let ids = ids.map(|ids| ids.stdout).unwrap_or_default();
-    let ids = String::from_utf8_lossy(&ids);
-    let ids = ids.split_whitespace().filter_map(|id| id.parse().ok());
-    ids.map(Gid::from_raw).collect()
+    let Ok(output) = Command::new("id").arg("-G").arg(user.to_string()).output() else {
+        return Vec::new();
+    };
+
+    String::from_utf8_lossy(&output.stdout)
+        .split_whitespace()
+        .filter_map(|id| id.parse().ok())
+        .map(Gid::from_raw)
+        .collect()
 }

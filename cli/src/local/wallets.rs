@@ -1,4 +1,4 @@
-//! Finds the directories of octez-client and octez-signer on this machine, and reads them.
+//! Finds and reads the Octez wallets on this machine.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,94 +16,94 @@ use zeroize::Zeroizing;
 use super::octez::Program;
 use crate::migrate::octez_baker;
 
-/// The name of the request key in a wallet.
+/// The alias of the key with which a baker authenticates its requests.
 pub(crate) const REQUESTS: &str = "quorate-requests";
 
-/// The beginning of the name of a copy in a wallet.
+/// The name prefix of the backups that `quorate connect` creates inside a wallet.
 pub(crate) const COPY: &str = "before-quorate-";
 
-/// A directory of octez.
+/// The base directory of octez-client, octez-baker or octez-signer.
 #[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Wallet(pub(crate) PathBuf);
 
+/// An entry in one of a wallet's key files.
 #[derive(Deserialize)]
 struct Named<T> {
     name: String,
     value: T,
 }
 
-/// One name in a wallet. A key may have several.
+/// A wallet's name for a key. One key can have several aliases.
 pub(crate) struct Alias {
     pub(crate) name: String,
     pub(crate) key: PublicKeyHash,
     pub(crate) signs: Signs,
 }
 
-/// How a wallet gets the signatures of a name.
+/// How a wallet obtains signatures for an alias.
 #[derive(Eq, PartialEq)]
 pub(crate) enum Signs {
     /// It only knows the address.
     Never,
     /// It has the secret key.
     Itself,
-    /// It asks a signer or a device.
+    /// It uses the remote signer or device at this URI.
     At(String),
 }
 
+impl Signs {
+    fn from_secret_uri(uri: &str) -> Self {
+        if uri.starts_with("unencrypted:") || uri.starts_with("encrypted:") {
+            return Self::Itself;
+        }
+        Self::At(uri.replace("//localhost:", "//127.0.0.1:"))
+    }
+}
+
 impl Wallet {
-    /// Returns those of these programs, of all users, of octez-manager and of TezBake.
+    /// Returns the wallets of `programs`, and any others in the usual locations.
     pub(crate) fn all(programs: &[Program]) -> BTreeSet<Self> {
-        let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let homes = users
-            .lines()
-            .filter_map(|user| user.split(':').nth(5))
-            .map(PathBuf::from)
-            .chain(env::home_dir());
-        let homes = homes.chain(dir_entries(Path::new("/bake-buddy")).map(|dir| dir.join("data")));
-        let names = [
-            ".tezos-client",
-            ".octez-client",
-            ".tezos-signer",
-            ".octez-signer",
-        ];
-        let dirs = homes.flat_map(|home| {
-            dir_entries(&home.join(".local/share/octez")).chain(names.map(|it| home.join(it)))
-        });
-        let dirs = dirs
-            .chain(dir_entries(Path::new("/var/lib/octez")))
-            .filter(|dir| dir.join("public_key_hashs").exists());
-        dirs.chain(programs.iter().filter_map(|it| it.wallet.clone()))
+        usual_locations()
+            .into_iter()
+            .filter(|dir| dir.join("public_key_hashs").exists())
+            .chain(programs.iter().filter_map(|program| program.wallet.clone()))
             .map(Self)
             .collect()
     }
 
-    /// Returns those of this machine.
+    /// Returns every wallet on this machine.
     pub(crate) fn here() -> BTreeSet<Self> {
         Self::all(&Program::all())
     }
 
-    /// Returns the copies that `quorate connect` has made of it.
+    /// Returns the backups that `quorate connect` has made of it.
     pub(crate) fn copies(&self) -> impl Iterator<Item = Self> {
         dir_entries(&self.0)
             .filter(|dir| {
                 dir.file_name()
-                    .is_some_and(|it| it.to_string_lossy().starts_with(COPY))
+                    .is_some_and(|name| name.to_string_lossy().starts_with(COPY))
             })
             .map(Self)
     }
 
+    /// Reads one of the wallet's files, which can contain secret keys.
     pub(crate) fn text(&self, name: &str) -> Option<Zeroizing<String>> {
-        let path = Some(self.0.join(name))
-            .filter(|path| path.is_file() && super::user::check_links(path).is_ok())?;
+        let path = self.0.join(name);
+        if !path.is_file() {
+            return None;
+        }
+
+        super::user::check_links(&path).ok()?;
         input::file(&path, WRITTEN_BYTES_MAX).ok()
     }
 
-    /// Returns the content of a file, which is empty if the file is missing.
+    /// Parses one of the wallet's files. A missing file counts as empty, but an unreadable one
+    /// yields `None`.
     fn json<T: DeserializeOwned + Default>(&self, name: &str) -> Option<T> {
-        match self.0.join(name).try_exists().ok()? {
-            true => serde_json::from_str(&self.text(name)?).ok(),
-            false => Some(T::default()),
+        if !self.0.join(name).try_exists().ok()? {
+            return Some(T::default());
         }
+        serde_json::from_str(&self.text(name)?).ok()
     }
 
     /// Returns the time since its keys last changed.
@@ -118,53 +118,41 @@ impl Wallet {
 
     /// Returns the address of its octez-node.
     pub(crate) fn endpoint(&self) -> Option<String> {
-        Some(
-            self.json::<Value>("config")?
-                .get("endpoint")?
-                .as_str()?
-                .to_owned(),
-        )
+        let config: Value = self.json("config")?;
+        config.get("endpoint")?.as_str().map(str::to_owned)
     }
 
-    /// Returns all names, or `None` if they cannot be read.
+    /// Returns all aliases, or `None` if the wallet can't be read.
     pub(crate) fn aliases(&self) -> Option<Vec<Alias>> {
-        let secrets: Vec<Named<String>> = self.json("secret_keys")?;
-        let secrets = Vec::from_iter(
-            secrets
-                .into_iter()
-                .map(|it| (it.name, Zeroizing::new(it.value))),
-        );
-        let alias = |Named { name, value }: Named<String>| {
-            let signs = match secrets.iter().find(|(other, _)| *other == name) {
-                None => Signs::Never,
-                Some((_, value))
-                    if value.starts_with("unencrypted:") || value.starts_with("encrypted:") =>
-                {
-                    Signs::Itself
-                }
-                Some((_, value)) => Signs::At(value.replace("//localhost:", "//127.0.0.1:")),
+        let secret_uris: Vec<_> = self
+            .json::<Vec<Named<String>>>("secret_keys")?
+            .into_iter()
+            .map(|entry| (entry.name, Zeroizing::new(entry.value)))
+            .collect();
+        let hashes: Vec<Named<String>> = self.json("public_key_hashs")?;
+
+        let mut aliases = Vec::new();
+        for Named { name, value } in hashes {
+            // A newer Octez may support curves that we don't.
+            let Ok(key) = value.parse() else {
+                continue;
             };
-            // A later octez may know more curves.
-            Some(Alias {
-                name,
-                key: value.parse().ok()?,
-                signs,
-            })
-        };
-        Some(
-            self.json::<Vec<_>>("public_key_hashs")?
-                .into_iter()
-                .filter_map(alias)
-                .collect(),
-        )
+            let signs = match secret_uris.iter().find(|(alias, _)| *alias == name) {
+                Some((_, uri)) => Signs::from_secret_uri(uri),
+                None => Signs::Never,
+            };
+            aliases.push(Alias { name, key, signs });
+        }
+        Some(aliases)
     }
 
-    /// Returns the public key of a name. Older versions of octez store only its locator.
+    /// Returns an alias's public key. Older versions of Octez store only an `unencrypted:` URI
+    /// instead of an object.
     pub(crate) fn public_key(&self, name: &str) -> Option<PublicKey> {
         let value = self
             .json::<Vec<Named<Value>>>("public_keys")?
             .into_iter()
-            .find(|it| it.name == name)?
+            .find(|entry| entry.name == name)?
             .value;
         value
             .get("key")
@@ -175,7 +163,7 @@ impl Wallet {
             .ok()
     }
 
-    /// Returns the highest level for which a baker has asked with this wallet and key, on any chain.
+    /// Returns the highest level that this wallet's baker has requested for a key, on any chain.
     pub(crate) fn asked_up_to(&self, key: PublicKeyHash) -> Option<Level> {
         let files = dir_entries(&self.0).filter_map(|path| {
             let name = path.file_name()?.to_str()?;
@@ -183,38 +171,70 @@ impl Wallet {
         });
         files
             .flatten()
-            .filter(|it| it.key == key.to_string())
-            .filter_map(|it| Level::new(it.level.try_into().ok()?))
+            .filter(|watermark| watermark.key == key.to_string())
+            .filter_map(|watermark| Level::new(watermark.level.try_into().ok()?))
             .max()
     }
 
-    /// Returns the name under which it has the secret of a key.
+    /// Returns the alias under which the wallet stores a secret key.
     pub(crate) fn secret_of(&self, key: PublicKeyHash) -> Option<String> {
         self.aliases()?
             .into_iter()
-            .find(|it| it.key == key && it.signs == Signs::Itself)
-            .map(|it| it.name)
+            .find(|alias| alias.key == key && alias.signs == Signs::Itself)
+            .map(|alias| alias.name)
     }
 
-    /// Returns the key that octez's package bakes with, or the one that is called `baker`, or the only one.
+    /// Guesses the baker's key: the one configured for Octez's package, the alias `baker`, or the
+    /// wallet's only key.
     pub(crate) fn baker(&self) -> Option<PublicKeyHash> {
         let defaults = input::file(Path::new("/etc/default/octez-baker"), WRITTEN_BYTES_MAX)
             .unwrap_or_default();
         let name = defaults
             .lines()
             .find_map(|line| line.strip_prefix("BAKER_KEY="))
-            .map(trim);
-        let (name, aliases) = (
-            name.filter(|name| !name.is_empty()).unwrap_or("baker"),
-            self.aliases()?,
-        );
-        let named = aliases
+            .map(trim)
+            .filter(|name| !name.is_empty())
+            .unwrap_or("baker");
+        let aliases = self.aliases()?;
+
+        // The setting is either a public key hash or an alias.
+        if let Ok(key) = name.parse() {
+            return Some(key);
+        }
+        aliases
             .iter()
-            .find(|alias| alias.name == name || aliases.len() == 1);
-        name.parse().ok().or_else(|| named.map(|alias| alias.key))
+            .find(|alias| alias.name == name || aliases.len() == 1)
+            .map(|alias| alias.key)
     }
 }
 
+/// Returns the directories in which Octez, octez-manager and TezBake keep wallets by default.
+fn usual_locations() -> Vec<PathBuf> {
+    const WALLET_NAMES: [&str; 4] = [
+        ".tezos-client",
+        ".octez-client",
+        ".tezos-signer",
+        ".octez-signer",
+    ];
+
+    let accounts = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let homes = accounts
+        .lines()
+        .filter_map(|account| account.split(':').nth(5))
+        .map(PathBuf::from)
+        .chain(env::home_dir())
+        .chain(dir_entries(Path::new("/bake-buddy")).map(|dir| dir.join("data")));
+
+    let mut locations = Vec::new();
+    for home in homes {
+        locations.extend(dir_entries(&home.join(".local/share/octez")));
+        locations.extend(WALLET_NAMES.map(|name| home.join(name)));
+    }
+    locations.extend(dir_entries(Path::new("/var/lib/octez")));
+    locations
+}
+
+/// Lists a directory, ignoring anything that can't be read.
 fn dir_entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir)
         .into_iter()

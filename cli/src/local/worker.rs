@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
-use crate::ui::output;
+use crate::ui::{Progress, output};
 
 /// The hidden subcommand that runs a task.
 pub(crate) const COMMAND: &str = "worker";
@@ -23,7 +23,7 @@ pub(crate) const COMMAND: &str = "worker";
 #[derive(Deserialize, Serialize)]
 pub(crate) enum Task {
     CheckConfig,
-    /// Puts any earlier node aside, and creates one that waits for these members.
+    /// Moves any previous node aside, and creates one that waits for these members.
     CreateNode(Vec<Member>),
     /// Returns the `WatermarkExport` of the stopped node.
     ExportDisk,
@@ -48,6 +48,7 @@ impl Task {
         file: &Path,
         input: &[u8],
     ) -> Result<T> {
+        let _progress = Progress::start(self.description());
         let request = serde_json::to_string(self).map_err(ExitError::failed)?;
         let cannot_run = |error| ExitError::io(format!("cannot run quorate: {error}"));
         let mut child = quorate_command(file, COMMAND)
@@ -68,7 +69,7 @@ impl Task {
         let Ok(result) = serde_json::from_slice::<Result<T, Failure>>(&output.stdout) else {
             let log = String::from_utf8_lossy(&output.stderr);
             let message = format!(
-                "a child process ended without a result ({})\n{log}",
+                "a child process exited without a result ({})\n{log}",
                 output.status
             );
             return Err(ExitError::new(
@@ -82,6 +83,15 @@ impl Task {
                 failure.message,
             )
         })
+    }
+
+    const fn description(&self) -> &'static str {
+        match self {
+            Self::CheckConfig => "Checking the configuration",
+            Self::CreateNode(_) => "Creating the node",
+            Self::ExportDisk => "Reading the high watermarks from disk",
+            Self::ImportKey => "Storing the key",
+        }
     }
 
     /// Reads the task in the child, and leaves its input on standard input.

@@ -1,6 +1,7 @@
 //! Looks for other signers that serve a key, because two signers with the same key can double sign.
 //!
-//! **Invariant:** every command finds signers through [`search`], and only weighs the sightings differently.
+//! **Invariant:** every command finds signers through [`search`], and only weighs the sightings
+//! differently.
 
 mod probe;
 
@@ -19,6 +20,7 @@ use super::machine::Machine;
 use super::octez::Program;
 use super::stopping::stop_command;
 use super::wallets::{Signs, Wallet};
+use crate::ui::Progress;
 
 /// A signer that has, or might have, one of the keys.
 pub(crate) enum Sighting<'a> {
@@ -47,7 +49,8 @@ impl<'a> Sighting<'a> {
 /// The sightings as they matter to a node. Each finding says what is wrong and how to fix it.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// Signers that serve one of the keys to others, and named signers for which that can't be ruled out.
+    /// Signers that serve one of the keys to others, and named signers for which that can't be
+    /// ruled out.
     pub(crate) dangers: Vec<String>,
     /// Listeners that could be signers, but don't report any of the keys.
     pub(crate) doubts: Vec<String>,
@@ -82,14 +85,15 @@ impl LocalNode {
         }
     }
 
-    /// Infers the keys from the configuration and the key files. Opening the database instead would count as a start,
-    /// and so help a restored disk to pass for a current one.
+    /// Infers the keys from the configuration and the key files. Opening the database instead would
+    /// count as a start, and so help a restored disk to pass for a current one.
     pub(crate) fn stopped(config: &Config) -> Self {
         let mut keys = BTreeSet::new();
         keys.extend(secret_files(&config.keystores).map(|(key, _path)| key));
         keys.extend(config.devices().flat_map(|device| &device.keys));
 
-        // Keys in an HSM leave no file. Otherwise, the baker's own key may be a manager key that belongs in another signer.
+        // Keys in an HSM leave no file. Otherwise, the baker's own key may be a manager key that
+        // belongs in another signer.
         let has_hsm = config
             .keystores
             .iter()
@@ -108,8 +112,8 @@ impl LocalNode {
     }
 }
 
-/// Searches the `named` addresses, the signers among `programs`, and the usual signer ports. The signers that the local
-/// node itself uses are left out.
+/// Searches the `named` addresses, the signers among `programs`, and the usual signer ports. The
+/// signers that the local node itself uses are left out.
 pub(crate) async fn search<'a>(
     programs: &'a [Program],
     named: &[OldSigner],
@@ -121,33 +125,25 @@ pub(crate) async fn search<'a>(
         return sightings;
     }
 
-    let signers = Vec::from_iter(active_signers(programs, &node.signers));
-    let owned = signers.iter().flat_map(|signer| {
-        addresses_of(signer)
-            .into_iter()
-            .map(|address| (address, *signer))
-    });
-    let owned = Vec::from_iter(owned);
+    let _progress = Progress::start("Checking for other signers");
+    let signers: Vec<&Program> = active_signers(programs, &node.signers).collect();
+    let mut listeners = Vec::new();
+    for &signer in &signers {
+        for address in addresses_of(signer) {
+            listeners.push((address, signer));
+        }
+    }
 
     let mut candidates = named.to_vec();
-    for address in owned
-        .iter()
-        .map(|(address, _)| address.clone())
-        .chain(usual_addresses(node.listener))
-    {
+    let discovered = listeners.iter().map(|(address, _)| address.clone());
+    for address in discovered.chain(usual_addresses(node.listener)) {
         if !candidates.contains(&address) {
             candidates.push(address);
         }
     }
 
-    let is_sighted = |sightings: &[Sighting<'_>], signer: &Program| {
-        sightings
-            .iter()
-            .filter_map(Sighting::program)
-            .any(|sighted| std::ptr::eq(sighted, signer))
-    };
     for address in candidates {
-        let owner = owned
+        let owner = listeners
             .iter()
             .find(|(known, _)| known.has_same_port_or_path(&address))
             .map(|(_, signer)| *signer);
@@ -155,6 +151,7 @@ pub(crate) async fn search<'a>(
         if !is_named && owner.is_some_and(|signer| is_sighted(&sightings, signer)) {
             continue;
         }
+
         match address.probe(keys, &node.keys).await {
             Ok(Probe::HasKey(key)) => sightings.push(Sighting::Serves(address, key, owner)),
             Ok(Probe::Harmless) => {}
@@ -165,19 +162,27 @@ pub(crate) async fn search<'a>(
         }
     }
 
+    // A signer that didn't serve a key just now can still have one in its wallet.
     for signer in signers {
         if is_sighted(&sightings, signer) {
             continue;
         }
-        sightings.extend(match stored_keys(signer) {
-            Some(stored) => stored
-                .into_iter()
-                .find(|key| keys.contains(key))
-                .map(|key| Sighting::Stores(signer, key)),
-            None => Some(Sighting::Opaque(signer)),
-        });
+        let Some(stored) = stored_keys(signer) else {
+            sightings.push(Sighting::Opaque(signer));
+            continue;
+        };
+        if let Some(key) = stored.into_iter().find(|key| keys.contains(key)) {
+            sightings.push(Sighting::Stores(signer, key));
+        }
     }
     sightings
+}
+
+fn is_sighted(sightings: &[Sighting<'_>], signer: &Program) -> bool {
+    sightings
+        .iter()
+        .filter_map(Sighting::program)
+        .any(|sighted| std::ptr::eq(sighted, signer))
 }
 
 /// Returns the signers that are running or will start again, apart from the local node's `own`.
@@ -227,25 +232,29 @@ impl Scan {
             match sighting {
                 Sighting::Serves(address, key, signer) => dangers.push(still_serving(address, *key, *signer)),
                 Sighting::Unclear(address, reason) if named.contains(address) => dangers.push(format!(
-                    "cannot tell whether the old signer is off: {address} {reason}. Correct the address, or stop that \
-                     signer. If you are sure that it is off, leave out `--old-signer`"
+                    "cannot tell whether the old signer is stopped: {address} {reason}. Correct \
+                     the address or stop that signer. If you are sure that it is stopped, omit \
+                     `--old-signer`"
                 )),
                 Sighting::Unclear(address, reason) => {
                     doubts.push(format!("{address} {reason}; if that is your old signer, stop it"));
                 }
                 Sighting::Listens(address) => doubts.push(format!(
-                    "something listens at {address}, without the key. If that is a signer whose device is unplugged, stop it"
+                    "something is listening at {address} but did not report the key. If it is a \
+                     signer whose device is unplugged, stop it"
                 )),
                 Sighting::Stores(signer, key) => {
                     doubts.push(format!("the signer {} has {key}, and has not been stopped permanently", signer.name()));
                 }
                 // It may only be hiding the key behind TLS or authentication.
                 Sighting::Opaque(signer) if signer.pid.is_some() => doubts.push(format!(
-                    "the signer {} is running, but did not report the key; if that is your old signer, stop it",
+                    "the signer {} is running, but did not report the key; if that is your old \
+                     signer, stop it",
                     signer.name()
                 )),
                 Sighting::Opaque(signer) => doubts.push(format!(
-                    "the signer {} will start again; if that is your old signer, see `quorate connect --show`",
+                    "the signer {} will start again; if that is your old signer, see \
+                     `quorate connect --show`",
                     signer.name()
                 )),
             }
@@ -254,7 +263,8 @@ impl Scan {
     }
 }
 
-/// Returns where a running signer listens. Signatory's address isn't on its command line, so we look at its sockets.
+/// Returns where a running signer listens. Signatory's address isn't on its command line, so we
+/// look at its sockets.
 fn addresses_of(signer: &Program) -> Vec<OldSigner> {
     let Some(pid) = signer.pid else {
         return Vec::new();
@@ -274,8 +284,8 @@ fn still_serving(address: &OldSigner, key: PublicKeyHash, signer: Option<&Progra
         None => ", then".to_owned(),
     };
     format!(
-        "another signer at {address} still answers with {key}, and two signers with one key can sign two blocks. \
-         Stop it permanently{how} try again"
+        "another signer at {address} is still serving {key}. Two signers with the same key can \
+         double sign and get you slashed. Stop it permanently{how} try again"
     )
 }
 
@@ -313,7 +323,8 @@ mod tests {
 
     const BAKER: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
-    /// Returns the keys of a stopped node that has one key file, plus the keystores in `extra_settings`.
+    /// Returns the keys of a stopped node that has one key file, plus the keystores in
+    /// `extra_settings`.
     fn keys_of_stopped_node(extra_settings: &str) -> Vec<String> {
         let dir = tempfile::tempdir().unwrap();
         let keys = dir.path().join("data/keys");
@@ -321,7 +332,8 @@ mod tests {
         File::create(keys.join(NO_KEY)).unwrap();
 
         let settings = format!(
-            "data_dir = 'data'\nbaker = '{BAKER}'\noctez_node = 'http://127.0.0.1:8732'\npeers.listen = '127.0.0.1:7101'\n\
+            "data_dir = 'data'\nbaker = '{BAKER}'\noctez_node = 'http://127.0.0.1:8732'\n\
+             peers.listen = '127.0.0.1:7101'\n\
              [[keystore]]\nbackend = 'file'\npassword_file = 'password'\n{extra_settings}"
         );
         let config = Config::parse(&settings, &dir.path().join("node.toml")).unwrap();
@@ -336,7 +348,8 @@ mod tests {
     fn a_stopped_node_counts_the_baker_key_only_if_an_hsm_could_hold_it_r42() {
         assert_eq!(keys_of_stopped_node(""), [NO_KEY]);
 
-        let hsm = "[[keystore]]\nbackend = 'pkcs11'\nmodule = '/lib/hsm.so'\ntoken = 'baker'\npin_file = 'pin'";
+        let hsm = "[[keystore]]\nbackend = 'pkcs11'\nmodule = '/lib/hsm.so'\n\
+                   token = 'baker'\npin_file = 'pin'";
         assert!(keys_of_stopped_node(hsm).contains(&BAKER.to_owned()));
     }
 }

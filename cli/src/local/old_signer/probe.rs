@@ -19,32 +19,33 @@ use tokio::time::timeout;
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum OldSigner {
-    /// A port. People mix up HTTP and octez-signer's socket protocol, so it is asked in both.
+    /// A TCP port. HTTP and octez-signer's socket protocol are easy to confuse, so we try both.
     Port(Url),
     /// `unix:PATH`, the socket protocol on this machine.
     Unix(PathBuf),
 }
 
-/// Longer than a signer takes that waits for its device.
+/// Long enough for a signer that has to query a hardware device.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// More than a public key or an error has.
+/// Large enough for any public key or error message.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// The hash of zeros, whose key no signer has.
+/// The all-zero public key hash, for which no signer can have a key.
 pub(crate) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
 
 impl FromStr for OldSigner {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The address in the baker's wallet ends with the key.
+        // Accept a URI copied from the baker's wallet, which ends with the key.
         let text = text.trim_end_matches('/');
         let base = match text.rsplit_once(['/', '=']) {
             Some((base, key)) if key.parse::<PublicKeyHash>().is_ok() => base,
             Some(_) | None => text,
         };
         let base = base.trim_end_matches("?pkh").trim_end_matches("/keys");
+
         if let Some(path) = base.strip_prefix("unix:") {
             return input::path(path).map(Self::Unix);
         }
@@ -59,7 +60,7 @@ impl FromStr for OldSigner {
 }
 
 impl fmt::Display for OldSigner {
-    /// Writes `HOST:PORT`. The rest of a URL may have a password.
+    /// Writes only `HOST:PORT`, because the rest of a URL can contain a password.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Port(url) => {
@@ -73,62 +74,72 @@ impl fmt::Display for OldSigner {
 
 /// What was found at one address.
 pub(super) enum Probe {
-    /// Nothing, or this cluster.
+    /// Nothing is listening, or the listener appears to be our own cluster.
     Harmless,
     HasKey(PublicKeyHash),
     LacksKeys,
 }
 
 impl OldSigner {
-    /// Returns whether both have the same port or path. A machine has several names.
+    /// Ignores the host, because the local machine goes by several names.
     pub(super) fn has_same_port_or_path(&self, other: &Self) -> bool {
         self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()
     }
 
-    /// Finds out whether this signer has one of the keys. The error says why that is unclear.
+    /// Finds out whether this signer has one of the keys. If that can't be determined, the error
+    /// completes a sentence that starts with the address.
     pub(super) async fn probe(
         &self,
         keys: &[PublicKeyHash],
         enrolled: &[PublicKeyHash],
     ) -> Result<Probe, String> {
-        let silent = |_elapsed| "does not answer".to_owned();
-        if !timeout(PROBE_TIMEOUT, self.listens())
+        let timed_out = |_elapsed| "is not responding".to_owned();
+        let is_listening = timeout(PROBE_TIMEOUT, self.is_listening())
             .await
-            .map_err(silent)??
-        {
+            .map_err(timed_out)??;
+        if !is_listening {
             return Ok(Probe::Harmless);
         }
+
         for key in keys {
-            let has = timeout(PROBE_TIMEOUT, self.has(*key))
+            let has_key = timeout(PROBE_TIMEOUT, self.has_key(*key))
                 .await
-                .map_err(silent)?;
-            // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
-            // cluster looks the same.
-            if has.ok_or("does not say which keys it has")?
-                && !(enrolled.contains(key) && self.is_quorate().await)
-            {
+                .map_err(timed_out)?
+                .ok_or("did not report which keys it has")?;
+            if !has_key {
+                continue;
+            }
+
+            // Our own cluster serves the public keys of disabled keys too, and may have taken over
+            // the old signer's port. We can't tell it from another Quorate cluster here.
+            let is_own_cluster = enrolled.contains(key) && self.is_quorate().await;
+            if !is_own_cluster {
                 return Ok(Probe::HasKey(*key));
             }
         }
-        Ok(if self.is_quorate().await {
-            Probe::Harmless
-        } else {
-            Probe::LacksKeys
-        })
+
+        if self.is_quorate().await {
+            return Ok(Probe::Harmless);
+        }
+        Ok(Probe::LacksKeys)
     }
 
-    async fn listens(&self) -> Result<bool, String> {
+    async fn is_listening(&self) -> Result<bool, String> {
         let unreachable = |error| format!("cannot be reached ({error})");
         let (connected, is_local) = match self {
             Self::Port(_) => {
-                let addresses = lookup_host(self.to_string()).await.map_err(unreachable)?;
-                let addresses: Vec<_> = addresses.collect();
-                // A machine without IPv6 has several errors for `[::1]`.
+                let addresses: Vec<_> = lookup_host(self.to_string())
+                    .await
+                    .map_err(unreachable)?
+                    .collect();
+                // Any error on loopback counts as a closed port, because without IPv6, connecting
+                // to `[::1]` can fail in several ways.
                 let is_local = addresses.iter().all(|address| address.ip().is_loopback());
                 (TcpStream::connect(&*addresses).await.map(drop), is_local)
             }
             Self::Unix(path) => (UnixStream::connect(path).await.map(drop), false),
         };
+
         let closed = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
         match connected {
             Ok(()) => Ok(true),
@@ -137,49 +148,54 @@ impl OldSigner {
         }
     }
 
-    /// Returns whether the signer has this key, or `None` without a clear answer.
-    async fn has(&self, key: PublicKeyHash) -> Option<bool> {
+    /// Returns whether the signer has this key, or `None` without a clear response.
+    async fn has_key(&self, key: PublicKeyHash) -> Option<bool> {
         let url = match self {
             Self::Port(url) => url,
             Self::Unix(path) => {
                 return ask_socket(UnixStream::connect(path).await.ok()?, key).await;
             }
         };
+
+        // Try both protocols at once, because a signer may never reply to the wrong one.
         let socket =
             async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
         tokio::select! {
             Some((status, body)) = ask_http(url, key) => match status.as_u16() {
                 200 => Some(body.contains("public_key")),
-                // octez-signer answers 500 for an unknown key, and a proxy 502 or 503 for a stopped signer.
+                // octez-signer answers 500 for an unknown key, and a proxy 502 or 503 for a stopped
+                // signer.
                 404 | 500..=503 => Some(false),
                 _ => None,
             },
-            Some(has) = socket => Some(has),
+            Some(has_key) = socket => Some(has_key),
             else => None,
         }
     }
 
-    /// Recognizes Quorate by its error for an unknown key, which passes every load balancer.
+    /// Recognizes Quorate by its error for an unknown key, which any load balancer passes through.
     async fn is_quorate(&self) -> bool {
         let Self::Port(url) = self else { return false };
-        let answer = ask_http(url, NO_KEY).await;
-        answer.is_some_and(|(_, body)| body.contains(node::request::reply::UNKNOWN_KEY_MARK))
+        let response = ask_http(url, NO_KEY).await;
+        response.is_some_and(|(_, body)| body.contains(node::request::reply::UNKNOWN_KEY_MARK))
     }
 }
 
 /// Asks for a public key over HTTP.
 async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, String)> {
-    // The answer can only refuse an enrollment, so any certificate will do.
+    // Accept any certificate, because the response is used only to refuse an enrollment.
     let http = http_client::https_builder()
         .danger_accept_invalid_certs(true)
         .redirect(Policy::none())
         .timeout(PROBE_TIMEOUT)
         .build()
         .ok()?;
+
     let base = url.as_str().trim_end_matches('/');
-    let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
-    let status = answer.status();
-    let body = Limited::new(reqwest::Body::from(answer), RESPONSE_BYTES_MAX)
+    let response = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
+
+    let status = response.status();
+    let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES_MAX)
         .collect()
         .await
         .ok()?
@@ -187,13 +203,13 @@ async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, Stri
     Some((status, String::from_utf8_lossy(&body).into_owned()))
 }
 
-/// Asks for a public key in octez's socket protocol.
+/// Asks for a public key in Octez's socket protocol.
 async fn ask_socket(
     signer: impl AsyncRead + AsyncWrite + Unpin,
     key: PublicKeyHash,
 ) -> Option<bool> {
     match ask_public_key(signer, key).await {
         Err(WireError::Silent(_)) => None,
-        answer => Some(answer.is_ok()),
+        response => Some(response.is_ok()),
     }
 }

@@ -1,7 +1,11 @@
-//! Reads the files of another signer on this machine.
+//! Locates and reads another signer's watermark files, which [`crate::migrate`] then parses.
+//!
+//! A recently modified file is refused, because its signer may still be running and signing above
+//! the watermarks that we would import.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use node::input::{self, EXPORT_BYTES_MAX};
 use tezos::printed::shell;
@@ -11,241 +15,266 @@ use crate::migrate::all;
 use crate::migrate::octez::{FILES, kind_of};
 use crate::migrate::octez_baker::chain_of;
 
-/// How long a file must not have changed. A signer that runs writes several times a minute.
+/// How long a file must have been unchanged. An active signer writes several times a minute.
 const IDLE_TIME_MIN: Duration = Duration::from_secs(60);
 
-/// What writes the files of a signer.
+/// How messages refer to the program that wrote a signer's files.
 pub(crate) const SIGNER: &str = "the old signer";
 
-/// The content of a file.
 #[derive(Clone, Debug)]
 pub(crate) struct SignerFile {
-    /// Its path, for messages.
+    /// The path, for use in messages.
     pub(crate) name: String,
-    /// Its content.
     pub(crate) text: String,
-    changed: SystemTime,
+    modified: SystemTime,
 }
 
 impl SignerFile {
-    /// Reads an exported file, or one that another signer wrote.
+    /// Reads a JSON file, without checking whether it's still in use.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
         let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
-        std::fs::metadata(path).map_err(unreadable)?;
+        fs::metadata(path).map_err(unreadable)?;
+
         let text = input::file(path, EXPORT_BYTES_MAX)?;
-        let json = input::json(&text).map_err(|what| format!("{name}: {what}"))?;
-        // After reading, to notice a change meanwhile.
-        let changed = std::fs::metadata(path)
+        let json = input::json(&text).map_err(|error| format!("{name}: {error}"))?;
+
+        // Get the time after reading, so that we notice a concurrent write.
+        let modified = fs::metadata(path)
             .and_then(|metadata| metadata.modified())
             .map_err(unreadable)?;
         Ok(Self {
             text: json.to_owned(),
-            changed,
+            modified,
             name,
         })
     }
 
-    /// Returns how many seconds ago it was changed.
+    /// Returns the number of seconds since the file was modified.
     pub(crate) fn age_s(&self, now: SystemTime) -> u64 {
-        now.duration_since(self.changed)
+        now.duration_since(self.modified)
             .unwrap_or_default()
             .as_secs()
     }
 
-    /// Checks that its program, the old signer or the baker, no longer writes this file.
+    /// Checks that `program`, the old signer or the baker, has stopped writing to the file.
     pub(crate) fn check_not_in_use(self, program: &str, now: SystemTime) -> Result<Self, String> {
         let name = &self.name;
-        let changed = match now.duration_since(self.changed) {
+        let problem = match now.duration_since(self.modified) {
             Ok(age) if age >= IDLE_TIME_MIN => return Ok(self),
-            Ok(age) => format!("{} seconds ago", age.as_secs()),
-            Err(_) => "in the future, by this machine's clock".to_owned(),
+            Ok(age) => format!(
+                "changed {} seconds ago, so {program} may still be running. Stop it",
+                age.as_secs()
+            ),
+            Err(_) => format!(
+                "its modification time is in the future, so {program} may still be running. Stop \
+                 it, run `touch {}`",
+                shell(name)
+            ),
         };
-        let touch = match now < self.changed {
-            true => format!("run `touch {}`, ", shell(name)),
-            false => String::new(),
-        };
+
         Err(format!(
-            "{name}: changed {changed}, so {program} may still run. Stop it, {touch}wait a minute, and try again. A copy \
-             must be made after it has stopped"
+            "{name}: {problem}, wait a minute, and try again. If you use a copy of the file, make \
+             it after {program} has stopped"
         ))
     }
 }
 
-/// Returns the time, to compare it with that of a file.
+/// Returns the wall-clock time, for comparison with modification times.
 #[expect(
     clippy::disallowed_methods,
-    reason = "it may refuse a file of a signer that still runs, and allows nothing"
+    reason = "the time can cause a file to be refused, but never authorizes a signature"
 )]
 pub(crate) fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// Reads octez-signer's files: a base directory, or one file.
+/// Reads octez-signer's watermarks, given its base directory or a single file.
 pub(crate) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, SignerFile)>, String> {
-    let no_watermarks = |what: &str| format!("{}: {what}", path.display());
     if path.is_file() {
-        let name = path.file_name().and_then(|name| name.to_str());
-        let kind = name.and_then(kind_of).ok_or_else(|| {
-            no_watermarks(
-                "is not one of octez-signer's *_high_watermarks; use a file with its original name",
-            )
-        })?;
+        let Some(kind) = path.file_name().and_then(|name| kind_of(name.to_str()?)) else {
+            return Err(format!(
+                "{} is not one of octez-signer's *_high_watermarks files; keep the original file \
+                 name, because it identifies the message type",
+                path.display()
+            ));
+        };
         return read_all([(kind, path.to_owned())], SIGNER, now);
     }
-    let there = FILES.iter().filter(|(name, _)| exists(&path.join(name)));
-    let there: Vec<(&str, Kind)> = there.copied().collect();
-    // Octez v23 renamed two files and left the old ones. Beside a new name, an old file without its
-    // successor is outdated, so its kind counts as missing.
-    let renamed = there.iter().any(|(name, _)| is_renamed(name));
-    let has_newer = |kind: Kind| {
-        let newer = |(name, of): &(&str, Kind)| *of == kind && !is_old(name);
-        there.iter().any(newer)
-    };
-    let files: Vec<_> = there
-        .iter()
-        .filter(|(name, kind)| !renamed || !is_old(name) || has_newer(*kind))
-        .map(|(name, kind)| (*kind, path.join(name)))
-        .collect();
     if !exists(path) {
-        return Err(no_watermarks("does not exist"));
+        return Err(format!("{} does not exist", path.display()));
     }
+
+    let files = octez_files(path);
     if files.is_empty() {
-        return Err(no_watermarks(
-            "has no *_high_watermarks; use octez-signer's base directory (its --base-dir, by default ~/.tezos-signer). \
-             If octez-signer ran without --check-high-watermark, it has none: use those of the baker, \
-             `--watermarks octez-baker:~tezos/.tezos-client`, or `--head http://127.0.0.1:8732`",
+        return Err(format!(
+            "{} has no *_high_watermarks files; use octez-signer's --base-dir (by default \
+             ~/.tezos-signer). If octez-signer ran without --check-high-watermark, it kept no \
+             watermarks, so use `--watermarks octez-baker:~tezos/.tezos-client` or \
+             `--head http://127.0.0.1:8732` instead",
+            path.display()
         ));
     }
     read_all(files, SIGNER, now)
 }
 
-/// Reads octez-baker's files: the directory of its wallet, or one file.
+fn octez_files(dir: &Path) -> Vec<(Kind, PathBuf)> {
+    let mut files: Vec<(&str, Kind)> = FILES
+        .into_iter()
+        .filter(|(name, _)| exists(&dir.join(name)))
+        .collect();
+
+    // Octez v23 switched from "endorsement" to "attestation" in two file names, and left the old
+    // files behind. Once a signer has been upgraded, an old file is stale and can't stand in for
+    // its successor, so we treat that message type as missing.
+    let was_upgraded = files.iter().any(|(name, _)| name.contains("attestation"));
+    if was_upgraded {
+        let current_kinds: Vec<Kind> = files
+            .iter()
+            .filter(|(name, _)| !name.contains("endorsement"))
+            .map(|(_, kind)| *kind)
+            .collect();
+        files.retain(|(_, kind)| current_kinds.contains(kind));
+    }
+
+    files
+        .into_iter()
+        .map(|(name, kind)| (kind, dir.join(name)))
+        .collect()
+}
+
+/// Reads octez-baker's watermarks, given its base directory or a single file.
 pub(crate) fn of_octez_baker(
     path: &Path,
     now: SystemTime,
 ) -> Result<Vec<(ChainId, SignerFile)>, String> {
-    let paths = match path.is_file() {
-        true => vec![path.to_owned()],
-        false => listed(path)?,
+    let paths = if path.is_file() {
+        vec![path.to_owned()]
+    } else {
+        listed(path)?
     };
-    let files = paths.into_iter().filter_map(|path| {
-        let chain = chain_of(path.file_name()?.to_str()?)?;
-        Some((chain, path))
-    });
-    let files: Vec<_> = files.collect();
+    let files: Vec<_> = paths
+        .into_iter()
+        .filter_map(|path| {
+            let chain = chain_of(path.file_name()?.to_str()?)?;
+            Some((chain, path))
+        })
+        .collect();
+
     if files.is_empty() {
         return Err(format!(
-            "{}: found no file with a name such as NetXdQprcVkpa_highwatermarks; use the wallet of octez-baker (its --base-dir, by default \
-             ~/.tezos-client of its user)",
+            "{}: found no file with a name such as NetXdQprcVkpa_highwatermarks; use \
+             octez-baker's --base-dir (by default .tezos-client in its user's home directory)",
             path.display()
         ));
     }
     read_all(files, "the baker", now)
 }
 
-/// Reads the files of a table that was exported into a directory.
+/// Reads a DynamoDB table that was exported to a directory.
 pub(crate) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
-    // AWS puts a list of the files beside them.
+    // An export to S3 keeps the rows in `data`, and adds manifests and marker files.
     let data = path.join("data");
     let mut paths = listed(if data.is_dir() { &data } else { path })?;
     paths.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         path.is_file() && !name.starts_with("manifest") && !name.starts_with('_')
     });
-    match paths.is_empty() {
-        true => Err(format!("{}: has no exported files", path.display())),
-        false => all(paths.iter().map(|path| SignerFile::read(path))),
+
+    if paths.is_empty() {
+        return Err(format!("{} has no exported files", path.display()));
     }
+    all(paths.iter().map(|path| SignerFile::read(path)))
 }
 
-/// Returns whether a path exists, also as a broken link. Only a file that is certainly absent may be
-/// ignored.
-pub(crate) fn exists(path: &Path) -> bool {
-    let looked = path.symlink_metadata();
-    !looked.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
-}
-
-/// Returns whether only octez-signer before v23 writes this name.
-fn is_old(name: &str) -> bool {
-    name.contains("endorsement")
-}
-
-/// Returns whether only octez-signer since v23 writes this name.
-fn is_renamed(name: &str) -> bool {
-    name.contains("attestation")
-}
-
-/// Reads Signatory's files: a base directory, its `watermark_v2`, or one file.
+/// Reads Signatory's watermarks, given its base directory, its `watermark_v2` or a single file.
 pub(crate) fn of_signatory(
     path: &Path,
     now: SystemTime,
 ) -> Result<Vec<(ChainId, SignerFile)>, String> {
-    let no_watermarks = |path: &Path, what: &str| format!("{}: {what}", path.display());
-    let has = |name: &str| path.join(name).is_dir();
-    let paths = match path.is_file() {
-        true => vec![path.to_owned()],
-        false if has("watermark_v2") => listed(&path.join("watermark_v2"))?,
-        false if has("watermark_v1") || has("watermark") => {
-            return Err(no_watermarks(
-                path,
-                "has high watermarks only in an old format; start a current version of Signatory once to convert them, \
-                 then stop it",
-            ));
-        }
-        false => listed(path)?,
-    };
-    let json = paths
-        .into_iter()
-        .filter(|path| path.extension().is_some_and(|ending| ending == "json"));
     let mut files = Vec::new();
-    for path in json {
-        let chain = path
+    for file in signatory_candidates(path)? {
+        if file.extension().is_none_or(|extension| extension != "json") {
+            continue;
+        }
+        let Some(chain) = file
             .file_stem()
-            .and_then(|name| name.to_str())
-            .and_then(|name| name.parse::<ChainId>().ok());
-        let chain = chain.ok_or_else(|| {
-            no_watermarks(
-                &path,
-                "is not named after a chain, like NetXdQprcVkpaWU.json",
-            )
-        })?;
-        files.push((chain, path));
+            .and_then(|stem| stem.to_str()?.parse().ok())
+        else {
+            return Err(format!(
+                "{} is not named after a chain, like NetXdQprcVkpaWU.json",
+                file.display()
+            ));
+        };
+        files.push((chain, file));
     }
+
     if files.is_empty() {
-        return Err(no_watermarks(
-            path,
-            "has no watermark_v2 with a file for each chain; use Signatory's base_dir. If its watermark backend is aws, \
-             export its DynamoDB table and use `dynamodb:PATH`",
+        return Err(format!(
+            "{} has no watermark_v2 directory with a file for each chain; use Signatory's \
+             base_dir. If its watermark backend is `aws`, export the DynamoDB table and use \
+             `dynamodb:PATH`",
+            path.display()
         ));
     }
     read_all(files, SIGNER, now)
 }
 
+fn signatory_candidates(path: &Path) -> Result<Vec<PathBuf>, String> {
+    if path.is_file() {
+        return Ok(vec![path.to_owned()]);
+    }
+
+    let current = path.join("watermark_v2");
+    if current.is_dir() {
+        return listed(&current);
+    }
+    if path.join("watermark_v1").is_dir() || path.join("watermark").is_dir() {
+        return Err(format!(
+            "{} has high watermarks only in an old format; start a current version of Signatory \
+             once to convert them, then stop it",
+            path.display()
+        ));
+    }
+    listed(path)
+}
+
+/// Returns `false` only if a path is definitely absent. A broken link or an inaccessible file could
+/// be hiding watermarks, so it must not be skipped.
+pub(crate) fn exists(path: &Path) -> bool {
+    match path.symlink_metadata() {
+        Ok(_) => true,
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
 /// Returns the sorted paths in a directory.
-pub(crate) fn listed(directory: &Path) -> Result<Vec<std::path::PathBuf>, String> {
-    let failed = |error: std::io::Error| {
+pub(crate) fn listed(directory: &Path) -> Result<Vec<PathBuf>, String> {
+    let cannot_list = |error: io::Error| {
         format!(
             "{}: cannot be listed: {}",
             directory.display(),
             input::with_advice(&error)
         )
     };
-    let entries = std::fs::read_dir(directory).map_err(failed)?;
-    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    let mut paths: Vec<_> = paths.collect::<Result<_, _>>().map_err(failed)?;
+
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory).map_err(cannot_list)? {
+        paths.push(entry.map_err(cannot_list)?.path());
+    }
     paths.sort();
     Ok(paths)
 }
 
+/// Reads files that must no longer be in use, keeping the label that comes with each path.
 fn read_all<T>(
-    files: impl IntoIterator<Item = (T, std::path::PathBuf)>,
+    files: impl IntoIterator<Item = (T, PathBuf)>,
     program: &str,
     now: SystemTime,
 ) -> Result<Vec<(T, SignerFile)>, String> {
-    all(files.into_iter().map(|(what, path)| {
+    all(files.into_iter().map(|(label, path)| {
         let file = SignerFile::read(&path)?.check_not_in_use(program, now)?;
-        Ok((what, file))
+        Ok((label, file))
     }))
 }
 

@@ -1,3 +1,5 @@
+//! Tests which watermark files are read, and which are refused.
+
 use std::fs::{self, File};
 
 use super::*;
@@ -5,9 +7,9 @@ use super::*;
 const WATERMARKS: &str = r#"{ "NetXdQprcVkpaWU": {} }"#;
 
 /// Writes a file that was last changed `age` seconds before `now`.
-fn put(path: &Path, text: &str, now: SystemTime, age: u64) {
+fn write_aged(path: &Path, text: &str, now: SystemTime, age: u64) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
-    #[expect(clippy::disallowed_methods, reason = "a test needs no power cut")]
+    #[expect(clippy::disallowed_methods, reason = "test files needn't be durable")]
     fs::write(path, text).unwrap();
     let changed = now.checked_sub(Duration::from_secs(age)).unwrap();
     File::options()
@@ -18,39 +20,48 @@ fn put(path: &Path, text: &str, now: SystemTime, age: u64) {
         .unwrap();
 }
 
-fn words<T: std::fmt::Debug>(read: Result<Vec<T>, String>) -> String {
-    read.unwrap_err()
-}
-
 /// R42. If a file still changes, its signer is running. Two running signers could sign two
 /// different blocks.
 #[test]
 fn a_file_that_changed_in_the_last_minute_is_refused_r42() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, now) = (directory.path().join("block_high_watermarks"), now());
-    put(&file, WATERMARKS, now, 61);
+    let file = directory.path().join("block_high_watermarks");
+    let now = now();
+
+    write_aged(&file, WATERMARKS, now, 61);
     assert_eq!(of_octez(directory.path(), now).unwrap().len(), 1);
-    put(&file, WATERMARKS, now, 59);
-    let said = words(of_octez(directory.path(), now));
-    assert!(said.contains("the old signer may still run"), "{said}");
-    assert!(said.contains("block_high_watermarks"), "{said}");
+
+    write_aged(&file, WATERMARKS, now, 59);
+    let error = of_octez(directory.path(), now).unwrap_err();
+    assert!(
+        error.contains("the old signer may still be running"),
+        "{error}"
+    );
+    assert!(error.contains("block_high_watermarks"), "{error}");
+
     let signatory = directory.path().join("watermark_v2/NetXdQprcVkpaWU.json");
-    put(&signatory, "{}", now, 3);
-    let said = words(of_signatory(directory.path(), now));
-    assert!(said.contains("changed 3 seconds ago"), "{said}");
+    write_aged(&signatory, "{}", now, 3);
+    let error = of_signatory(directory.path(), now).unwrap_err();
+    assert!(error.contains("changed 3 seconds ago"), "{error}");
 }
 
 #[test]
 fn a_file_from_the_future_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, now) = (directory.path().join("block_high_watermarks"), now());
-    put(
+    let file = directory.path().join("block_high_watermarks");
+    let now = now();
+
+    write_aged(
         &file,
         WATERMARKS,
         now.checked_add(Duration::from_secs(900)).unwrap(),
         0,
     );
-    assert!(words(of_octez(directory.path(), now)).contains("run `touch "));
+    assert!(
+        of_octez(directory.path(), now)
+            .unwrap_err()
+            .contains("run `touch ")
+    );
 }
 
 #[test]
@@ -58,9 +69,12 @@ fn all_files_that_changed_are_listed() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
     for (name, _) in FILES {
-        put(&directory.path().join(name), WATERMARKS, now, 5);
+        write_aged(&directory.path().join(name), WATERMARKS, now, 5);
     }
-    assert_eq!(words(of_octez(directory.path(), now)).lines().count(), 5);
+    assert_eq!(
+        of_octez(directory.path(), now).unwrap_err().lines().count(),
+        5
+    );
 }
 
 #[test]
@@ -68,20 +82,21 @@ fn a_directory_or_one_file_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
     let file = directory.path().join("endorsement_high_watermarks");
-    put(&file, WATERMARKS, now, 90);
-    let [(kind, of_directory)] = &of_octez(directory.path(), now).unwrap()[..] else {
-        panic!("one file");
+    write_aged(&file, WATERMARKS, now, 90);
+    let [(kind, found)] = &of_octez(directory.path(), now).unwrap()[..] else {
+        panic!("expected one file");
     };
     assert_eq!(
-        (*kind, of_directory.text.as_str()),
+        (*kind, found.text.as_str()),
         (Kind::Attestation, WATERMARKS)
     );
     assert_eq!(of_octez(&file, now).unwrap().len(), 1);
+
     let file = directory.path().join("watermark_v2/NetXdQprcVkpaWU.json");
-    put(&file, "{}", now, 90);
+    write_aged(&file, "{}", now, 90);
     for path in [directory.path(), file.parent().unwrap(), &file] {
         let [(chain, _)] = &of_signatory(path, now).unwrap()[..] else {
-            panic!("one file");
+            panic!("expected one file");
         };
         assert_eq!(*chain, ChainId::MAINNET);
     }
@@ -91,12 +106,21 @@ fn a_directory_or_one_file_can_be_read() {
 fn a_directory_without_watermarks_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
-    let said = words(of_octez(directory.path(), now));
-    assert!(said.contains("has no *_high_watermarks"), "{said}");
-    assert!(words(of_signatory(directory.path(), now)).contains("has no watermark_v2"));
+    let error = of_octez(directory.path(), now).unwrap_err();
+    assert!(error.contains("has no *_high_watermarks"), "{error}");
+    assert!(
+        of_signatory(directory.path(), now)
+            .unwrap_err()
+            .contains("has no watermark_v2")
+    );
+
     let gone = directory.path().join("gone");
-    assert!(words(of_octez(&gone, now)).contains("gone"));
-    assert!(words(of_signatory(&gone, now)).contains("cannot be listed"));
+    assert!(of_octez(&gone, now).unwrap_err().contains("gone"));
+    assert!(
+        of_signatory(&gone, now)
+            .unwrap_err()
+            .contains("cannot be listed")
+    );
 }
 
 /// A current version of Signatory converts these files itself.
@@ -104,16 +128,16 @@ fn a_directory_without_watermarks_is_refused() {
 fn old_formats_of_signatory_are_refused() {
     for older in ["watermark", "watermark_v1"] {
         let directory = tempfile::tempdir().unwrap();
-        put(
+        write_aged(
             &directory.path().join(older).join("NetXdQprcVkpaWU.json"),
             "{}",
             now(),
             90,
         );
-        let said = words(of_signatory(directory.path(), now()));
+        let error = of_signatory(directory.path(), now()).unwrap_err();
         assert!(
-            said.contains("start a current version of Signatory once"),
-            "{said}"
+            error.contains("start a current version of Signatory once"),
+            "{error}"
         );
     }
 }
@@ -123,18 +147,19 @@ fn old_formats_of_signatory_are_refused() {
 fn a_file_with_another_name_is_not_read() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("secret_keys");
-    put(
+    write_aged(
         &file,
         r#"[{"name": "baker", "value": "unencrypted:edsk"}]"#,
         now(),
         90,
     );
-    for said in [
-        words(of_octez(&file, now())),
-        words(of_signatory(&file, now())),
+
+    for error in [
+        of_octez(&file, now()).unwrap_err(),
+        of_signatory(&file, now()).unwrap_err(),
     ] {
-        assert!(!said.contains("edsk"), "{said}");
-        assert!(said.contains("secret_keys"), "{said}");
+        assert!(!error.contains("edsk"), "{error}");
+        assert!(error.contains("secret_keys"), "{error}");
     }
 }
 
@@ -143,7 +168,7 @@ fn a_file_with_another_name_is_not_read() {
 fn a_broken_link_is_refused_r42() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
-    put(
+    write_aged(
         &directory.path().join("block_high_watermarks"),
         WATERMARKS,
         now,
@@ -151,8 +176,8 @@ fn a_broken_link_is_refused_r42() {
     );
     let link = directory.path().join("attestation_high_watermarks");
     std::os::unix::fs::symlink("/nowhere/attestation_high_watermarks", &link).unwrap();
-    let said = words(of_octez(directory.path(), now));
-    assert!(said.contains("attestation_high_watermarks"), "{said}");
+    let error = of_octez(directory.path(), now).unwrap_err();
+    assert!(error.contains("attestation_high_watermarks"), "{error}");
 }
 
 /// R42. Octez v23 renamed two files but kept the old ones, whose watermarks are out of date.
@@ -164,17 +189,19 @@ fn an_old_file_does_not_replace_a_missing_new_one_r42() {
         let read = of_octez(directory.path(), now).unwrap();
         read.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>()
     };
+
     let older = [
         "block_high_watermarks",
         "preendorsement_high_watermarks",
         "endorsement_high_watermarks",
     ];
     for name in older {
-        put(&directory.path().join(name), WATERMARKS, now, 61);
+        write_aged(&directory.path().join(name), WATERMARKS, now, 61);
     }
-    assert_eq!(kinds().len(), 3, "from before v23, whole");
+    assert_eq!(kinds().len(), 3, "a complete set from before v23");
+
     let newer = directory.path().join("preattestation_high_watermarks");
-    put(&newer, WATERMARKS, now, 61);
+    write_aged(&newer, WATERMARKS, now, 61);
     let read = kinds();
     assert!(!read.contains(&Kind::Attestation), "{read:?}");
     assert_eq!(read.len(), 3, "{read:?}");
