@@ -1,5 +1,7 @@
-//! The program `quorate`: its command line, and the operator's tools. The signer itself is the crate `node`,
-//! which imports nothing from here.
+//! The `quorate` executable: its command line and the operator's tools.
+//!
+//! Start reading at [`commands`]. The signer daemon lives in the `node` crate, which doesn't depend
+//! on this one. Some modules are public only so that the end-to-end and fault tests can use them.
 
 mod activation;
 mod baker_host;
@@ -12,5 +14,5 @@ mod operations;
 pub mod recovery;
 pub mod ui;
 
-/// The result of anything that can end a command.
+/// A result whose error carries the message and exit code of a failed command.
 pub type Result<T, E = node::exit::ExitError> = std::result::Result<T, E>;

@@ -1,7 +1,7 @@
 //! The command line. Each command parses its arguments, calls operations and prints the result.
 //!
-//! **Invariant:** no password and no secret key is ever an argument, because every user of the
-//! machine can read arguments in `/proc` (R32). The code of an invitation is one; see `docs/threats.md`.
+//! **Invariant:** passwords and secret keys are never passed as arguments, because any local user
+//! can read those in `/proc` (R32). The invitation code is an exception; see `docs/threats.md`.
 
 mod check;
 mod cluster;
@@ -30,22 +30,24 @@ mod reference;
 mod tests;
 
 use std::env;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use node::config::CONFIG;
-use node::exit::Exit;
+use node::exit::{Exit, ExitError};
 use node::{input, keys};
 
 use self::shared::path;
 use crate::ui::{output, prompt};
 
-/// Remote signer for Tezos bakers that runs on three nodes
+/// A highly available remote signer for Tezos bakers
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, propagate_version = true, after_long_help = include_str!("help.txt"))]
+#[command(name = "quorate", version, propagate_version = true)]
+#[command(after_long_help = include_str!("help.txt"))]
 pub struct Cli {
-    /// Configuration file of the node
+    /// Path to the node's configuration file
     #[arg(
         long,
         short,
@@ -63,8 +65,8 @@ pub struct Cli {
 enum Command {
     /// Set up the first node, resume an interrupted setup, or change a node's address or settings
     ///
-    /// On a node without a quorum, this helps you find the cause. If the other nodes are lost for good, it offers the
-    /// same disaster recovery as `quorate recover`.
+    /// On a node without a quorum, this helps you find the cause. If the other nodes are lost for
+    /// good, it offers the same disaster recovery as `quorate recover`.
     Setup(Box<setup::SetupArgs>),
     /// Set up another machine, with the line that `setup` or `invite` has printed
     Join(join::JoinArgs),
@@ -79,24 +81,26 @@ enum Command {
     Check(check::CheckArgs),
     /// Start a new cluster after most or all nodes are lost for good
     ///
-    /// Recovery is the last resort: if the old nodes or another signer are still running, you can double sign. Run
-    /// `quorate check` first to rule out other causes. Then run this command on the surviving node, or with `--backup`
-    /// on one new machine if none has survived.
+    /// Recovery is the last resort: if the old nodes or another signer are still running, you can
+    /// double sign. Run `quorate check` first to rule out other causes. Then run this command on
+    /// the surviving node, or with `--backup` on one new machine if none has survived.
     Recover(Box<recover::RecoverArgs>),
     /// Delete a node that was removed or signs with no key, and its secret keys
     Erase(erase::EraseArgs),
-    /// Run a three-node test cluster on this machine and show what it does
     Dev(dev::DevArgs),
     /// Create this node's data directory and key, and print its address and fingerprint
     Init(init::InitArgs),
-    /// Run this node
+    /// Run the signer in the foreground
+    ///
+    /// The systemd service runs this command for you. Use it directly in a container or under
+    /// another supervisor, after creating the node with `quorate init`.
     Node,
     /// Show the status of this node
     Status(shared::args::Json),
     /// Create a cluster, show its nodes, and replace them
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Create keys, and set what they may sign
+    /// Manage keys, keystores and signing policies
     #[command(subcommand)]
     Key(Box<key::Command>),
     /// Export or raise high watermarks
@@ -105,12 +109,14 @@ enum Command {
     /// Check the configuration
     #[command(subcommand)]
     Config(config::Command),
-    /// An earlier name of `quorate key apply`
+    /// Legacy name for `quorate key apply`
     #[command(hide = true)]
     Apply(key::apply::ApplyArgs),
-    /// Write the manual pages and shell completions for a package to a directory
+    /// Generate the man pages and shell completions in a directory
     #[command(hide = true)]
-    PackageFiles { dir: PathBuf },
+    PackageFiles {
+        dir: PathBuf,
+    },
     /// Run a task as the node's user for the command that started this process
     #[command(name = crate::local::worker::COMMAND, hide = true)]
     Worker,
@@ -119,39 +125,41 @@ enum Command {
     Pkcs11Module,
 }
 
-/// Runs the command in the arguments of this process.
+impl Command {
+    /// Returns whether the command is a dialog, whose errors are paragraphs of advice rather than
+    /// lists of independent problems.
+    const fn is_guided(&self) -> bool {
+        matches!(
+            self,
+            Self::Setup(_)
+                | Self::Recover(_)
+                | Self::Join(_)
+                | Self::Invite(_)
+                | Self::Connect(_)
+                | Self::Drill(_)
+                | Self::Erase(_)
+        )
+    }
+}
+
+/// Parses the process's arguments and runs the command.
 pub fn main() -> ExitCode {
     let arguments = pasted::clean_arguments(env::args_os());
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
-        Err(error) if error.use_stderr() => {
-            output::note(error.to_string().trim_end());
-            pasted::report_invisible_characters(&arguments);
+        Err(error) => return print_usage(&error, &arguments),
+    };
+
+    for argument in arguments.iter().filter_map(|argument| argument.to_str()) {
+        if let Err(error) = input::check_not_secret(argument) {
+            output::error(&format!("invalid argument: {error}"));
             return ExitCode::from(Exit::Config.code());
         }
-        Err(help) => {
-            help.print().ok();
-            return ExitCode::SUCCESS;
-        }
-    };
-    let mut texts = arguments.iter().filter_map(|argument| argument.to_str());
-    if let Err(error) = texts.try_for_each(input::check_not_secret) {
-        output::error(&format!("an argument is wrong: {error}"));
-        return ExitCode::from(Exit::Config.code());
     }
-    // Their errors are paragraphs, with commands to copy.
-    let is_guided = matches!(
-        cli.command,
-        Command::Setup(_)
-            | Command::Recover(_)
-            | Command::Join(_)
-            | Command::Invite(_)
-            | Command::Connect(_)
-            | Command::Drill(_)
-            | Command::Erase(_)
-    );
+
+    let is_guided = cli.command.is_guided();
     let file = &cli.config;
-    let done = match cli.command {
+    let result = match cli.command {
         Command::Setup(args) => args.run(file),
         Command::Recover(args) => args.run(file),
         Command::Join(args) => args.run(file),
@@ -175,17 +183,32 @@ pub fn main() -> ExitCode {
     };
     prompt::finish();
 
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            for (index, line) in failure.what.lines().enumerate() {
-                if is_guided && index > 0 {
-                    output::paragraph(line);
-                } else {
-                    output::error(line);
-                }
-            }
-            ExitCode::from(failure.exit.code())
+    if let Err(error) = result {
+        print_error(&error, is_guided);
+        return ExitCode::from(error.exit.code());
+    }
+    ExitCode::SUCCESS
+}
+
+/// Prints a usage error, or the help or version, which clap also reports as errors.
+fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    if !error.use_stderr() {
+        error.print().ok();
+        return ExitCode::SUCCESS;
+    }
+
+    // The message quotes the offending argument, so it must pass through our redaction.
+    output::note(error.to_string().trim_end());
+    pasted::report_invisible_characters(arguments);
+    ExitCode::from(Exit::Config.code())
+}
+
+fn print_error(error: &ExitError, is_guided: bool) {
+    for (index, line) in error.what.lines().enumerate() {
+        if is_guided && index > 0 {
+            output::paragraph(line);
+        } else {
+            output::error(line);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the arguments as the person who typed or pasted them meant them.
+//! Cleans up arguments that were pasted from a web page, a chat or a script written on Windows.
 
 use std::ffi::OsString;
 
@@ -7,40 +7,44 @@ use tezos::typed::{is_hidden, trim};
 
 use crate::ui::output;
 
-/// Returns the arguments without hidden characters, spaces and quotes around them, and with each member of a
-/// cluster as a separate one.
-pub(super) fn clean_arguments(typed: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    typed.into_iter().flat_map(argument).collect()
+/// Strips whitespace, quotes and invisible characters from both ends of each argument, and splits
+/// lists of cluster members into separate arguments.
+pub(super) fn clean_arguments(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    arguments.into_iter().flat_map(clean).collect()
 }
 
-fn argument(typed: OsString) -> Vec<OsString> {
-    let Some(text) = typed.to_str() else {
-        return vec![typed];
+fn clean(argument: OsString) -> Vec<OsString> {
+    let Some(text) = argument.to_str() else {
+        return vec![argument];
     };
     if text.contains("#sha256:") && !text.starts_with('-') {
-        // A shell passes on `"$MEMBERS"` as one argument, and people write commas or semicolons between them.
-        let members = text
-            .split([' ', ',', ';', '\t', '\r', '\n'])
-            .map(|member| trim(member.trim_end_matches('.')));
-        return members
-            .filter(|member| !member.is_empty())
-            .map(OsString::from)
-            .collect();
+        return split_members(text);
     }
-    let meant = match text.split_once('=') {
+
+    let cleaned = match text.split_once('=') {
         Some((option, value)) if option.starts_with("--") => format!("{option}={}", trim(value)),
         Some(_) | None => trim(text).to_owned(),
     };
-    vec![meant.into()]
+    vec![cleaned.into()]
 }
 
-/// Names the arguments that have a hidden character, which the error of a wrong argument does not show.
+/// A quoted `"$MEMBERS"` arrives as a single argument, and may be punctuated like a sentence.
+fn split_members(list: &str) -> Vec<OsString> {
+    list.split([' ', ',', ';', '\t', '\r', '\n'])
+        .map(|member| trim(member.trim_end_matches('.')))
+        .filter(|member| !member.is_empty())
+        .map(OsString::from)
+        .collect()
+}
+
+/// Explains a usage error about an argument that looks correct on the screen.
 pub(super) fn report_invisible_characters(arguments: &[OsString]) {
-    let texts = arguments.iter().filter_map(|argument| argument.to_str());
-    for text in texts.filter(|text| text.contains(is_hidden)) {
-        output::error(&format!(
-            "no terminal shows a character in {}; type this again",
-            line(text)
-        ));
+    for text in arguments.iter().filter_map(|argument| argument.to_str()) {
+        if text.contains(is_hidden) {
+            output::error(&format!(
+                "{} contains an invisible character; type it instead of pasting it",
+                line(text)
+            ));
+        }
     }
 }

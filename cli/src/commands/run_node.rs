@@ -1,4 +1,4 @@
-//! `quorate node`: runs this node.
+//! `quorate node`: runs the signer daemon.
 
 use std::path::Path;
 
@@ -11,11 +11,13 @@ use crate::local::machine::EXIT_CODE;
 use crate::local::user;
 
 pub(super) fn run(file: &Path) -> Result<()> {
-    // An error in the configuration comes from the node itself. Another owner can be that of a directory
-    // whose volume comes late, so systemd tries again.
+    // If the configuration is invalid, the node reports that itself. A wrong owner can mean that
+    // the data volume isn't mounted yet, so use an exit code that systemd retries.
     if let Ok(config) = Config::load(file) {
         user::become_owner(&config).map_err(|error| ExitError::io(error.what))?;
     }
+
+    // Log the exit code, so that `quorate check` can find it on a machine without systemd.
     run::node(file).map_err(|error| {
         ExitError::new(
             error.exit,

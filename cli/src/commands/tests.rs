@@ -1,3 +1,5 @@
+//! Tests argument parsing, and its compatibility with released versions.
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -6,7 +8,7 @@ use test_kit::releases::releases;
 
 use super::*;
 
-fn reads(line: &str) -> bool {
+fn parses(line: &str) -> bool {
     Cli::try_parse_from(line.split(' ')).is_ok()
 }
 
@@ -19,6 +21,7 @@ fn the_command_line_is_valid() {
 fn every_command_is_accepted() {
     let member = format!("n1:7101#sha256:{}", "0a".repeat(32));
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
     for line in [
         "quorate dev --demo".to_owned(),
         "quorate init --config a.toml".to_owned(),
@@ -45,7 +48,8 @@ fn every_command_is_accepted() {
             "quorate key enroll {key} --chain NetXdQprcVkpaWU=7 --watermarks NetXdQprcVkpaWU=6/2"
         ),
         format!(
-            "quorate key enroll {key} --watermarks octez:/a --watermarks signatory:b --watermarks dynamodb:c.json"
+            "quorate key enroll {key} --watermarks octez:/a --watermarks signatory:b \
+             --watermarks dynamodb:c.json"
         ),
         "quorate watermarks export".to_owned(),
         format!("quorate watermarks export {key} --format octez --out a --include-enabled"),
@@ -62,13 +66,14 @@ fn every_command_is_accepted() {
         "quorate config check".to_owned(),
         "quorate status".to_owned(),
     ] {
-        assert!(reads(&line), "{line}");
+        assert!(parses(&line), "{line}");
     }
 }
 
 #[test]
 fn invalid_arguments_are_refused() {
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
     for line in [
         "quorate cluster bootstrap n1:7101".to_owned(),
         "quorate key generate rsa".to_owned(),
@@ -83,14 +88,14 @@ fn invalid_arguments_are_refused() {
         "quorate watermarks export --format octez".to_owned(),
         "quorate node --password x".to_owned(),
     ] {
-        assert!(!reads(&line), "{line}");
+        assert!(!parses(&line), "{line}");
     }
 }
 
 /// R32. An argument may name a file with a secret, but must not be a secret.
 #[test]
 fn no_argument_is_a_secret_r32() {
-    fn names(command: &clap::Command, found: &mut Vec<String>) {
+    fn collect_argument_ids(command: &clap::Command, found: &mut Vec<String>) {
         found.extend(
             command
                 .get_arguments()
@@ -98,45 +103,56 @@ fn no_argument_is_a_secret_r32() {
         );
         command
             .get_subcommands()
-            .for_each(|command| names(command, found));
+            .for_each(|command| collect_argument_ids(command, found));
     }
+
     let mut found = Vec::new();
-    names(&Cli::command(), &mut found);
+    collect_argument_ids(&Cli::command(), &mut found);
     assert!(found.len() > 30, "{found:?}");
-    let secret = |name: &&String| {
+
+    let sounds_secret = |name: &&String| {
         ["secret", "password", "pin", "passphrase"]
             .iter()
             .any(|word| name.contains(word))
     };
-    let named: BTreeSet<&str> = found.iter().filter(secret).map(String::as_str).collect();
+    let named: BTreeSet<&str> = found
+        .iter()
+        .filter(sounds_secret)
+        .map(String::as_str)
+        .collect();
     let harmless = BTreeSet::from(["password_file", "secret_key_file", "ask_password"]);
-    assert_eq!(named, harmless, "a path and a yes or no");
+    assert_eq!(named, harmless, "only paths and flags can refer to secrets");
 }
 
-/// Lists every command and option, with their other names: `quorate key enroll --ballot`.
-fn surface(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
+/// Lists every command and option, including aliases, in the form `quorate key enroll --ballot`.
+fn collect_interface(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
     found.insert(path.to_owned());
     for argument in command.get_arguments() {
-        let others = argument.get_all_aliases().unwrap_or_default();
-        let names = argument.get_long().into_iter().chain(others);
+        let aliases = argument.get_all_aliases().unwrap_or_default();
+        let names = argument.get_long().into_iter().chain(aliases);
         found.extend(names.map(|name| format!("{path} --{name}")));
     }
+
     for command in command.get_subcommands() {
         let names = std::iter::once(command.get_name()).chain(command.get_all_aliases());
-        names.for_each(|name| surface(command, &format!("{path} {name}"), found));
+        for name in names {
+            collect_interface(command, &format!("{path} {name}"), found);
+        }
     }
 }
 
-/// The folders of `tests/released` never change. `make released` writes that of a new version.
+/// The folders of `tests/released` never change. `make released` adds one for a new version.
 #[test]
 fn every_released_command_and_option_exists_r34() {
     let mut found = BTreeSet::new();
-    surface(&Cli::command(), "quorate", &mut found);
+    collect_interface(&Cli::command(), "quorate", &mut found);
+
     for release in releases() {
         let text = std::fs::read_to_string(release.join("commands.txt")).unwrap_or_default();
         let missing: Vec<&str> = text.lines().filter(|line| !found.contains(*line)).collect();
         assert!(missing.is_empty(), "{} had {missing:#?}", release.display());
     }
+
     if let Some(folder) = env::var_os("QUORATE_RELEASED") {
         let text: String = found.iter().map(|line| format!("{line}\n")).collect();
         let file = Path::new(&folder).join("commands.txt");
@@ -146,32 +162,34 @@ fn every_released_command_and_option_exists_r34() {
 
 #[test]
 fn the_keys_file_of_every_released_version_is_read_r34() {
-    let files = releases()
+    let keys: Vec<_> = releases()
         .into_iter()
         .map(|release| release.join("keys.toml"))
-        .filter(|file| file.exists());
-    let texts = files.map(|file| std::fs::read_to_string(file).unwrap());
-    let keys: Vec<_> = texts
+        .filter(|file| file.exists())
+        .map(|file| std::fs::read_to_string(file).unwrap())
         .map(|text| crate::keys_file::parse(&text).unwrap())
         .collect();
-    // Each has the same keys, in its own words.
+
+    // Every file describes the same keys, in its own version's syntax.
     assert!(
         keys.len() >= 2 && keys.iter().all(|other| *other == keys[0]),
         "{keys:?}"
     );
 }
 
-/// Arguments arrive with what surrounded them on a web page, in a script from Windows or in another terminal.
+/// Copying from a web page, a Windows script or another terminal picks up surrounding characters.
 #[test]
 fn pasted_arguments_parse_like_clean_ones() {
-    let (key, chain) = ("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", "NetXdQprcVkpaWU=7");
+    let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+    let chain = "NetXdQprcVkpaWU=7";
     let member = |id: u8| format!("n{id}:7101#sha256:{}", hex::encode([id; 32]));
     let clean = |words: &[&str]| format!("{:?}", Cli::try_parse_from(words).unwrap());
     let pasted = |words: &[String]| {
-        let words = words.iter().map(std::ffi::OsString::from);
+        let words = words.iter().map(OsString::from);
         let cli = Cli::try_parse_from(pasted::clean_arguments(words));
         format!("{:?}", cli.unwrap_or_else(|error| panic!("{error}")))
     };
+
     for words in [
         &[
             "quorate", "key", "enroll", key, "--chain", chain, "--role", "baker",
@@ -216,6 +234,7 @@ fn pasted_arguments_parse_like_clean_ones() {
             assert_eq!(pasted(&around.collect::<Vec<_>>()), clean(words));
         }
     }
+
     let members = [member(1), member(2), member(3)];
     let bootstrap = ["quorate", "cluster", "bootstrap"];
     let expected = clean(&[&bootstrap[..], &members.each_ref().map(String::as_str)].concat());
@@ -236,6 +255,7 @@ fn every_path_expands_a_tilde_and_rejects_shell_variables() {
         .output();
     let home = String::from_utf8(shell.unwrap().stdout).unwrap();
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
     for line in [
         "status --config=",
         "dev --dir=",
@@ -262,7 +282,7 @@ fn every_path_expands_a_tilde_and_rejects_shell_variables() {
     }
 }
 
-/// The lists in `tests/released` have options, but not their values.
+/// The lists in `tests/released` record options, but not their values.
 #[test]
 fn legacy_value_names_are_accepted_r34() {
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
@@ -272,10 +292,11 @@ fn legacy_value_names_are_accepted_r34() {
         "--import tacoinfra:a",
     ] {
         assert!(
-            reads(&format!("quorate key enrol {key} {option}")),
+            parses(&format!("quorate key enrol {key} {option}")),
             "{option}"
         );
     }
+
     for name in ["Unknown", "Mains", "Battery", "LowBattery"] {
         let power = serde_json::from_value::<rules::member::Power>(name.into());
         assert_eq!(format!("{:?}", power.unwrap()), name);

@@ -1,4 +1,4 @@
-//! Paths on the command line.
+//! Parses path arguments.
 
 use std::path::PathBuf;
 
@@ -7,12 +7,17 @@ use node::input::argument;
 
 use crate::local::user::check_links;
 
-/// Returns the parser for an argument that is a path.
+/// Returns a parser that expands `~`, and rejects unexpanded shell variables and links that root
+/// must not follow.
 pub(crate) fn parser() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|typed| {
-        let path = typed.to_str().map(argument).unwrap_or(Ok(typed))?;
-        check_links(&path)
-            .map(|()| path)
-            .map_err(|error| error.what)
-    })
+    PathBufValueParser::new().try_map(parse)
+}
+
+fn parse(raw: PathBuf) -> Result<PathBuf, String> {
+    let path = match raw.to_str() {
+        Some(text) => argument(text)?,
+        None => raw,
+    };
+    check_links(&path).map_err(|error| error.what)?;
+    Ok(path)
 }
