@@ -29,8 +29,8 @@ for node in n1 n2 n3; do
 done
 on n1 key list | grep -q enabled || on n1 key enroll $key --any-chain-from "$(date +%s)" --yes
 
-echo 'Grafana: http://localhost:3000, node 1: http://localhost:7201'
-echo 'In the directory deploy, `docker compose stop n1` stops a node, and `docker compose down --volumes` deletes everything.'
+echo 'Grafana: http://localhost:3000, status page: http://localhost:7201'
+echo 'From deploy/, run `docker compose stop n1` to test failover, or `docker compose down --volumes` to delete everything.'
 hash=$(printf 'b5%.0s' $(seq 32))
 while sleep 1; do
 	level=$(date +%s)

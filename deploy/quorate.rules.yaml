@@ -20,14 +20,18 @@ groups:
         labels: { severity: page }
         annotations:
           summary: Quorate has no leader and cannot sign
-          description: No majority of the nodes is connected. Run `quorate cluster status` on each node.
+          description: >-
+            The cluster has lost quorum, or Prometheus cannot reach any node. Run `quorate status`
+            on each node.
 
       - alert: QuorateOtherSigner
         expr: max by (job, key) (quorate_other_signer_level) > 0
         labels: { severity: page }
         annotations:
-          summary: Another signer uses {{ $labels.key }}, so Quorate has disabled it
-          description: Find that signer and switch it off permanently. `quorate cluster status` shows the proof, and how to continue.
+          summary: Another signer is using {{ $labels.key }}, so Quorate has disabled the key
+          description: >-
+            Two signers can double sign and get you slashed. Find the other signer and stop it
+            permanently. Run `quorate status` for the evidence and next steps.
 
       - alert: QuorateRival
         # Look back 10 minutes so that a competing cluster that connects intermittently fires the
@@ -35,23 +39,29 @@ groups:
         expr: max by (job) (max_over_time(quorate_rivals[10m])) > 0
         labels: { severity: page }
         annotations:
-          summary: Another cluster says that it has your key
-          description: If both sign, you get slashed. `quorate cluster status` names its address, and says what to do.
+          summary: A competing cluster reports that it holds your key
+          description: >-
+            If both clusters sign, you can be slashed. Run `quorate status` for the other cluster's
+            address and next steps.
 
       - alert: QuorateDenounced
         expr: max by (job, key) (quorate_denunciations) > 0
         labels: { severity: page }
         annotations:
-          summary: The baker of {{ $labels.key }} was denounced for signing twice
-          description: Each further double signature costs more of your stake. Find the other signer now, and switch it off.
+          summary: The baker using {{ $labels.key }} was denounced for double signing
+          description: >-
+            Each further double signature costs more of your stake. Find the other signer and stop
+            it now.
 
       - alert: QuorateDeactivated
         # Requires `octez_node` in node.toml.
         expr: max by (job) (quorate_problem{code="deactivated"}) == 1
         labels: { severity: page }
         annotations:
-          summary: The chain has deactivated your baker
-          description: It gets no rights until you register it again. `quorate cluster status` has the command.
+          summary: Your baker has been deactivated
+          description: >-
+            It receives no new rights until you register it again. Run `quorate status` for the
+            command.
 
       - alert: QuorateSignsNothing
         # The 2-minute window detects a busy baker's outage within a minute, and the 30-minute
@@ -72,8 +82,10 @@ groups:
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: Quorate signs nothing, and your baker loses rewards
-          description: Your baker sends requests and gets no signature. `quorate cluster status` says why, and what to do.
+          summary: Quorate is not signing, and your baker is losing rewards
+          description: >-
+            Your baker's requests are failing or being refused. Run `quorate status` for the cause
+            and the fix.
 
       - alert: QuorateBakerStopped
         # Fires when fewer keys are signing than in the previous hour, judging by their attestation
@@ -94,10 +106,10 @@ groups:
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: Your baker has asked for no signature for five minutes
+          summary: Your baker has not requested a signature for five minutes
           description: >-
-            Quorate is ready to sign. Check that the baker and its node are running, and that your load balancer has the addresses of
-            the nodes.
+            Quorate is ready to sign. Check that the baker and its octez-node are running, and that
+            the load balancer has the current node addresses.
 
       - alert: QuorateMissesAttestations
         # Requires `octez_node` in node.toml. The delay lets more specific alerts fire first, and
@@ -112,39 +124,51 @@ groups:
         for: 3m
         labels: { severity: page }
         annotations:
-          summary: The chain counts the attestations of {{ $labels.key }} as missed
-          description: Your baker is off, does not reach Quorate, or is too late. `quorate cluster status` shows what was signed.
+          summary: The chain reports missed attestations for {{ $labels.key }}
+          description: >-
+            Your baker is down, cannot reach Quorate, or is attesting too late. Run `quorate status`
+            to see what was signed.
 
       - alert: QuorateConflict
         expr: sum by (job, key) (increase(quorate_conflicts_total[5m])) > 0
         labels: { severity: page }
         annotations:
-          summary: Quorate refused a second message of {{ $labels.key }} for one level and round
+          summary: Quorate refused to double sign with {{ $labels.key }}
           description: >-
-            Your baker has restarted, or a second one lacks a separate request key. With a shared key, a hacked node could sign both.
-            `quorate cluster status` shows the address, and says what to do.
+            It received two different messages for the same level and round. Either your baker
+            restarted, or a second baker is running without its own authorized key. With a threshold
+            key, a compromised node could sign both. Run `quorate status` for the sender's address
+            and next steps.
 
       - alert: QuorateOldNodes
         expr: max by (job) (quorate_old_nodes) > 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: Old nodes of the lost cluster can come back and sign
-          description: Two clusters with the same key get you slashed. `quorate cluster status` names the old nodes and says what to do.
+          summary: Nodes from before the recovery could return and sign
+          description: >-
+            Two clusters with the same key can get you slashed. Run `quorate status` for the list of
+            old nodes and next steps.
 
       - alert: QuorateCertificateEnds
         expr: quorate_https_certificate_seconds_left < 86400
         labels: { severity: page }
         annotations: &certificate
-          summary: The HTTPS certificate of {{ $labels.instance }} ends in {{ humanizeDuration $value }}
-          description: Your baker cannot connect when it has ended. Renew the file in `signer.tls`.
+          summary: >-
+            The HTTPS certificate for {{ $labels.instance }} expires in
+            {{ humanizeDuration $value }}
+          description: >-
+            Your baker cannot connect once it expires. Renew the certificate configured in
+            `signer.tls`.
 
       - alert: QuorateUnknownMessage
         expr: sum by (job) (increase(quorate_refusals_total{reason="malformed"}[10m])) > 2
         labels: { severity: page }
         annotations:
-          summary: Quorate gets messages that it cannot read
-          description: If a new protocol has just been activated, install the newest version of Quorate. See docs/protocols.md.
+          summary: Quorate is receiving messages that it cannot decode
+          description: >-
+            If a new protocol was just activated, upgrade to the latest version of Quorate. See
+            docs/protocols.md.
 
       - alert: QuorateBakerSilent
         expr: |
@@ -154,26 +178,32 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: The baker with the request key {{ $labels.baker }} is {{ $value }} levels behind your other one
-          description: Start it before the next cycle begins. If it has a nonce, you lose that cycle's rewards for attestations.
+          summary: >-
+            The baker with authorized key {{ $labels.baker }} is {{ $value }} levels behind your
+            other baker
+          description: >-
+            Bring it back before the next cycle begins. If it holds an unrevealed nonce, you will
+            lose that cycle's attestation rewards.
 
       - alert: QuorateNewProtocol
         # Requires `octez_node` in node.toml.
         expr: max by (job) (quorate_problem{code="new_protocol"}) == 1
         labels: { severity: ticket }
         annotations:
-          summary: The chain is adopting a protocol that this version of Quorate does not know
-          description: Install a new version before it starts. `quorate cluster status` says when that is.
+          summary: The chain is adopting a protocol that this version of Quorate does not recognize
+          description: >-
+            Upgrade Quorate before the protocol activates. Run `quorate status` to see when that
+            will be.
 
       - alert: QuoratePeerNotTrusted
         expr: max by (job, peer) (quorate_raft_peer_untrusted) == 1
         for: 10s
         labels: { severity: ticket }
         annotations:
-          summary: The other nodes do not trust node {{ $labels.peer }}
+          summary: Node {{ $labels.peer }} is not trusted by its peers
           description: >-
-            Its disk was restored or copied, or it differs from the others. They sign without it. Run `quorate cluster status` for the
-            reason, and replace the node.
+            Its disk was restored or cloned, or its state has diverged. The other nodes continue
+            without it. Run `quorate status` for the reason, then replace the node.
 
       - alert: QuorateCertificateEnds
         expr: quorate_https_certificate_seconds_left < 14 * 86400 and quorate_https_certificate_seconds_left >= 86400
@@ -186,8 +216,10 @@ groups:
         for: 3m
         labels: { severity: ticket }
         annotations:
-          summary: If one more node fails, Quorate cannot sign
-          description: A node is down, stores nothing, cannot be reached or lacks a key. `quorate cluster status` names it. Restart no other node.
+          summary: "Fault tolerance: 0 nodes. Another failure could stop signing"
+          description: >-
+            A node is down, unreachable, unable to write to disk or missing a key. Run
+            `quorate status` to see which, and do not restart any other node until it has recovered.
 
       - alert: QuorateNodeDown
         # If all nodes can reach each other, the scrape target is probably out of date, and
@@ -196,17 +228,19 @@ groups:
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: Node {{ $labels.instance }} does not respond
-          description: Run `systemctl status quorate` there. It shows why the node stopped, and what to do.
+          summary: Node {{ $labels.instance }} is not responding
+          description: >-
+            Run `systemctl status quorate` on that host to see why it stopped and how to fix it.
 
       - alert: QuorateNotMonitored
         expr: up{job=~".*quorate.*"} == 0 and on (job) max by (job) (quorate_raft_silent_peers) == 0
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: Prometheus does not reach {{ $labels.instance }}, but all nodes are running
+          summary: Prometheus cannot reach {{ $labels.instance }}, but all nodes are running
           description: >-
-            If you replaced this node or changed its address, correct the targets of Prometheus. Otherwise, check that port 7201 is open.
+            If you replaced this node or changed its address, update the Prometheus scrape targets.
+            Otherwise, check that port 7201 is open.
 
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0 and quorate_draining == 0
@@ -214,7 +248,8 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Node {{ $labels.instance }} is running, but cannot serve requests
-          description: Run `curl http://{{ $labels.instance }}/readyz`. It names the check that fails.
+          description: >-
+            Run `curl http://{{ $labels.instance }}/readyz` to see which check is failing.
 
       - alert: QuorateKeyMissing
         expr: quorate_keys_usable < quorate_keys_enabled unless quorate_votes_only == 1
@@ -222,8 +257,10 @@ groups:
         for: 15s
         labels: { severity: ticket }
         annotations:
-          summary: Node {{ $labels.instance }} cannot sign with all keys
-          description: If the others fail, these keys stop signing. Run `quorate key check`.
+          summary: Node {{ $labels.instance }} cannot sign with one or more keys
+          description: >-
+            It cannot take over for those keys if another node fails. Run `quorate key check` for
+            details.
 
       - alert: QuorateManyElections
         expr: max by (job) (changes(quorate_raft_term[15m])) >= 4
@@ -231,7 +268,9 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Quorate elected a new leader {{ $value }} times in 15 minutes
-          description: A disk, a machine or the network is too slow. `quorate cluster status` shows the time of the last fsync.
+          description: >-
+            A disk, a host or the network is too slow. Run `quorate status` to look for the cause,
+            and compare `quorate_raft_last_fsync_seconds` across the nodes.
 
       - alert: QuorateSlow
         # The threshold grows with network latency. A forwarded request takes three round trips, a
@@ -242,9 +281,10 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: One signature in a hundred takes longer than {{ $value | humanizeDuration }}
+          summary: The 99th percentile signing latency is {{ $value | humanizeDuration }}
           description: >-
-            `quorate_stage_duration_seconds` shows which part is slow: "commit" is the disks and the network, "sign" is the HSM.
+            Check `quorate_stage_duration_seconds` to find the slow stage. "commit" covers the disks
+            and network, and "sign" covers the HSM.
 
       - alert: QuorateFailures
         # QuorateNoLeader already covers the excluded reasons.
@@ -252,8 +292,9 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Requests fail: {{ $labels.reason }}"
-          description: Quorate neither signed nor refused them. The log of the leader has the reason.
+          summary: "Signing requests are failing: {{ $labels.reason }}"
+          description: >-
+            Quorate could neither sign nor refuse them. Check the leader's log for the cause.
 
       - alert: QuorateNotAsked
         # Requires `octez_node` in node.toml. On Mainnet, 300 levels take half an hour.
@@ -263,24 +304,27 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: The chain continues, but your baker has asked for no signature for 300 levels
-          description: Check that the baker is running and uses the address of Quorate or its load balancer.
+          summary: The chain has advanced 300 levels without a signing request from your baker
+          description: Check that the baker is running and points to Quorate or its load balancer.
 
       - alert: QuorateWitnessBlind
         expr: max by (job) (quorate_witness_blind) == 1
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: Quorate would not see another signer with your key
-          description: Its octez-node does not answer, or has no mempool. `quorate cluster status` says which.
+          summary: The chain monitor cannot detect other signers using your key
+          description: >-
+            The configured octez-node is not responding or has no mempool. Run `quorate status` for
+            details.
 
       - alert: QuorateDiskAlmostFull
         expr: quorate_disk_almost_full == 1
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: The disk of node {{ $labels.instance }} has less than 1 GiB left
-          description: Make room before the node stops. It no longer leads when the disk is full.
+          summary: Node {{ $labels.instance }} has less than 1 GiB of free disk space
+          description: >-
+            Free up space before the node stops. A node with a full disk cannot be the leader.
 
       - alert: QuorateNoBackup
         expr: min by (job) (quorate_backup_age_seconds) > 2 * 86400
@@ -291,23 +335,28 @@ groups:
             {{ if gt $value 1e9 }}There is no backup of the watermarks{{ else }}The last backup of the watermarks is
             {{ humanizeDuration $value }} old{{ end }}
           description: >-
-            Run `systemctl status quorate-backup.timer`. If most of the nodes were lost, you would need a backup.
+            Run `systemctl status quorate-backup.timer` to check the daily backup. You may need a
+            backup to recover if you permanently lose quorum.
 
       - alert: QuorateOnBattery
         expr: quorate_power_on_battery == 1
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: Node {{ $labels.instance }} runs on a battery
-          description: Another node leads, if one has mains power. When the battery is empty, this node stops.
+          summary: Node {{ $labels.instance }} is running on battery power
+          description: >-
+            Leadership moves to a node on mains power, if there is one. Restore power before the
+            battery runs out.
 
       - alert: QuoratePowerUnknown
         expr: quorate_power_unknown == 1
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: Node {{ $labels.instance }} cannot read its power supply
-          description: Its log has the reason. Check the UPS and the setting `power` in node.toml.
+          summary: Node {{ $labels.instance }} cannot read its power status
+          description: >-
+            See the node's log for the cause, and check the UPS and the `power` setting in
+            node.toml.
 
       - alert: QuorateClockWrong
         # A node with a wrong clock sees every peer as skewed, so only use measurements from nodes
@@ -320,20 +369,24 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: The clock of node {{ $labels.peer }} is wrong by {{ $value | humanizeDuration }}
-          description: Run `timedatectl` there. A leader whose clock is wrong by many minutes may refuse new levels.
+          summary: The clock on node {{ $labels.peer }} is off by {{ $value | humanizeDuration }}
+          description: >-
+            Run `timedatectl` on that host to check time synchronization. A leader whose clock is
+            off by many minutes may refuse new levels.
 
       - alert: QuorateVersionsDiffer
         expr: count by (job) (count by (job, version) (quorate_build_info)) > 1
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: The nodes have run {{ $value }} different versions for an hour
-          description: Complete the upgrade. `quorate cluster status` says which node is next.
+          summary: The nodes have been running {{ $value }} different versions for an hour
+          description: Finish the rolling upgrade. Run `quorate status` to see which node is next.
 
       - alert: QuorateAuditLinesLost
         expr: increase(quorate_audit_lines_lost_total[10m]) > 0
         labels: { severity: ticket }
         annotations:
           summary: Node {{ $labels.instance }} could not write to its audit file
-          description: It still signs. Check the disk that has `audit_file`.
+          description: >-
+            Signing is not affected, but audit records were lost. Check the disk that holds
+            `audit_file`.

@@ -21,5 +21,5 @@ for file in LICENSE ./*.md docs/*.md docs/*.svg docs/*.png docs/dev/*.md deploy/
 done
 cd "$out"
 for link in $(grep -ohE '\]\([^):#]+[)#]' -- *.md | tr -d '])(#' | sort -u); do
-	[ -e "$link" ] || { echo "a page of the package links to $link, which is not in it" >&2; exit 1; }
+	[ -e "$link" ] || { echo "the packaged manual links to $link, which is missing from the package" >&2; exit 1; }
 done

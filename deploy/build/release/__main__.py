@@ -33,7 +33,7 @@ def build_all(native: Program, files: packages.Files, out: Path) -> list[str]:
     missing: list[str] = []
     programs = [native]
     for arch in CPUS.keys() - {NATIVE}:
-        with attempt(f"the program for {arch}, with its package and archive", missing):
+        with attempt(f"the {arch} binary, package and archive", missing):
             programs.append(Program.build(arch))
     for program in programs:
         packages.archive(program, files, out)
@@ -41,7 +41,7 @@ def build_all(native: Program, files: packages.Files, out: Path) -> list[str]:
             packages.deb(program, files, out)
     with attempt("the container image", missing):
         packages.image(native, files, out)
-    with attempt("the list of the toolchain", missing):
+    with attempt("the toolchain manifest", missing):
         (out / "TOOLCHAIN.txt").write_text(materials.toolchain())
     (out / "LICENSES.txt").write_bytes(files[packages.LICENSES])
     (out / f"quorate-{materials.version()}.cdx.json").write_text(materials.bill(), encoding="utf-8")
@@ -67,7 +67,7 @@ def main(what: str, out: Path) -> None:
     for file in sorted(out.iterdir()):
         print(f"{file.stat().st_size:>12,} {file}")
     if is_clone and run("git", "status", "--porcelain"):
-        print("This copy differs from its commit, so these files may differ from those of a release.")
+        print("The working tree has uncommitted changes, so these files may not match a release.")
     if missing:
         print(*missing, sep="\n", file=sys.stderr)
         # Fail in CI so that an incomplete release is never published.

@@ -68,7 +68,7 @@ def licenses() -> str:
         name, directory = f"{crate['name']} {crate['version']} ({crate['license']})", Path(crate["manifest_path"]).parent
         files = sorted(file for file in directory.rglob("*") if re.match(r"(?i)licen[cs]e|notice|copyright", file.name) and file.is_file())
         if not files and "Apache-2.0" not in crate["license"]:
-            raise OSError(f"{name} has no file with its license")
+            raise OSError(f"{name} has no license file")
         for text in dict.fromkeys(file.read_text(encoding="utf-8").strip() for file in files) or [apache]:
             users.setdefault(text, []).append(name)
     return "".join("\n".join(["=" * 80, *names, "=" * 80, "", text, "", ""]) for text, names in users.items())

@@ -58,7 +58,7 @@ class Program:
             subprocess.run(["deploy/prerequisites.sh", "cross", CPUS[arch]], check=True)
             cross = {"CXX": f"{CPUS[arch]}-linux-gnu-g++"}
             flags.append(f"-Clinker={CPUS[arch]}-linux-gnu-gcc")
-        print(f"compiling for {arch}; the first time, this takes 15 to 30 minutes on 2 cores", flush=True)
+        print(f"compiling for {arch}; the first build takes 15 to 30 minutes on 2 cores", flush=True)
         env |= {
             "ROCKSDB_LIB_DIR": run("deploy/rocksdb.sh", env=env | cross),
             # These replace those in .cargo/config.toml.
