@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
-use crate::ui::output;
+use crate::ui::{Progress, output};
 
 /// The hidden subcommand that runs a task.
 pub(crate) const COMMAND: &str = "worker";
@@ -23,7 +23,7 @@ pub(crate) const COMMAND: &str = "worker";
 #[derive(Deserialize, Serialize)]
 pub(crate) enum Task {
     CheckConfig,
-    /// Puts any earlier node aside, and creates one that waits for these members.
+    /// Moves any previous node aside, and creates one that waits for these members.
     CreateNode(Vec<Member>),
     /// Returns the `WatermarkExport` of the stopped node.
     ExportDisk,
@@ -48,9 +48,10 @@ impl Task {
         file: &Path,
         input: &[u8],
     ) -> Result<T> {
+        let _progress = Progress::start(self.description());
         let request = serde_json::to_string(self).map_err(ExitError::failed)?;
         let cannot_run = |error| ExitError::io(format!("cannot run quorate: {error}"));
-        let mut child = quorate(file, COMMAND)
+        let mut child = quorate_command(file, COMMAND)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -68,17 +69,29 @@ impl Task {
         let Ok(result) = serde_json::from_slice::<Result<T, Failure>>(&output.stdout) else {
             let log = String::from_utf8_lossy(&output.stderr);
             let message = format!(
-                "a child process ended without a result ({})\n{log}",
+                "a child process exited without a result ({})\n{log}",
                 output.status
             );
             return Err(ExitError::new(
-                exit(output.status.code()),
+                exit_from_code(output.status.code()),
                 message.trim_end(),
             ));
         };
         result.map_err(|failure| {
-            ExitError::new(exit(Some(failure.exit_code.into())), failure.message)
+            ExitError::new(
+                exit_from_code(Some(failure.exit_code.into())),
+                failure.message,
+            )
         })
+    }
+
+    const fn description(&self) -> &'static str {
+        match self {
+            Self::CheckConfig => "Checking the configuration",
+            Self::CreateNode(_) => "Creating the node",
+            Self::ExportDisk => "Reading the high watermarks from disk",
+            Self::ImportKey => "Storing the key",
+        }
     }
 
     /// Reads the task in the child, and leaves its input on standard input.
@@ -98,14 +111,14 @@ pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
     }))
 }
 
-pub(super) fn quorate(file: &Path, subcommand: &str) -> Command {
+pub(super) fn quorate_command(file: &Path, subcommand: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
     command.arg("--config").arg(file).arg(subcommand);
     command
 }
 
 /// Interprets the exit code of a child process.
-pub(super) fn exit(code: Option<i32>) -> Exit {
+pub(super) fn exit_from_code(code: Option<i32>) -> Exit {
     [
         Exit::Config,
         Exit::Damaged,

@@ -1,0 +1,483 @@
+//! Finds the bakers and signers on this machine among its processes and systemd units.
+//!
+//! Octez's packages, octez-manager and TezBake all name their executables and units differently, so
+//! we identify a program by its command line.
+
+mod command_line;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::Uid;
+use node::config::SignerAddress;
+use node::keys::device::listeners::Listener;
+
+pub(super) use self::command_line::file_name;
+use self::command_line::{Invocation, Kind, parse_environment};
+use super::line::Line;
+use super::process::Process;
+use super::systemd::Unit;
+use crate::ui::Progress;
+
+/// The names of the units whose command lines are worth inspecting.
+const UNIT_PATTERNS: [&str; 6] = [
+    "*bake*",
+    "*signer*",
+    "*signatory*",
+    "*tezsign*",
+    "*octez*",
+    "*tezos*",
+];
+
+/// Regular expressions for the lines of a script that start these programs.
+pub(super) const BAKER_PATTERN: &str = "run with local node|run remotely";
+pub(super) const SIGNER_PATTERN: &str = "launch .*signer|signatory.* serve|tezsign.* run";
+
+const CONTAINER_TOOLS: [&str; 2] = ["docker", "podman"];
+
+/// A baker or signer that is running, or that a systemd unit can start.
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    pub(crate) is_baker: bool,
+    pub(crate) user: Uid,
+    /// Its base directory, as the host sees it. Signatory and TezSign have none.
+    pub(crate) wallet: Option<PathBuf>,
+    pub(crate) service: Option<Service>,
+    pub(crate) container: Option<Container>,
+    /// Its process ID, if it's running.
+    pub(crate) pid: Option<u32>,
+    /// Whether it starts at boot.
+    pub(crate) is_enabled: bool,
+    /// For a signer, the bakers' units that start it as a dependency.
+    pub(crate) started_by: BTreeSet<Unit>,
+    /// Its command line. This is empty for a stopped baker that we only know from a connection
+    /// record.
+    pub(crate) words: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Service {
+    /// The unit that contains the program.
+    pub(crate) unit: Unit,
+    /// The unit that the operator starts and stops. In Octez's packages, this is a wrapper around
+    /// `unit`.
+    pub(crate) handle: Unit,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Container {
+    /// The program's base directory, as the container sees it.
+    pub(crate) wallet: Option<PathBuf>,
+    pub(crate) has_own_network: bool,
+}
+
+impl Program {
+    pub(crate) fn all() -> Vec<Self> {
+        Self::find(false)
+    }
+
+    /// With `opaque_containers`, this includes the [opaque](Self::is_opaque) programs.
+    pub(crate) fn find(opaque_containers: bool) -> Vec<Self> {
+        let _progress = Progress::start("Looking for bakers and signers on this machine");
+        let mut programs: Vec<Self> = Process::all()
+            .filter_map(Self::running)
+            .filter(|program| opaque_containers || !program.is_opaque())
+            .collect();
+
+        for unit in Unit::matching(&UNIT_PATTERNS) {
+            if !programs.iter().any(|program| program.belongs_to(&unit))
+                && let Some(stopped) = Self::from_unit(&unit)
+            {
+                programs.push(stopped.in_unit(unit));
+            }
+        }
+
+        record_dependencies(&mut programs);
+        programs
+    }
+
+    /// Describes a stopped baker whose unit doesn't reveal its command line, but which was seen
+    /// running earlier.
+    pub(crate) fn remembered(wallet: &Path, unit: &Unit) -> Option<Self> {
+        let mut baker = Self::new(true, owner(wallet)?, Vec::new());
+        if !unit.exists() {
+            return None;
+        }
+
+        baker.wallet = Some(wallet.to_owned());
+        Some(baker.in_unit(unit.clone()))
+    }
+
+    const fn new(is_baker: bool, user: Uid, words: Vec<String>) -> Self {
+        Self {
+            is_baker,
+            user,
+            wallet: None,
+            service: None,
+            container: None,
+            pid: None,
+            is_enabled: false,
+            started_by: BTreeSet::new(),
+            words,
+        }
+    }
+
+    fn running(process: Process) -> Option<Self> {
+        let program = Self::from_process(process)?;
+        let group = process.service_group().unwrap_or_default();
+        let Some(unit) = Unit::from_control_group(&group) else {
+            return Some(program);
+        };
+
+        // A container can have its own systemd, with the same unit names as ours.
+        if program.container.is_some() && unit.property("ControlGroup") != group {
+            return Some(program);
+        }
+
+        // A process from a terminal or a cron job can be in the unit of sshd or cron, which must
+        // keep running.
+        let pattern = if program.is_baker {
+            BAKER_PATTERN
+        } else {
+            SIGNER_PATTERN
+        };
+        if !has_likely_name(&unit.name)
+            && Self::from_unit(&unit).is_none()
+            && unit.locate_in_script(pattern).is_none()
+        {
+            return Some(program);
+        }
+        Some(program.in_unit(unit))
+    }
+
+    fn from_process(process: Process) -> Option<Self> {
+        let words = process.words();
+        // These repeat the command line of their child, which is a separate process.
+        let name = file_name(words.first()?);
+        if ["sudo", "runuser", "timeout"].contains(&name) || CONTAINER_TOOLS.contains(&name) {
+            return None;
+        }
+        let kind = Kind::detect(&words, words.iter().take(2))?;
+
+        let invocation = Invocation {
+            words,
+            environment: parse_environment(process.read("environ")?.split('\0')),
+            user: process.user()?,
+        };
+        let mut program = Self::from_invocation(kind, invocation);
+        program.pid = Some(process.0);
+
+        let wallet = program
+            .wallet
+            .take()
+            .map(|dir| process.working_dir().join(dir));
+        if process.is_in_container() {
+            program.wallet = wallet.as_ref().and_then(|dir| process.host_path(dir));
+            program.container = Some(Container {
+                wallet,
+                has_own_network: process.has_own_network(),
+            });
+        } else {
+            program.wallet = wallet.filter(|dir| program.is_baker || dir.exists());
+        }
+        Some(program)
+    }
+
+    pub(super) fn from_unit(unit: &Unit) -> Option<Self> {
+        let invocation = Invocation::from_unit(unit)?;
+        let kind = Kind::detect(&invocation.words, invocation.words.iter())?;
+        let mut program = Self::from_invocation(kind, invocation);
+
+        let starts_container = program
+            .words
+            .iter()
+            .any(|word| CONTAINER_TOOLS.contains(&file_name(word)));
+        if starts_container {
+            // Its paths mean nothing on the host. While the container runs, we find its process
+            // instead.
+            if program.is_baker {
+                return None;
+            }
+            program.wallet = None;
+        }
+        Some(program)
+    }
+
+    fn in_unit(self, unit: Unit) -> Self {
+        // Octez's packages control the baker through a wrapper unit. Use the wrapper, unless the
+        // operator bypasses it and runs the inner unit directly.
+        let is_in_use = self.pid.is_some() || unit.is_enabled();
+        let wrapper = unit
+            .related("PartOf")
+            .into_iter()
+            .find(|wrapper| wrapper.name == "octez-baker.service")
+            .filter(|wrapper| {
+                self.is_baker && (!is_in_use || wrapper.is_enabled() || wrapper.is_active())
+            });
+
+        let is_enabled = wrapper.iter().chain([&unit]).any(Unit::starts_at_boot);
+        let handle = wrapper.unwrap_or_else(|| unit.clone());
+        Self {
+            is_enabled,
+            service: Some(Service { unit, handle }),
+            ..self
+        }
+    }
+
+    fn from_invocation(kind: Kind, invocation: Invocation) -> Self {
+        let Invocation {
+            words,
+            environment,
+            user,
+        } = invocation;
+        let mut program = Self::new(kind == Kind::Baker, user, words);
+
+        let (from_variable, default) = match kind {
+            Kind::Baker => (
+                environment.get("TEZOS_CLIENT_DIR").cloned(),
+                ".tezos-client",
+            ),
+            Kind::OctezSigner => (None, ".tezos-signer"),
+            Kind::OtherSigner => return program,
+        };
+
+        program.wallet = match program.option(["--base-dir", "-d"]).or(from_variable) {
+            Some(dir) => Some(Path::new(&dir).components().collect()),
+            None => environment
+                .get("HOME")
+                .map(|home| Path::new(home).join(default)),
+        };
+        program
+    }
+
+    pub(crate) fn belongs_to(&self, unit: &Unit) -> bool {
+        self.service
+            .as_ref()
+            .is_some_and(|service| service.unit == *unit || service.handle == *unit)
+    }
+
+    pub(crate) fn has_own_network(&self) -> bool {
+        self.container
+            .as_ref()
+            .is_some_and(|container| container.has_own_network)
+    }
+
+    /// Returns whether its container hides both its wallet and its ports.
+    pub(crate) fn is_opaque(&self) -> bool {
+        self.wallet.is_none() && self.has_own_network()
+    }
+
+    /// Returns whether a process is another instance of this program, such as the baker for the
+    /// next protocol.
+    pub(super) fn is_same_as(&self, process: Process) -> bool {
+        Self::from_process(process)
+            .is_some_and(|other| other.is_baker == self.is_baker && other.wallet == self.wallet)
+    }
+
+    /// Returns the value of an option, by its long and its short name.
+    pub(crate) fn option(&self, names: [&str; 2]) -> Option<String> {
+        let mut words = self.words.iter();
+        while let Some(word) = words.next() {
+            if let Some((name, value)) = word.split_once('=')
+                && names.contains(&name)
+            {
+                return Some(value.to_owned());
+            }
+            if names.contains(&word.as_str()) {
+                return words.next().cloned();
+            }
+        }
+        None
+    }
+
+    /// Returns the octez-client that is installed next to a baker's executable.
+    pub(crate) fn client(&self) -> Option<String> {
+        let executable = self
+            .words
+            .iter()
+            .find(|word| word.starts_with('/') && file_name(word).contains("baker"))?;
+
+        // A command line can name any path, so trust only a file that belongs to root or the
+        // baker's user.
+        ["octez-client", "client"]
+            .into_iter()
+            .map(|name| Path::new(executable).with_file_name(name))
+            .find(|path| path.is_file() && is_held_by(self.user, path))
+            .map(|path| path.display().to_string())
+    }
+
+    /// Returns where a signer listens, in the format of `--old-signer`.
+    pub(crate) fn address(&self) -> Option<String> {
+        if self.has_own_network() {
+            return None;
+        }
+        if let Some(address) = self.option(["--listen", "-listen"]) {
+            let host = if address.starts_with(':') {
+                "localhost"
+            } else {
+                ""
+            };
+            return Some(format!("http://{host}{address}"));
+        }
+
+        self.octez_signer_address()
+    }
+
+    /// Derives the address from `launch PROTOCOL signer` and its options.
+    fn octez_signer_address(&self) -> Option<String> {
+        let protocol = self
+            .words
+            .iter()
+            .skip_while(|word| *word != "launch")
+            .nth(1)?;
+        if protocol == "local" {
+            let path = match self.option(["--socket", "-s"]) {
+                Some(path) => PathBuf::from(path),
+                None => self.wallet.as_ref()?.join("socket"),
+            };
+            return Some(format!("unix:{}", path.display()));
+        }
+
+        let mut host = self
+            .option(["--address", "-a"])
+            .unwrap_or_else(|| "localhost".to_owned());
+        if host.contains(':') && !host.starts_with('[') {
+            host = format!("[{host}]");
+        }
+
+        let scheme = if protocol == "https" { "https" } else { "http" };
+        let default_port = if protocol == "socket" { "7732" } else { "6732" };
+        let port = self
+            .option(["--port", "-p"])
+            .unwrap_or_else(|| default_port.to_owned());
+        Some(format!("{scheme}://{host}:{port}"))
+    }
+
+    /// Returns whether it's one of the local node's hardware signers, which must keep running.
+    pub(crate) fn is_one_of(&self, signers: &[SignerAddress]) -> bool {
+        !self.is_baker && signers.iter().any(|signer| self.listens_at(signer))
+    }
+
+    fn listens_at(&self, signer: &SignerAddress) -> bool {
+        let address = self.address();
+        if let Some(address) = &address
+            && let SignerAddress::Unix(path) = signer
+        {
+            return address
+                .strip_prefix("unix:")
+                .is_some_and(|own_path| is_same_path(own_path.as_ref(), path));
+        }
+
+        let Some(socket) = signer.socket().filter(|socket| socket.ip().is_loopback()) else {
+            return false;
+        };
+        if let Some(pid) = self.pid
+            && Listener::of(pid).any(|listener| listener.is_at(signer))
+        {
+            return true;
+        }
+        if let Some(address) = address {
+            return address.ends_with(&format!(":{}", socket.port()));
+        }
+
+        // The address is in a configuration file that we don't read. If this program is stopped and
+        // nothing listens at the signer's address, they may well be the same.
+        self.pid.is_none()
+            && !Listener::all()
+                .iter()
+                .any(|listener| listener.is_at(signer))
+    }
+
+    /// Returns the command that starts or restarts it. `start` would do nothing while a wrapper
+    /// unit counts as active.
+    pub(crate) fn restart(&self) -> Option<Line> {
+        Some(self.service.as_ref()?.handle.systemctl("restart"))
+    }
+
+    /// Names its unit, or else its process, for use in messages.
+    pub(crate) fn name(&self) -> String {
+        match &self.service {
+            Some(service) => service.handle.name.clone(),
+            None => format!("process {}", self.pid.unwrap_or_default()),
+        }
+    }
+}
+
+/// Fills in [`Program::started_by`]. We read the dependencies from the baker's side, because
+/// systemd forgets the reverse direction while a unit is disabled and stopped.
+fn record_dependencies(programs: &mut [Program]) {
+    let baker_units: BTreeSet<Unit> = programs
+        .iter()
+        .filter(|program| program.is_baker)
+        .filter_map(|baker| baker.service.clone())
+        .flat_map(|service| [service.unit, service.handle])
+        .collect();
+
+    for baker_unit in baker_units {
+        for dependency in baker_unit.related("Requires,BindsTo,Wants,Upholds") {
+            for program in programs.iter_mut() {
+                if !program.is_baker && program.belongs_to(&dependency) {
+                    program.started_by.insert(baker_unit.clone());
+                }
+            }
+        }
+    }
+}
+
+/// Returns the stopped units that might start a baker in a way that we can't read, such as through
+/// a script.
+pub(crate) fn unidentified_units(programs: &[Program]) -> BTreeSet<Unit> {
+    let is_other_daemon = |name: &str| {
+        ["node", "accuser", "sign"]
+            .iter()
+            .any(|daemon| name.contains(daemon))
+    };
+
+    let mut units = Unit::matching(&UNIT_PATTERNS);
+    units.retain(|unit| unit.name.contains("baker") || !is_other_daemon(&unit.name));
+    units.retain(|unit| {
+        !programs.iter().any(|program| program.belongs_to(unit))
+            && unit.exists()
+            && !unit.is_active()
+    });
+    units
+}
+
+/// Returns whether a unit's command line or start script visibly runs a baker.
+pub(crate) fn starts_baker(unit: &Unit) -> bool {
+    let exec_start = unit.property("ExecStart");
+    BAKER_PATTERN
+        .split('|')
+        .any(|command| exec_start.contains(command))
+        || unit.locate_in_script(BAKER_PATTERN).is_some()
+}
+
+/// Returns whether root or `user` owns every existing component of a path, both before and after
+/// resolving links.
+pub(crate) fn is_held_by(user: Uid, path: &Path) -> bool {
+    let real = path.canonicalize().unwrap_or_default();
+    path.ancestors()
+        .chain(real.ancestors())
+        .flat_map(fs::symlink_metadata)
+        .all(|metadata| [0, user.as_raw()].contains(&metadata.uid()))
+}
+
+pub(crate) fn owner(path: &Path) -> Option<Uid> {
+    fs::metadata(path)
+        .ok()
+        .map(|metadata| Uid::from_raw(metadata.uid()))
+}
+
+fn has_likely_name(unit: &str) -> bool {
+    UNIT_PATTERNS
+        .iter()
+        .any(|pattern| unit.contains(pattern.trim_matches('*')))
+}
+
+/// Returns whether two paths are equal once any links have been resolved.
+fn is_same_path(left: &Path, right: &Path) -> bool {
+    let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    resolve(left) == resolve(right)
+}
