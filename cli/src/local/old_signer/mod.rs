@@ -230,21 +230,30 @@ impl Scan {
         let mut doubts = Vec::new();
         for sighting in sightings {
             match sighting {
-                Sighting::Serves(address, key, signer) => dangers.push(still_serving(address, *key, *signer)),
-                Sighting::Unclear(address, reason) if named.contains(address) => dangers.push(format!(
-                    "cannot tell whether the old signer is stopped: {address} {reason}. Correct \
-                     the address or stop that signer. If you are sure that it is stopped, omit \
-                     `--old-signer`"
-                )),
+                Sighting::Serves(address, key, signer) => {
+                    dangers.push(still_serving(address, *key, *signer));
+                }
+                Sighting::Unclear(address, reason) if named.contains(address) => {
+                    dangers.push(format!(
+                        "cannot tell whether the old signer is stopped: {address} {reason}. \
+                         Correct the address or stop that signer. If you are sure that it is \
+                         stopped, omit `--old-signer`"
+                    ));
+                }
                 Sighting::Unclear(address, reason) => {
-                    doubts.push(format!("{address} {reason}; if that is your old signer, stop it"));
+                    doubts.push(format!(
+                        "{address} {reason}; if that is your old signer, stop it"
+                    ));
                 }
                 Sighting::Listens(address) => doubts.push(format!(
                     "something is listening at {address} but did not report the key. If it is a \
                      signer whose device is unplugged, stop it"
                 )),
                 Sighting::Stores(signer, key) => {
-                    doubts.push(format!("the signer {} has {key}, and has not been stopped permanently", signer.name()));
+                    doubts.push(format!(
+                        "the signer {} has {key}, and has not been stopped permanently",
+                        signer.name()
+                    ));
                 }
                 // It may only be hiding the key behind TLS or authentication.
                 Sighting::Opaque(signer) if signer.pid.is_some() => doubts.push(format!(
