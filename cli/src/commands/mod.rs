@@ -34,12 +34,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use node::config::CONFIG;
 use node::exit::{Exit, ExitError};
 use node::{input, keys};
 
-use self::shared::path;
+use self::shared::{help, path};
 use crate::ui::{output, prompt};
 
 /// A highly available remote signer for Tezos bakers
@@ -61,52 +62,50 @@ pub struct Cli {
     command: Command,
 }
 
+// A variant without a doc comment takes its help from its arguments' type. `help::TASKS` decides
+// where the help lists each command.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Set up the first node, resume an interrupted setup, or change a node's address or settings
-    ///
-    /// On a node without a quorum, this helps you find the cause. If the other nodes are lost for
-    /// good, it offers the same disaster recovery as `quorate recover`.
     Setup(Box<setup::SetupArgs>),
-    /// Set up another machine, with the line that `setup` or `invite` has printed
     Join(join::JoinArgs),
-    /// Connect the baker of this machine to the cluster, or update its load balancer
+    /// Connect this host's baker to the cluster
+    ///
+    /// Run this on the baker host. It sets up HAProxy in front of the nodes, backs up the baker's
+    /// wallet and points the wallet at HAProxy. It asks before changing a wallet or restarting a
+    /// baker, and is safe to run again.
     Connect(connect::ConnectArgs),
-    /// Take this node out for three levels, and show whether your baker gets all signatures
     Drill(drill::DrillArgs),
-    /// Print the line for a machine that replaces a node, and add that machine
     Invite(invite::InviteArgs),
-    /// Look for problems, and say what to type
+    /// Diagnose this host and the cluster, and suggest fixes
+    ///
+    /// This goes further than `quorate status`. On a node, it also tests the configuration, secrets
+    /// and service. On a baker host, it tests the load balancer, wallets and baker. On both, it
+    /// searches for other signers that have your keys. It signs nothing, and exits with 1 if
+    /// something needs fixing.
     #[command(alias = "doctor")]
     Check(check::CheckArgs),
-    /// Start a new cluster after most or all nodes are lost for good
-    ///
-    /// Recovery is the last resort: if the old nodes or another signer are still running, you can
-    /// double sign. Run `quorate check` first to rule out other causes. Then run this command on
-    /// the surviving node, or with `--backup` on one new machine if none has survived.
     Recover(Box<recover::RecoverArgs>),
-    /// Delete a node that was removed or signs with no key, and its secret keys
     Erase(erase::EraseArgs),
     Dev(dev::DevArgs),
-    /// Create this node's data directory and key, and print its address and fingerprint
     Init(init::InitArgs),
     /// Run the signer in the foreground
     ///
     /// The systemd service runs this command for you. Use it directly in a container or under
     /// another supervisor, after creating the node with `quorate init`.
     Node,
-    /// Show the status of this node
+    /// Show whether the cluster is signing, and any problems
+    ///
+    /// This is the status page as text. It works on any node, and on a baker host after `quorate
+    /// connect`. The exit code is 0 whenever the status is available, even if it shows problems, so
+    /// use `quorate check` to test for problems in a script.
     Status(shared::args::Json),
-    /// Create a cluster, show its nodes, and replace them
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Manage keys, keystores and signing policies
     #[command(subcommand)]
     Key(Box<key::Command>),
-    /// Export or raise high watermarks
     #[command(subcommand, alias = "marks")]
     Watermarks(watermarks::Command),
-    /// Check the configuration
     #[command(subcommand)]
     Config(config::Command),
     /// Legacy name for `quorate key apply`
@@ -145,7 +144,7 @@ impl Command {
 /// Parses the process's arguments and runs the command.
 pub fn main() -> ExitCode {
     let arguments = pasted::clean_arguments(env::args_os());
-    let cli = match Cli::try_parse_from(&arguments) {
+    let cli = match parse(&arguments) {
         Ok(cli) => cli,
         Err(error) => return print_usage(&error, &arguments),
     };
@@ -190,6 +189,12 @@ pub fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
+fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    let mut command = help::for_terminal(Cli::command(), help::WIDTH_MAX);
+    let matches = command.try_get_matches_from_mut(arguments)?;
+    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
 /// Prints a usage error, or the help or version, which clap also reports as errors.
 fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     if !error.use_stderr() {
@@ -197,8 +202,12 @@ fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
 
-    // The message quotes the offending argument, so it must pass through our redaction.
-    output::note(error.to_string().trim_end());
+    if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        error.print().ok();
+    } else {
+        // The message quotes the offending argument, so it must pass through our redaction.
+        output::note(error.to_string().trim_end());
+    }
     pasted::report_invisible_characters(arguments);
     ExitCode::from(Exit::Config.code())
 }

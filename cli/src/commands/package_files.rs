@@ -1,64 +1,113 @@
-//! `quorate package-files`: writes the manual pages and the shell completions for a package.
+//! `quorate package-files`: generates the man pages and shell completions for a package.
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValuesParser, Resettable, StyledStr};
 use clap::{Arg, Command, CommandFactory as _, ValueHint};
 use clap_complete::Shell;
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, roman};
 use node::exit::ExitError;
 use tezos::message::OperationName;
 
 use super::Cli;
+use super::shared::help;
 use crate::Result;
+
+const SEE_ALSO: &str =
+    "quorate(1) lists the files and exit codes. The full manual is in /usr/share/doc/quorate.";
 
 /// Writes all files to an existing directory.
 pub(super) fn write(dir: &Path) -> Result<()> {
-    let cannot = |error| ExitError::io(format!("cannot write to {}: {error}", dir.display()));
-    let pointer =
-        "quorate(1) has examples, files and exit codes. The manual is in /usr/share/doc/quorate.";
-    let pages = Cli::command()
-        .disable_help_subcommand(true)
-        .mut_subcommands(|it| each(it, &|it| it.after_long_help(pointer)));
-    clap_mangen::generate_to(pages, dir).map_err(cannot)?;
+    let cannot_write = |error| ExitError::io(format!("cannot write to {}: {error}", dir.display()));
+
+    let mut root = Cli::command().disable_help_subcommand(true);
+    // Building gives each subcommand its page name, such as `quorate-key-add`.
+    root.build();
+    write_man_pages(&root, dir).map_err(cannot_write)?;
+
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        clap_complete::generate_to(shell, &mut for_completion(), "quorate", dir).map_err(cannot)?;
+        clap_complete::generate_to(shell, &mut for_completion(), "quorate", dir)
+            .map_err(cannot_write)?;
     }
     Ok(())
 }
 
-/// Changes a command, and all below it.
-fn each(command: Command, change: &impl Fn(Command) -> Command) -> Command {
-    change(command).mut_subcommands(|it| each(it, change))
+/// Writes the pages for a command and all of its visible descendants.
+fn write_man_pages(command: &Command, dir: &Path) -> io::Result<()> {
+    // clap_mangen would format the examples as prose under "EXTRA", so we append them ourselves.
+    let without_epilogue = command
+        .clone()
+        .after_help(Resettable::<StyledStr>::Reset)
+        .after_long_help(Resettable::<StyledStr>::Reset);
+    let page = Man::new(without_epilogue);
+    let mut file = File::create(dir.join(page.get_filename()))?;
+    page.render(&mut file)?;
+    closing_sections(command).to_writer(&mut file)?;
+
+    for subcommand in help::visible_subcommands(command) {
+        write_man_pages(subcommand, dir)?;
+    }
+    Ok(())
 }
 
-/// Returns the commands without the hidden ones. Only paths are completed as paths.
-fn for_completion() -> Command {
-    let all = Cli::command();
-    let shown = Command::new("quorate")
-        .version(env!("CARGO_PKG_VERSION"))
-        .args(all.get_arguments().cloned());
-    let hint = |arg: Arg| match arg
-        .get_value_names()
-        .and_then(<[_]>::first)
-        .map(|name| name.as_str())
-    {
-        _ if arg.get_id() == "operations" => arg.value_parser(PossibleValuesParser::new(
-            OperationName::ALL.iter().map(|it| it.name()),
-        )),
-        Some(name)
-            if arg.get_action().takes_values()
-                && !["FILE", "DIR", "SOURCE"].iter().any(|it| name.contains(it)) =>
-        {
-            arg.value_hint(ValueHint::Other)
+fn closing_sections(command: &Command) -> Roff {
+    let mut roff = Roff::new();
+    for line in help::epilogue(command).unwrap_or_default().lines() {
+        if let Some(title) = help::epilogue_heading(line) {
+            // `nf` preserves line breaks until the next section.
+            roff.control("SH", [title.to_uppercase().as_str()])
+                .control("nf", []);
+        } else if line.is_empty() {
+            roff.control("PP", []);
+        } else {
+            roff.text([roman(line.strip_prefix("  ").unwrap_or(line))]);
         }
-        _ => arg,
+    }
+
+    if command.get_name() != "quorate" {
+        roff.control("SH", ["SEE ALSO"]).text([roman(SEE_ALSO)]);
+    }
+    roff
+}
+
+/// Rebuilds the root without its hidden commands, which clap_complete would otherwise offer.
+fn for_completion() -> Command {
+    let root = Cli::command();
+    let visible = Command::new("quorate")
+        .version(env!("CARGO_PKG_VERSION"))
+        .args(root.get_arguments().cloned())
+        .subcommands(help::visible_subcommands(&root).cloned());
+    add_value_hints(visible)
+}
+
+fn add_value_hints(command: Command) -> Command {
+    command
+        .mut_args(add_value_hint)
+        .mut_subcommands(add_value_hints)
+}
+
+fn add_value_hint(argument: Arg) -> Arg {
+    // This covers `--operation` and its add and remove forms.
+    if argument
+        .get_long()
+        .is_some_and(|name| name.ends_with("operation"))
+    {
+        let names = OperationName::ALL.iter().map(|operation| operation.name());
+        return argument.value_parser(PossibleValuesParser::new(names));
+    }
+
+    // Without a hint, shells complete every value as a file name.
+    let Some([value_name, ..]) = argument.get_value_names() else {
+        return argument;
     };
-    each(
-        shown.subcommands(
-            all.get_subcommands()
-                .filter(|it| !it.is_hide_set())
-                .cloned(),
-        ),
-        &|it| it.mut_args(hint),
-    )
+    let is_path = ["FILE", "DIR", "SOURCE"]
+        .iter()
+        .any(|word| value_name.contains(word));
+    if is_path || !argument.get_action().takes_values() {
+        return argument;
+    }
+    argument.value_hint(ValueHint::Other)
 }

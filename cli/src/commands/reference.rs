@@ -4,6 +4,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use test_kit::reference::assert_up_to_date;
 
 use super::Cli;
+use super::shared::help;
 
 const INTRODUCTION: &str = "\
 # CLI reference
@@ -39,14 +40,17 @@ fn describe_command(command: &Command, blocks: &mut Vec<String>) {
     blocks.extend(about.map(|about| prose(&about.to_string())));
     blocks.push(code_block(&command.clone().render_usage().to_string()));
 
-    let subcommands: Vec<_> = command
-        .get_subcommands()
-        .filter(|subcommand| !subcommand.is_hide_set())
+    let prefix: String = name
+        .split(' ')
+        .skip(1)
+        .flat_map(|word| [word, " "])
         .collect();
-    blocks.extend(table(
-        "Command",
-        subcommands.iter().copied().map(subcommand_row),
-    ));
+    for group in help::groups(command, &prefix) {
+        blocks.extend(table(
+            group.heading,
+            group.commands.iter().map(subcommand_row),
+        ));
+    }
 
     // Global options are listed once, under the root command.
     let is_inherited = |argument: &Arg| depth > 0 && argument.is_global_set();
@@ -58,12 +62,9 @@ fn describe_command(command: &Command, blocks: &mut Vec<String>) {
     blocks.extend(table("Argument", positionals.into_iter().map(argument_row)));
     blocks.extend(table("Option", options.into_iter().map(argument_row)));
 
-    let epilogue = command
-        .get_after_long_help()
-        .or_else(|| command.get_after_help());
-    blocks.extend(epilogue.map(|epilogue| code_block(&epilogue.to_string())));
+    blocks.extend(help::epilogue(command).as_deref().map(code_block));
 
-    for subcommand in subcommands {
+    for subcommand in help::visible_subcommands(command) {
         describe_command(subcommand, blocks);
     }
 }

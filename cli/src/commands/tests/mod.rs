@@ -1,9 +1,10 @@
 //! Tests argument parsing, and its compatibility with released versions.
 
+mod help_text;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use clap::CommandFactory as _;
 use test_kit::releases::releases;
 
 use super::*;
