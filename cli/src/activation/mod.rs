@@ -334,6 +334,6 @@ mod tests {
         assert!(wrong_key.what.contains("preflight"), "{wrong_key}");
 
         let sent = clearance.propose(&node, enable(cleared)).await.unwrap_err();
-        assert!(sent.what.contains("no node runs"), "{sent}");
+        assert!(sent.what.contains("the node is not running"), "{sent}");
     }
 }
