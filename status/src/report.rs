@@ -141,7 +141,8 @@ impl Status {
             let failure = if voters > 1 { "Another" } else { "Any" };
             return format!("Fault tolerance: 0 nodes. {failure} failure could stop signing.");
         }
-        format!("Fault tolerance: {may_fail} of {voters} nodes.")
+        let noun = if may_fail == 1 { "node" } else { "nodes" };
+        format!("Fault tolerance: {may_fail} {noun}.")
     }
 
     /// Returns the unsigned requests, apart from those that an observation period is meant to
