@@ -157,7 +157,7 @@ impl Facts {
         self.nodes.iter().find(|node| self.me == Some(node.id))
     }
 
-    /// Adds the name to a client's address if the client shares its host with exactly one node.
+    /// Adds a name to a client's address, if it is that of a single node or of a baker host.
     pub fn describe_host(&self, host: &str) -> String {
         let nodes: Vec<_> = self
             .nodes
