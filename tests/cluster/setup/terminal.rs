@@ -1,8 +1,8 @@
 //! Plays a transcript in a pseudo-terminal.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufReader, Read, Write as _};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 
 use test_kit::wait_for_blocking;
@@ -11,7 +11,8 @@ use crate::support::world::PATIENCE;
 
 /// Printed, with firewall rules, if adding nodes takes more than 20 seconds. That depends on how busy the machine is, so
 /// transcripts leave it out.
-const SLOW_JOIN_HINT: &str = "This takes long. If your nodes have firewalls, run on each:";
+const SLOW_JOIN_HINT: &str =
+    "This is taking longer than usual. If your nodes have firewalls, run on each:";
 
 /// A command in a terminal that does not repeat what is typed.
 pub(super) struct Terminal {
@@ -34,19 +35,9 @@ impl Terminal {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (mut output, (send, words)) =
-            (BufReader::new(script.stdout.take().unwrap()), channel());
-        thread::spawn(move || {
-            let mut word = String::new();
-            while let Ok([byte, ..]) = output.fill_buf() {
-                match char::from(*byte) {
-                    letter if !letter.is_whitespace() => word.push(letter),
-                    _ if word.is_empty() => {}
-                    _ => drop(send.send(std::mem::take(&mut word))),
-                }
-                output.consume(1);
-            }
-        });
+        let output = script.stdout.take().unwrap();
+        let (sender, words) = channel();
+        thread::spawn(move || forward_words(output, &sender));
         Self {
             script,
             words,
@@ -80,22 +71,13 @@ impl Terminal {
     fn expect(&mut self, expected: &str, may_skip: bool) {
         while let Ok(word) = self.words.recv_timeout(PATIENCE * 2) {
             let fits = word == expected || expected == "*";
-            self.seen.push(word.clone());
+            self.seen.push(word);
             if fits {
                 return;
             }
-            if may_skip {
-                continue;
-            }
-
-            let mut hint = SLOW_JOIN_HINT.split(' ');
-            if hint.next() != Some(&word) {
+            if !may_skip {
                 break;
             }
-            for hint_word in hint {
-                self.expect(hint_word, false);
-            }
-            return self.expect(expected, true);
         }
         let rest: Vec<_> =
             std::iter::from_fn(|| self.words.recv_timeout(PATIENCE / 30).ok()).collect();
@@ -158,9 +140,67 @@ impl Drop for Terminal {
     }
 }
 
+/// Forwards a command's output word by word, without the lines that appear only when it is slow.
+fn forward_words(output: impl Read, words: &Sender<String>) {
+    let mut bytes = BufReader::new(output).bytes().map_while(Result::ok);
+    let mut is_in_hint = false;
+    while let Some(segment) = next_segment(&mut bytes) {
+        let text = segment.trim();
+        if text.is_empty() || is_progress(text) {
+            continue;
+        }
+
+        is_in_hint = text == SLOW_JOIN_HINT || (is_in_hint && segment.starts_with("    "));
+        if is_in_hint {
+            continue;
+        }
+        for word in text.split_whitespace() {
+            words.send(word.to_owned()).ok();
+        }
+    }
+}
+
+/// Reads to the end of a line or a prompt. Answers aren't echoed, so no newline follows a prompt.
+fn next_segment(bytes: &mut impl Iterator<Item = u8>) -> Option<String> {
+    let mut segment = Vec::new();
+    for byte in bytes {
+        segment.push(byte);
+        if matches!(segment[..], [.., b'\n'] | [.., b':' | b'?', b' ']) {
+            break;
+        }
+    }
+    (!segment.is_empty()).then(|| String::from_utf8_lossy(&segment).into_owned())
+}
+
+/// Recognizes lines such as "Starting the node..." and "Watching the chain... (0:58 left)".
+fn is_progress(line: &str) -> bool {
+    let Some((message, countdown)) = line.split_once("...") else {
+        return false;
+    };
+    let verb = message.split(' ').next().unwrap_or_default();
+    verb.ends_with("ing") && (countdown.is_empty() || countdown.ends_with(" left)"))
+}
+
 /// Replaces the names in a transcript.
 pub(super) fn real(names: &[(&str, String)], text: &str) -> String {
     names.iter().fold(text.to_owned(), |text, (name, real)| {
         text.replace(name, real)
     })
+}
+
+#[test]
+fn transcripts_omit_only_timing_dependent_lines() {
+    let output = format!(
+        "Starting the node...\r\n\
+         Ping URL: Watching the chain... (0:58 left)\r\n\
+         {SLOW_JOIN_HINT}\r\n\r\n    ufw allow 7101\r\n\
+         Signing starts soon.\r\n    quorate setup --baker tz...\r\n"
+    );
+    let (sender, words) = channel();
+    forward_words(output.as_bytes(), &sender);
+
+    assert_eq!(
+        words.try_iter().collect::<Vec<_>>().join(" "),
+        "Ping URL: Signing starts soon. quorate setup --baker tz..."
+    );
 }
