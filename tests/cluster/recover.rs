@@ -82,7 +82,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     let client = new.client();
     let below = insist(&client, &world.checker, &key, &sign(120)).await;
     assert!(
-        format!("{below:?}").contains("from level 121 on"),
+        format!("{below:?}").contains("at level 121"),
         "{below:?}"
     );
     insist(&client, &world.checker, &key, &sign(121))
