@@ -19,8 +19,8 @@ const DOMAIN: &[u8] = b"quorate membership 1\0";
 /// How long a request may wait for a change. Baker hosts give up after ten seconds.
 const WAIT_MAX: Duration = Duration::from_secs(9);
 
-/// Waiting requests must leave enough connections for health checks.
-static WAITERS: Semaphore = Semaphore::const_new(crate::ops::CONNECTIONS_MAX / 4);
+/// Waiting requests must leave most of the monitoring port's 32 connections for health checks.
+static WAITERS: Semaphore = Semaphore::const_new(8);
 
 /// The voting members of a cluster, as one node sees them.
 #[derive(Clone, Debug, Deserialize, Serialize)]
