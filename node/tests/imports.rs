@@ -28,6 +28,18 @@ const ORDER: [&str; 20] = [
     "http_client",
 ];
 
+const PURE_DEPENDENCIES: [&str; 9] = [
+    "anstyle",
+    "hex",
+    "maud",
+    "rules",
+    "serde",
+    "tabwriter",
+    "textwrap",
+    "tezos",
+    "thiserror",
+];
+
 /// Returns the code of each file under `path`, without tests and comments.
 fn sources(path: &Path) -> Vec<(PathBuf, String)> {
     if path.file_stem().unwrap() == "tests" {
@@ -113,12 +125,14 @@ fn pure_crates_use_no_disk_network_clock_or_runtime() {
         let dependencies = manifest.get("dependencies").unwrap().as_table().unwrap();
         for dependency in dependencies.keys() {
             assert!(
-                ["hex", "maud", "rules", "serde", "tezos", "thiserror"].contains(&&**dependency),
+                PURE_DEPENDENCIES.contains(&dependency.as_str()),
                 "{name} uses {dependency}"
             );
         }
 
         for (path, code) in sources(&root.join("src")) {
+            // The trait alone performs no I/O, and `tabwriter` needs it to fill a buffer.
+            let code = code.replace("use std::io::Write as _;", "");
             for word in [
                 "std::fs",
                 "std::io",
