@@ -11,10 +11,10 @@ use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
 use super::site::Site;
-use super::{INVITE, READY, REQUESTS};
+use super::{INVITE, NO_DOWNGRADE, READY, REQUESTS};
 use crate::support::world::{PATIENCE, quorate};
 
-const ENROLL: &str = " ... Is each such way closed, ... (yes/no): «yes» ... minutes.";
+const ENROLL: &str = " ... bypasses Quorate ... (yes/no): «yes» ... minutes.";
 
 /// Gives the baker a consensus key and a companion key that no other test has.
 fn site() -> (Site, Arc<[SecretKey]>) {
@@ -70,13 +70,14 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     let found = format!(
         "... [later]: «»
         Is the key in a device, such as TezSign or a Ledger, or behind Signatory? (yes/no): «yes»
-          The signer at {first} knows it.
-        Address of its signer (or none) [{first}]: «http://127.0.0.1:20090» 20090 is a usual port ... [{first}]: «»
-          It passes its check. Let nothing else ask it: devices.md has a firewall rule."
+          Found the key at {first}.
+        Signer address (or none) [{first}]: «http://127.0.0.1:20090» 20090 is a well-known signer port, ... [{first}]: «»
+          Connected to the signer. Any other client could use it to double sign.
+          See devices.md for a firewall rule that admits only Quorate."
     );
     let setup = site
         .run(1, "setup --octez-node 10.0.0.10 --baker $BAKER")
-        .play(&[&found, REQUESTS, ENROLL, INVITE].concat());
+        .play(&[&found, REQUESTS, NO_DOWNGRADE, ENROLL, INVITE].concat());
     let line = setup.line();
     assert!(
         site.script(2, &line).unwrap_err().contains("--signer none")
@@ -88,18 +89,18 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
         "... (yes/no): «yes» ... [{first}]: {typed} ... unlock ... [{first}]:"
     ));
     second.state().trouble = None;
-    join.ends(0, &format!("{typed} It passes its check. ..."));
+    join.ends(0, &format!("{typed} Connected to the signer. ..."));
     site.run(3, &line)
-        .ends(0, "... (yes/no): «no» This machine only votes. ...");
+        .ends(0, "... (yes/no): «no» This is a voting-only node. ...");
     setup
-        .play("... They get a vote. (yes/no): «yes»")
+        .play("... receive a vote in the cluster. ... (yes/no): «yes»")
         .ends(0, READY);
 
     assert!(
         keys.iter()
             .all(|key| site.signs_with(key.public_key(), 3, 8_012_371))
     );
-    site.until(3, "check --all", "fine: the nodes see no problem");
+    site.until(3, "check --all", "ok: the cluster reports no problems");
     assert!(
         site.script(1, "setup --signer none")
             .unwrap_err()
@@ -135,19 +136,19 @@ fn a_voter_gets_a_device_and_a_recovery_asks_for_no_order() {
         )
         .unwrap();
     }
-    site.until(3, "check", "Only n1 has keys");
+    site.wait_for_problem(3, "check", "no_spare", "Only n1");
     site.script(2, &format!("setup --yes --signer {}", devices[1].address))
         .unwrap();
-    site.until(3, "cluster status", "1 of 3 nodes may fail");
+    site.wait_for_fault_tolerance(3, 1);
 
     (1..=3).for_each(|machine| site.kill(machine));
     site.script(4, &format!("{} --backup ../3/backups", setup(&devices[2])))
         .unwrap();
-    site.until(4, "check", "this cluster cannot stop it");
+    site.wait_for_problem(4, "check", "old_node", "cannot stop it");
     assert!(
         site.script(4, "key check")
             .unwrap()
-            .contains("node 1 can sign")
+            .contains("n4  can sign")
     );
     // An idle leader adds an entry every 1.5 s, and would ask for an order several times meanwhile.
     let applied = || {

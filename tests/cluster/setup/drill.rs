@@ -43,20 +43,19 @@ fn a_drill_passes_and_check_says_when() {
     let site = Site::of_three();
     let lost = baking(&site, vec![1, 2, 3], || {
         let passed = "
-            This freezes n1 for three levels. ... Type yes to continue: «yes»
-            Waiting for the next attestation of your baker... n1 is frozen. Ctrl-C wakes it.
-            n1 was out for * seconds. The others gave * signatures, and attested level ...
-            The slowest took * ms in the nodes. n1 has passed. 1 of 3 nodes may fail now
+            This pauses n1 for three levels. ... Type yes to continue: «yes»
+            The drill starts after your baker's next attestation.
+            n1 is paused. Press Ctrl-C to resume it early.
+            n1 was paused for * seconds. The other nodes returned * signatures and attested levels ...
+            The slowest request took * ms inside the cluster. n1 has passed. Fault tolerance: 1 of 3 nodes.
             ... No alert is set up, ...";
         site.run(1, "drill").ends(0, passed);
     });
     assert_eq!(lost, 0);
     site.until(2, "check", "ago, n2 never and n3 never.");
     site.kill(1);
-    site.run(2, "drill --yes").ends(
-        1,
-        "quorate: no node may fail now, so there is no drill. Run: quorate check",
-    );
+    site.run(2, "drill --yes")
+        .ends(1, "quorate: ... no fault tolerance. Run: quorate status");
     site.script(1, "setup --yes").unwrap();
     site.until(1, "check", "ago, n2 never and n3 never.");
 }
@@ -65,9 +64,10 @@ fn a_drill_passes_and_check_says_when() {
 fn a_drill_fails_if_the_baker_reaches_no_other_node() {
     let site = Site::of_three();
     baking(&site, vec![1], || {
-        let failed = "... The others signed no attestation. quorate: the drill has failed: no other node got the attestation of level ...";
+        let failed =
+            "... signed no attestations. quorate: ... no other node received the attestation ...";
         site.run(1, "drill --yes").ends(1, failed);
-        site.until(2, "check", "The last drill of n1 has failed");
+        site.wait_for_problem(2, "check", "drill_failed", "n1");
     });
 }
 
@@ -80,8 +80,8 @@ fn the_node_comes_back_after_the_command_was_killed() {
     let is_frozen = || fs::read_to_string(&status).unwrap().contains("State:\tT");
     baking(&site, vec![1, 3], || {
         for signal in ["INT", "KILL"] {
-            site.until(2, "cluster status", "1 of 3 nodes may fail now");
-            let drill = site.run(2, "drill --yes").play("... Ctrl-C wakes it.");
+            site.wait_for_fault_tolerance(2, 1);
+            let drill = site.run(2, "drill --yes").play("... paused.");
             let start = Instant::now();
             wait_for_blocking("the node to freeze", PATIENCE, is_frozen).unwrap();
             assert!(
@@ -118,7 +118,7 @@ fn site_with_devices() -> (Site, [Arc<Device>; 2]) {
     site.script(2, &format!("{join} --signer {}", devices[1].address))
         .unwrap();
     site.script(3, &format!("{join} --signer none")).unwrap();
-    site.until(1, "cluster status", "1 of 3 nodes may fail now");
+    site.wait_for_fault_tolerance(1, 1);
     (site, devices)
 }
 
@@ -130,17 +130,13 @@ fn a_drill_waits_until_a_slow_attestation_is_delivered() {
         device.state().delay = Duration::from_millis(800);
     }
 
-    let drill = site
-        .run(1, "drill --yes")
-        .play("... Waiting for the next attestation of your baker...");
+    let drill = site.run(1, "drill --yes").play("... next attestation.");
     thread::sleep(Duration::from_millis(500));
     assert!(
         site.attests(1, 8_012_372),
         "the node was frozen before it replied"
     );
-    drill
-        .play("... n1 is frozen. Ctrl-C wakes it.")
-        .press_ctrl_c();
+    drill.play("... n1 is paused.").press_ctrl_c();
 }
 
 #[test]
@@ -155,10 +151,6 @@ fn a_drill_promptly_reports_a_spare_device_that_refuses_to_sign() {
             1,
             "... quorate: the drill has failed: ... can no longer sign with ...",
         );
-        site.until(
-            leader,
-            "check",
-            &format!("The last drill of n{leader} has failed"),
-        );
+        site.wait_for_problem(leader, "check", "drill_failed", &format!("n{leader}"));
     });
 }

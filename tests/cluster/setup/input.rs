@@ -8,7 +8,7 @@ use tezos::{Curve, SecretKey};
 
 use super::site::{SCRIPT, Site};
 
-const ASKED: &str = "paste the secret key (it stays hidden), then press Enter:";
+const ASKED: &str = "Paste the secret key (input is hidden), then press Enter:";
 
 /// Returns a site whose first machine is a cluster with the baker's key.
 fn alone() -> (Site, String) {
@@ -64,7 +64,7 @@ fn no_line_of_a_paste_is_left_for_the_shell_r32() {
         (
             "key import",
             format!(
-                "{ASKED} «{encrypted}» password of the key: «tipx\u{7f}\u{15}typed» * * the secret key is in"
+                "{ASKED} «{encrypted}» Password for the key: «tipx\u{7f}\u{15}typed» * * Saved the secret key"
             ),
         ),
         (
@@ -97,11 +97,11 @@ fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
     let line = site.script(1, setup).unwrap().trim().to_owned();
     let code = line.rsplit(' ').next().unwrap();
     for (words, why) in [
-        (format!("join 10.0.0.1:7201 {code}"), "is not the port of a node for other nodes"),
+        (format!("join 10.0.0.1:7201 {code}"), "not a Quorate peer port"),
         (format!("join 10.0.0.1/status {code}"), "has a path"),
         ("setup --address 10.0.0.2:8000".to_owned(), "leave out the port"),
         ("setup --address 10.0.0.2 --name zürich".to_owned(), "ASCII letters"),
-        ("setup --no-key --yes --octez-node https://10.0.0.10:8732".to_owned(), "write http:// if"),
+        ("setup --no-key --yes --octez-node https://10.0.0.10:8732".to_owned(), "use http:// if"),
         (
             "setup --no-key --yes --octez-node 10.0.0.10 --heartbeat-url 'http://10.0.0.10:8732/${UUID}'".to_owned(),
             "placeholder",
@@ -148,7 +148,7 @@ fn join_names_an_octez_node_that_was_not_sent() {
     let join = site.run(2, line.trim().strip_prefix("quorate ").unwrap());
     join.ends(
         0,
-        "... may contain a secret, so it stays there. ... quorate setup --octez-node URL ...",
+        "... may contain a secret, so it was not copied. ... quorate setup --octez-node URL ...",
     );
 }
 
@@ -176,7 +176,7 @@ fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
             .to_string(),
     );
     for (words, expected) in [
-        ("cluster status", "nodes may fail"),
+        ("cluster status", "Fault tolerance"),
         (
             "key enroll $BAKER --head http://10.0.0.10:8732 --yes",
             "state: a MARK",
@@ -202,17 +202,9 @@ fn a_wrong_field_of_a_backup_or_list_is_named() {
     let (site, _) = alone();
     let backup = site.script(1, "watermarks export").unwrap();
     for (from, to, why) in [
-        (
-            "\"baker\"",
-            "\"BAKER\"",
-            "the field `role` of a key is wrong",
-        ),
-        (
-            "failing_noop",
-            "fly",
-            "the field `operations[0]` of a key is wrong",
-        ),
-        ("\"role\"", "\"other\"", "backup of an earlier version"),
+        ("\"baker\"", "\"BAKER\"", "field `role`"),
+        ("failing_noop", "fly", "field `operations[0]`"),
+        ("\"role\"", "\"other\"", "earlier version"),
     ] {
         site.write(1, "backup.json", &backup.replace(from, to));
         let said = site

@@ -3,34 +3,37 @@
 use serde_json::json;
 
 use super::site::{SCRIPT, Site};
-use super::{BAKER, BOTH, ENROLL, INVITE, SECRET};
+use super::{BAKER, BOTH, ENROLL, INVITE, NO_DOWNGRADE, SECRET};
 
 #[test]
 fn the_same_line_replaces_a_node() {
     let site = Site::of_three();
     site.run(1, "invite").ends(
         1,
-        "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME",
+        "quorate: all nodes are reachable. ... quorate invite NAME",
     );
     site.kill(3);
-    site.until(1, "cluster status", "does not answer");
+    site.wait_for_problem(1, "cluster status", "node_silent", "n3");
     let invite = site.run(1, "invite").play(
-        "n3 (10.0.0.3) does not answer. A new machine can replace it, or
-        the same one with a new disk. Install Quorate there, and run:
+        "n3 (10.0.0.3) is unreachable. To replace it, install Quorate on a new machine, or on
+        the same one with a new disk, and run:
             quorate join 10.0.0.1 *
-        Waiting for it.",
+        You can press Ctrl-C and resume later with `quorate invite`.",
     );
-    site.run(2, &invite.line())
-        .ends(0, "This machine is n2 already. Nothing was changed.");
+    site.run(2, &invite.line()).ends(
+        0,
+        "This machine has already joined as n2. Nothing was changed. Status page: *",
+    );
     site.run(4, &invite.line()).ends(
         0,
-        "This machine is n4 at 10.0.0.4, and n1 knows it. Now answer the question on n1.",
+        "Connected to n1 as n4 at 10.0.0.4. Now return to n1 to confirm. Status page: *",
     );
     let replaced = "
-          n4 at 10.0.0.4 is here
-        It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
+          n4 at 10.0.0.4 has connected
+        The new machine will receive your secret key and permanently replace n3.
+        Is it yours? (yes/no): «yes»
         ... --heartbeat-url URL
-        1 of 3 nodes may fail now
+        Fault tolerance: 1 of 3 nodes.
         Your baker's load balancer needs to know 10.0.0.4. If you manage it yourself, update it.
         Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, run there:
             quorate connect 10.0.0.1";
@@ -49,12 +52,12 @@ fn the_same_line_replaces_a_node() {
     // The same machine again, invited by another node.
     site.kill(1);
     assert!(site.signs(4, 8_012_371));
-    let invite = site.run(4, "invite 10.0.0.1").play("... Waiting for it.");
-    let again = "The old node of this machine can never return. Its data is now in $DIR/1/data/old-node-1. This machine is n1 ...";
+    let invite = site.run(4, "invite 10.0.0.1").play("... resume later");
+    let again = "The old node has been retired permanently. Its data is now in $DIR/1/data/old-node-1. Connected to n4 as n1 ...";
     site.run(1, &invite.line()).ends(0, again);
     invite.ends(
         0,
-        "... (yes/no): «yes» ... --heartbeat-url URL 1 of 3 nodes may fail now",
+        "... (yes/no): «yes» ... --heartbeat-url URL Fault tolerance: 1 of 3 nodes.",
     );
     assert!(site.path(1, "data/old-node-1/identity").exists() && site.signs(1, 8_012_372));
 }
@@ -67,19 +70,22 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
         .unwrap()
         .replace("quorate ", "");
     let needed = "
-        quorate: this machine is n2 of a cluster that needs it. Nothing was changed.
-        To move it to another one, run on n1 first: quorate cluster remove n2 n3";
+        quorate: this machine is n2 in another cluster, which still needs it. Nothing was changed.
+        To move it anyway, run this on n1 first: quorate cluster remove n2 n3";
     site.run(2, &line).ends(1, needed);
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
-    site.until(2, "check", "1. This node was removed from its cluster");
+    assert_eq!(
+        site.wait_for_problem(2, "check", "removed", "cannot rejoin"),
+        0
+    );
     site.until(2, "check", "quorate erase");
     site.script(2, "erase --yes").unwrap();
     assert!(site.key_files(1) == 1 && !site.path(2, "data/keys").exists());
-    site.run(2, &line).ends(0, "This machine is n2 ...");
+    site.run(2, &line).ends(0, "Connected to n4 as n2 ...");
     site.kill(1);
     site.run(1, &line).ends(
         1,
-        "This machine has a node of another cluster. ... (yes/no): «no» quorate: the old node stays as it is.",
+        "This machine has a node from another cluster. ... (yes/no): «no» quorate: ... left in place.",
     );
 }
 
@@ -92,7 +98,7 @@ fn a_node_that_works_is_not_given_up_by_mistake() {
         .replace("quorate ", "");
     site.run(2, &line).ends(
         1,
-        "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.",
+        "n2 is running ... (yes/no): «no» quorate: ... left in place.",
     );
     site.chain(
         "$OTHER/consensus_key",
@@ -114,14 +120,11 @@ fn a_node_that_works_is_not_given_up_by_mistake() {
     refused("setup --octez-node $SECRET", "this is a secret key");
 
     site.kill(3);
-    site.until(2, "cluster status", "0 of 3 nodes may fail");
-    refused(
-        &format!("{} --yes", line.trim()),
-        "no node of its cluster may fail now",
-    );
+    site.wait_for_fault_tolerance(2, 0);
+    refused(&format!("{} --yes", line.trim()), "no fault tolerance");
     refused(
         "setup --address 10.0.0.2 --name berlin",
-        "No node may fail now",
+        "no fault tolerance",
     );
     assert!(site.signs(2, 8_012_371));
 }
@@ -132,16 +135,16 @@ fn the_last_machine_or_its_backup_continues() {
     assert!(site.signs(1, 8_012_371));
     site.kill(2);
     site.kill(3);
-    site.until(1, "cluster status", "reaches no majority");
+    site.wait_for_quorum_loss(1);
     let silent = "
-        n2 (10.0.0.2) and n3 (10.0.0.3) do not answer, so this machine signs nothing.
-        They may still sign, if only the network is down. Look at them first.
-        If they can come back, start them. Nothing is lost, and this machine continues.
-        Checking whether ... seconds...";
+        No quorum: this node cannot reach n2 (10.0.0.2) and n3 (10.0.0.3), so it is not signing.
+        Check those nodes first, because they may still be signing if only the network is down.
+        If you can restart them, do that instead of a recovery, and signing will resume.
+        Checking whether ... seconds.";
     assert!(
         site.script(1, SCRIPT)
             .unwrap_err()
-            .contains("only a person")
+            .contains("interactive confirmation")
     );
     site.attested(true);
     site.run(1, "setup")
@@ -149,20 +152,26 @@ fn the_last_machine_or_its_backup_continues() {
         .ends(1, "quorate: no key was activated. Another signer ...");
     site.attested(false);
     let lost = "
-        Are the others lost for good? This machine can then sign alone. (yes/no): «yes»
-        If one of them ever starts again with its old disk, you get slashed.
-        Are they off, and will you delete their disks? (yes/no): «yes»
-        This machine signs from level 8012472, in about 13 minutes.
+        Recovery creates a new cluster in which this node signs alone.
+        Are the other nodes lost for good? (yes/no): «yes»
+        If an old node ever starts again with its data, you can be slashed for double signing.
+        Are the old nodes shut down, and will you erase their disks? (yes/no): «yes»
+        Signing starts at level 8012472, in about 13 minutes.
         1. Node 2 of the lost cluster ... 2. Node 3 ... forget 10.0.0.3:7101";
-    let setup = site.run(1, "setup").play(silent).play(lost).play(INVITE);
+    let setup = site
+        .run(1, "setup")
+        .play(silent)
+        .play(NO_DOWNGRADE)
+        .play(lost)
+        .play(INVITE);
     assert!(!site.signs(1, 8_012_372));
     for machine in [2, 3] {
         site.run(machine, &setup.line())
-            .ends(0, "... aside? (yes/no): «yes» The old node ...");
+            .ends(0, "... permanently? (yes/no): «yes» The old node ...");
     }
     setup.play(BOTH).ends(
         0,
-        "«yes» All three machines have joined, and sign from level 8012472, but ...",
+        "«yes» All 3 nodes have joined, but ... Signing starts at level 8012472, ...",
     );
 
     (1..=3).for_each(|machine| site.kill(machine));
@@ -172,7 +181,8 @@ fn the_last_machine_or_its_backup_continues() {
         .play(BAKER)
         .play(SECRET);
     setup
-        .play("Recovering $BAKER: ... If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.")
+        .play("Recovering $BAKER. ... downgraded to 0.7.0. ... If an old node")
+        .play("... (yes/no): «yes» Signing starts at level * in about * minutes.")
         .play("... 3. Node * of the lost cluster ... forget *")
         .play(INVITE);
     assert!(!site.signs(4, 8_012_372));
@@ -190,13 +200,14 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     assert!(refused.is_ok() && site.signs(2, 8_012_371));
     site.kill(2);
     let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
-    assert!(refused.unwrap_err().contains("still needs this one"));
+    assert!(refused.unwrap_err().contains("still needs this node"));
 
     let moved = "
-        This machine was at 10.0.0.8, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
+        Change this node's address from 10.0.0.8 to 10.0.0.7? (yes/no): «yes»
         ... --heartbeat-url URL
-        1 of 3 nodes may fail now
-        Your baker's load balancer needs to know 10.0.0.7. ...";
+        Fault tolerance: 1 of 3 nodes.
+        Your baker's load balancer needs to know 10.0.0.7. ...
+        Status page: http://10.0.0.7:7201/";
     site.run(2, "setup --address 10.0.0.7").ends(0, moved);
     assert!(site.signs(7, 8_012_371));
     site.until(3, "cluster status", "10.0.0.7:7101");
@@ -205,17 +216,18 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
-    let add = site
-        .run(3, "key add")
-        .play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
+    let add = site.run(3, "key add").play(
+        "Address of your baker (tz...) [$BAKER]: «$OTHER» Consensus key: same as the manager key",
+    );
+    // The cluster already has an `auto` key, so the downgrade note is not repeated.
     let add = add
         .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
-        .play("Only $CLIENT_HASH may ask for signatures.")
+        .play("Only $CLIENT_KEY ($CLIENT_HASH) can request signatures.")
         .play(ENROLL);
     let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";
     add.play(question).ends(
         1,
-        "«no» Now connect your baker. ... --key $OTHER quorate: nothing was sent. `quorate key send` asks again.",
+        "«no» Now connect your baker. ... --key $OTHER quorate: nothing was sent. ... quorate key send",
     );
     assert!(
         site.script(1, "key send --yes")
@@ -223,9 +235,10 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
             .contains("this node lacks a key")
     );
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
-    site.run(3, "key send")
-        .play(question)
-        .ends(0, "«yes» ... --heartbeat-url URL 1 of 3 nodes may fail now");
+    site.run(3, "key send").play(question).ends(
+        0,
+        "«yes» ... --heartbeat-url URL Fault tolerance: 1 of 3 nodes.",
+    );
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
 }
 
@@ -239,23 +252,23 @@ fn check_names_the_most_expensive_problem_first_r24() {
     site.attested(true);
     site.run(2, "doctor").ends(
         1,
-        "... 1. You can get slashed: another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...",
+        "... 1. [slashing risk] Another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...",
     );
     assert!(site.signs(1, 8_012_371));
     ask_if_ready("1");
     let problems = "
-        Your baker gets signatures, but something needs your attention: the last signature was * * ago.
-        1. The load balancer 10.0.0.10 does not know n2 and n3.
-           Your baker stops if the other nodes fail. To update it, and to test the firewalls, run there:
+        ! Quorate is signing, but needs your attention
+          The last signature was * * ago.
+        1. [fix soon] The load balancer on 10.0.0.10 is not using n2 and n3. ... host:
              quorate connect 10.0.0.1
-        ... Your baker $BAKER cannot vote. To allow that and staking, run:
+        ... Your baker $BAKER cannot vote. To allow voting and staking, run:
              quorate key edit $BAKER --operation * --ballot yay,nay,pass
         ... No alert is set up, ... quorate setup --heartbeat-url URL
-        Last passed `quorate drill`: n1 never, n2 never and n3 never.
-        * other things are fine. `quorate check --all` lists them.";
-    site.until(1, "check", "does not know n2 and n3");
+        Last successful `quorate drill`: n1 never, n2 never and n3 never.
+        * other checks passed. `quorate check --all` lists them.";
+    site.wait_for_problem(1, "check", "balancer", "n2 and n3");
     site.run(1, "check").ends(1, problems);
-    site.until(2, "check", "does not know n2 and n3");
+    site.wait_for_problem(2, "check", "balancer", "n2 and n3");
     for removal in ["invite n1", "cluster remove n1"] {
         let declined = "WARNING: this removes the last node that the load balancer on 10.0.0.10 knows. ... continue: «no» ...";
         site.run(2, removal).ends(1, declined);
@@ -275,25 +288,31 @@ fn check_names_the_most_expensive_problem_first_r24() {
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] }),
     );
-    site.until(
+    site.wait_for_problem(
         1,
         "check",
-        "From cycle 9 on, your baker needs $OTHER, which is not enrolled",
+        "key_needed",
+        "cycle 9 on, your baker needs $OTHER, which is not enrolled",
     );
     site.kill(3);
     site.write(3, "password", "another one");
-    site.run(3, "check").ends(
-        1,
-        "1. This node is off: ... 2. After a restart, this node cannot sign. ...",
-    );
-    site.until(1, "check", "n3 (10.0.0.3) does not answer");
+    site.script(3, "check").unwrap_err();
+    let positions = ["node_stopped", "secrets_unreadable"]
+        .map(|code| site.wait_for_problem(3, "check", code, ""));
+    assert_eq!(positions, [0, 1]);
+    site.wait_for_problem(1, "check", "node_silent", "n3 (10.0.0.3)");
     check_on_the_bakers_machine(&site);
 }
 
 fn check_on_the_bakers_machine(site: &Site) {
     site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
-    site.until(5, "check http://10.0.0.1:6732/$OTHER", "not enrolled");
-    site.until(5, "check 10.0.0.3:6732", "nothing answers");
+    site.wait_for_problem(
+        5,
+        "check http://10.0.0.1:6732/$OTHER",
+        "key_not_enrolled",
+        "$OTHER",
+    );
+    site.wait_for_problem(5, "check 10.0.0.3:6732", "balancer_down", "10.0.0.3");
     site.write(
         5,
         ".tezos-client/public_key_hashs",
@@ -304,7 +323,7 @@ fn check_on_the_bakers_machine(site: &Site) {
         ".tezos-client/secret_keys",
         r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#,
     );
-    site.until(5, "check 10.0.0.1:6732", "signs with $BAKER in another way");
+    site.wait_for_problem(5, "check 10.0.0.1:6732", "wallet_bypasses", "$BAKER");
     let second = |file: &str, first: &str, second: &str| {
         let entries = json!([{ "name": "new", "value": first }, { "name": "b", "value": second }]);
         site.write(5, &format!(".tezos-client/{file}"), &entries.to_string());
@@ -315,24 +334,23 @@ fn check_on_the_bakers_machine(site: &Site) {
         "http://10.0.0.1:6732/$BAKER",
         "unencrypted:$SECRET",
     );
-    site.until(
-        5,
-        "check 10.0.0.1:6732",
-        "in another way, under the name \"b\"",
-    );
+    site.wait_for_problem(5, "check 10.0.0.1:6732", "wallet_bypasses", "alias \"b\"");
     site.write(5, ".tezos-client/secret_keys", "[{");
-    site.until(
+    let position = site.wait_for_problem(
         5,
         "check 10.0.0.1:6732",
-        "1. The wallet $DIR/5/.tezos-client cannot be read",
+        "wallet_unreadable",
+        "$DIR/5/.tezos-client",
     );
+    assert_eq!(position, 0);
 
     let remote = r#"{ "name": "b", "value": "http://10.0.0.1:6732/$BAKER" }"#;
     site.write(5, ".tezos-client/secret_keys", &format!("[{remote}]"));
-    site.until(
+    site.wait_for_problem(
         5,
         "check 10.0.0.1:6732",
-        "has none of the keys that may ask",
+        "no_authorized_key",
+        "$DIR/5/.tezos-client",
     );
     let hashes =
         r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
@@ -375,7 +393,12 @@ fn a_new_node_gets_the_times_of_the_others() {
     site.sh(3, "sed -i s/4000/3000/ node.toml").unwrap();
     site.kill(3);
     site.script(3, "setup --yes").ok();
-    site.until(1, "cluster status", "[times] differs: n3 against n1 and n2");
+    site.wait_for_problem(
+        1,
+        "cluster status",
+        "settings_differ",
+        "[times] differs: n3 versus n1 and n2",
+    );
 }
 
 #[test]
@@ -390,7 +413,7 @@ fn the_url_for_heartbeats_is_tried_and_passed_on() {
     };
     let refused = with("typo").unwrap_err();
     assert!(
-        refused.contains("answers 500")
+        refused.contains("with 500")
             && !refused.contains("typo")
             && !site.path(1, "node.toml").exists(),
         "{refused}"
@@ -401,8 +424,13 @@ fn the_url_for_heartbeats_is_tried_and_passed_on() {
         .unwrap();
     site.script(2, &line).unwrap();
     site.run(3, &format!("{} --yes", line.trim()))
-        .ends(0, "... `heartbeat_url` differs from that of n1. ...");
-    site.until(1, "check", "heartbeat_url is missing on n3");
+        .ends(0, "... `heartbeat_url` differs from the setting on n1. ...");
+    site.wait_for_problem(
+        1,
+        "check",
+        "settings_differ",
+        "heartbeat_url is missing on n3",
+    );
     site.script(
         3,
         "setup --heartbeat-url http://10.0.0.10:8732/ping/secret --yes",
@@ -432,8 +460,12 @@ fn an_interrupted_setup_has_one_next_step() {
     site.run(1, "setup")
         .play(super::GREETING)
         .play(BAKER)
-        .play("... nothing is shown):")
+        .play("... (hidden):")
         .press_ctrl_c();
-    let next = "Your baker gets no signatures yet. 1. This node is in no cluster. If it is your first, run: quorate setup * other ...";
+    let next = "
+        ! This node is not signing yet
+        1. [not ready] This node is not in a cluster yet.
+           If this is your first node, run: quorate setup
+        * other checks passed. ...";
     site.run(1, "check").ends(1, next);
 }

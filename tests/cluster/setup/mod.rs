@@ -23,72 +23,93 @@ use self::terminal::Terminal;
 use crate::support::stopped_node::softhsm;
 
 const GREETING: &str = "
-    This is the first of three machines that sign for your baker. On the other two,
-    run the line that appears here at the end, not this command.
+    Setting up the first of three nodes. Run this command on one machine only: it will print
+    a different command for the other two.
     This machine is n1 at 10.0.0.1.";
 
 const BAKER: &str = "
     Address of your octez-node: «10.0.0.10»
       Mainnet, level 8012341
     Address of your baker (tz...): «$BAKER»
-      It signs with this key itself.
-    For alerts on your phone, create a check at healthchecks.io, with a period of
-    1 minute and a grace time of 5. It rings when Quorate stops calling its URL.
-    Its ping URL [later]: «»";
+      Consensus key: same as the manager key
+    To receive alerts, create a check at healthchecks.io with a period of 1 minute and a
+    grace time of 5 minutes. It will alert you if Quorate stops pinging it.
+    Ping URL [later]: «»";
 
 const SECRET: &str = "
-    Is the key in a device or an HSM? Then only press Enter.
-    Its secret key (paste it; nothing is shown): «$SECRET»
-      This is the right one.";
+    Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
+    Your baker's secret key (hidden): «$SECRET»
+      The key matches.";
 
 const REQUESTS: &str = "
-    Your baker signs its requests, so that nobody else gets signatures.
-    On its machine, install Quorate, and create a key for that:
+    To keep anyone else from requesting signatures, your baker authenticates with an
+    authorized key. Install Quorate on the baker host, and create one there:
         quorate connect --request-key
-    Its public key (edpk...): «$CLIENT_KEY»
-    Only $CLIENT_HASH may ask for signatures.";
+    Authorized key (edpk...): «$CLIENT_KEY»
+    Only $CLIENT_KEY ($CLIENT_HASH) can request signatures.";
+
+/// Precedes the confirmation of a cluster's first key with `auto` signatures.
+const NO_DOWNGRADE: &str = r#"
+    This enrolls a key with `auto` signatures, after which no node can be downgraded to 0.7.0.
+    See "Upgrade Quorate" in operations.md."#;
 
 const ENROLL: &str = "
-    If another signer uses this key, you get slashed. Is the old one off for good,
-    also after a reboot? (yes/no): «yes»
-    ... This machine signs from level 8012371, in about 3 minutes.";
+    If another signer uses this key, you can be slashed for double signing.
+    Is the old signer stopped, and will it stay off after a reboot? (yes/no): «yes»
+    ... Signing starts at level 8012371, in about 3 minutes.";
 
 const INVITE: &str = "
-    Two more machines keep you baking if this one fails. Install Quorate on both,
-    and run this there:
+    Add two more nodes so that signing continues if one fails. Install Quorate on both
+    machines, and run this on each:
         quorate join * *
-    Waiting for them. You may press Ctrl-C: `quorate setup` continues here.";
+    You can press Ctrl-C and resume later with `quorate setup`.";
 
 const BOTH: &str = "
-      n2 at 10.0.0.2 is here
-      n3 at 10.0.0.3 is here
-    Are both machines yours? They get your secret key. (yes/no):";
+      n2 at 10.0.0.2 has connected
+      n3 at 10.0.0.3 has connected
+    These machines will receive your secret key. Are both of them yours? (yes/no):";
 
 const READY: &str = "
-    All three machines are ready, and sign from level 8012371.
+    All 3 nodes are ready.
+    Signing starts at level 8012371, in about 3 minutes.
     ... No alert is set up, ... --heartbeat-url URL
-    1 of 3 nodes may fail now
-    Now connect your baker. On its machine, as root:
-        quorate connect 10.0.0.1";
+    Fault tolerance: 1 of 3 nodes.
+    Now connect your baker. On the baker host, run as root:
+        quorate connect 10.0.0.1
+    Status page: http://10.0.0.1:7201/";
 
 const OTHER_SIGNER: &str = "
-      Another signer uses this key now: its last signature is 0 seconds old.
-      If that is Quorate on another machine, stop here: this machine needs the line
-      that `quorate setup` shows there. If it is your old signer, leave it on.";
+    Another signer is using this key: it last signed 0 seconds ago.
+    If that is your old signer, leave it running for now. If it is Quorate on another
+    machine, press Ctrl-C, and use the command that `quorate setup` prints there instead.";
 
-const INVALID: &str = "quorate: this code is not valid any more. On 10.0.0.1, run `quorate invite`, and use the new line.";
+const INVALID: &str = "quorate: ... no longer valid. On 10.0.0.1, run `quorate invite` ...";
 
 fn waiting(site: &Site) -> Terminal {
-    site.run(1, "setup")
-        .play(&[GREETING, BAKER, SECRET, REQUESTS, ENROLL, INVITE].concat())
+    site.run(1, "setup").play(
+        &[
+            GREETING,
+            BAKER,
+            SECRET,
+            REQUESTS,
+            NO_DOWNGRADE,
+            ENROLL,
+            INVITE,
+        ]
+        .concat(),
+    )
 }
 
 fn join_both(site: &Site, line: &str) {
-    site.run(2, line)
-        .ends(0, "This machine is n2 at 10.0.0.2, and n1 knows it. Now run the same line on the third machine.");
+    site.run(2, line).ends(
+        0,
+        "Connected to n1 as n2 at 10.0.0.2. Now run the same command on the third machine.
+        Status page: http://10.0.0.2:7201/",
+    );
     site.run(3, line).ends(
         0,
-        "This machine is n3 at 10.0.0.3, and n1 knows it. Now answer the question on n1.",
+        "Connected to n1 as n3 at 10.0.0.3. Now return to n1 to confirm.
+        Status page: http://10.0.0.3:7201/",
     );
 }
 
@@ -107,8 +128,10 @@ fn three_commands_make_a_cluster() {
     site.run(1, "setup").ends(0, READY);
     let keys = site.script(1, "key list --json").unwrap();
     assert!(keys.contains(r#""auto_signatures":"#), "{keys}");
-    site.run(2, &line)
-        .ends(0, "This machine is n2 already. Nothing was changed.");
+    site.run(2, &line).ends(
+        0,
+        "This machine has already joined as n2. Nothing was changed. Status page: *",
+    );
     let served = site
         .sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg")
         .unwrap();
@@ -133,10 +156,10 @@ fn only_the_question_with_the_mistake_comes_again() {
     let site = Site::new();
     let mistakes = "
         Address of your octez-node: «10.0.0.11»
-          It does not answer at http://10.0.0.11:8732.
-          If it runs there, keep its address, and add this one if it is private:
+          Cannot reach octez-node at http://10.0.0.11:8732.
+          If it is running and this address is private, make it listen on both addresses:
             --rpc-addr 127.0.0.1:8732 --rpc-addr 10.0.0.11:8732
-          Its firewall must let your three machines in.
+          Its firewall must allow connections from all Quorate nodes.
         Address of your octez-node: «http://10.0.0.10:8732/»
           Mainnet, level 8012341
         Address of your baker (tz...): «tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx»
@@ -144,16 +167,16 @@ fn only_the_question_with_the_mistake_comes_again() {
         Address of your baker (tz...): «$OTHER»
           There is no baker with this address. Copy it again.
         Address of your baker (tz...): « \"$BAKER\" »
-          It signs with this key itself.
+          Consensus key: same as the manager key
         ... [later]: «hc-ping.com/1»
-          this is not one URL ...
-        Its ping URL [later]: «»
-        Is the key in a device or an HSM? Then only press Enter.
-        Its secret key (paste it; nothing is shown): «$OTHER_SECRET»
-          This is the key of $OTHER.
-          Your baker signs with $BAKER. Paste that one.
-          If that is not your baker, press Ctrl-C, and add --baker tz... to the command.
-        Its secret key (paste it; nothing is shown):";
+          expected a single http:// or https:// URL; ...
+        Ping URL [later]: «»
+        Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
+        Your baker's secret key (hidden): «$OTHER_SECRET»
+          This secret key belongs to $OTHER.
+          Your baker signs with $BAKER.
+          Paste that key, or press Ctrl-C and choose another baker with --baker.
+        Your baker's secret key (hidden):";
     site.run(1, "setup")
         .play(GREETING)
         .play(mistakes)
@@ -161,9 +184,10 @@ fn only_the_question_with_the_mistake_comes_again() {
     assert_eq!(site.key_files(1), 0);
     let setup = site
         .run(1, "setup")
-        .play("Your baker is $BAKER. It signs with this key itself.")
+        .play("Your baker is $BAKER. Consensus key: same as the manager key")
         .play(SECRET)
         .play(REQUESTS)
+        .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
     let line = setup.line();
@@ -179,10 +203,10 @@ fn only_the_question_with_the_mistake_comes_again() {
         .ends(1, firewall);
     site.run(2, &line.replace(parts[3], "PFAJ7")).ends(
         64,
-        "quorate: the code has a typo in group 2 of 4. Copy the whole line again.",
+        "quorate: the code has a typo in group 2 of 4. Copy the whole command again.",
     );
     site.run(2, &parts[..4].join(" "))
-        .ends(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole line again.");
+        .ends(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole command again.");
     assert!(!site.path(2, "node.toml").exists());
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
     site.run(4, &line).ends(
@@ -193,7 +217,8 @@ fn only_the_question_with_the_mistake_comes_again() {
     join_both(&site, &parts.join(" ").to_lowercase());
     site.run(2, &line).ends(
         0,
-        "This machine is n2 already. Nothing was changed. Now answer the question on n1.",
+        "This machine has already joined as n2. Nothing was changed.
+        Now return to n1 to confirm. Status page: *",
     );
     site.kill(1);
     let setup = site.run(1, "setup").play(INVITE);
@@ -205,14 +230,23 @@ fn only_the_question_with_the_mistake_comes_again() {
 fn the_old_signer_runs_until_all_three_are_ready_r42() {
     let site = Site::new();
     site.attested(true);
-    let setup = site
-        .run(1, "setup")
-        .play(&[GREETING, BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat());
+    let setup = site.run(1, "setup").play(
+        &[
+            GREETING,
+            BAKER,
+            SECRET,
+            REQUESTS,
+            NO_DOWNGRADE,
+            OTHER_SIGNER,
+            INVITE,
+        ]
+        .concat(),
+    );
     join_both(&site, &setup.line());
     let setup = setup.play(BOTH).play(
-        "«yes» n2 and n3 are ready. Now stop your baker, then the old signer for good.
-        This shows how, on their machine: quorate connect --show
-        Waiting until the chain shows no signature for a minute...",
+        "«yes» n2 and n3 are ready. Now stop your baker, and then permanently disable the old signer.
+        For instructions, run this on their host: quorate connect --show
+        Waiting until the chain shows no signature for a minute.",
     );
     assert!(!site.signs(1, 8_012_371));
     site.attested(false);
@@ -234,26 +268,26 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         .run(2, "setup --address 10.0.0.2 --name n1")
         .play("... 10.0.0.2.");
     second
-        .play(&[BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat())
+        .play(&[BAKER, SECRET, REQUESTS, NO_DOWNGRADE, OTHER_SIGNER, INVITE].concat())
         .press_ctrl_c();
     assert!(
         site.script(3, SCRIPT)
             .unwrap_err()
-            .contains("Another signer uses this key now")
+            .contains("Another signer is using")
     );
     site.chain("operations/0", &json!("x".repeat(2 << 20)));
     assert!(
         site.script(3, SCRIPT)
             .unwrap_err()
-            .contains("The chain cannot show another signer")
+            .contains("Cannot check the chain")
     );
     assert!(!site.signs(2, 8_012_371));
     site.until(3, "status", "not in a cluster");
     let joins = "
-        This machine gets the name n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
-        The old node of this machine can never return. Its data is now in
+        This node will be named n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
+        The old node has been retired permanently. Its data is now in
         $DIR/2/data/old-node-1.
-        This machine is n2 at 10.0.0.2, and n1 knows it. ...";
+        Connected to n1 as n2 at 10.0.0.2. ...";
     site.run(2, &format!("{line} --address 10.0.0.2"))
         .ends(0, joins);
 }
@@ -289,16 +323,16 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         Your octez-node is at http://10.0.0.10:8732.
           Mainnet, level 8012341
         Address of your baker (tz...) [$BAKER]: «»
-          It signs with the consensus key $KEY.
-          It also needs the companion key $COMPANION.
+          Consensus key: $KEY
+          Companion key: $COMPANION
         ... [later]: «»
         The secret key of $KEY is in $DIR/1/.tezos-client. Use it? (yes/no): «yes»
-        password of the key: «open»
-          This is the right one.
-        ... Enter. The secret key of $COMPANION (paste it; nothing is shown): «$PASTED»
-          This is the right one.";
+        Password for the key: «open»
+          The key matches.
+        ... HSM. The secret key of $COMPANION (hidden): «$PASTED»
+          The key matches.";
     site.run(1, "setup")
-        .play(&[GREETING, found, REQUESTS, ENROLL].concat());
+        .play(&[GREETING, found, REQUESTS, NO_DOWNGRADE, ENROLL].concat());
     for key in [key.public_key(), companion.public_key()] {
         assert!(!site.signs_with(key, 1, 8_012_370) && site.signs_with(key, 1, 8_012_371));
     }
@@ -317,19 +351,19 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     }
     let hsm = |pin| {
         format!(
-            "PKCS#11 library of your HSM (or Enter for none): «$MODULE» Label of its token: «t» Its PIN (nothing is shown; Enter for none): «pin-{pin}»"
+            "PKCS#11 library of your HSM (or Enter for none): «$MODULE» Token label: «t» PIN (hidden, or Enter for none): «pin-{pin}»"
         )
     };
     let setup = site
         .run(1, "setup")
         .play(GREETING)
         .play(BAKER)
-        .play("... shown): «» ... (yes/no): «no»")
+        .play("... (hidden): «» ... (yes/no): «no»")
         .play(&hsm(9));
     setup
         .play("... correct the ... hsm.md.")
         .play(&hsm(1))
-        .play("The HSM does not have this key. ... shown):")
+        .play("The HSM does not have this key. ... (hidden):")
         .press_ctrl_c();
     let [free, locked] = ["a --copyable", "b"].map(|label| {
         site.script(
@@ -345,19 +379,20 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     );
     let setup = site
         .run(1, "setup")
-        .play("... consensus key *")
+        .play("... Consensus key: *")
         .play(REQUESTS)
+        .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
     for machine in [2, 3] {
         let join = site
             .run(machine, &setup.line())
-            .play("n1 signs with an HSM. Its PIN stays there.");
-        join.play(&hsm(machine)).ends(0, "This machine is ...");
+            .play("n1 signs with an HSM. Its PIN is never sent to other nodes.");
+        join.play(&hsm(machine)).ends(0, "Connected to n1 ...");
     }
     setup.play(BOTH).ends(
         0,
-        "«yes» All three ... --heartbeat-url URL 1 of 3 nodes may fail now ...",
+        "«yes» All 3 nodes ... --heartbeat-url URL Fault tolerance: 1 of 3 nodes. ...",
     );
     assert_eq!(site.key_files(2), 0);
 
@@ -368,7 +403,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     let stays = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
     assert!(
         stays.contains(&format!(
-            "n2 votes, but cannot sign with {locked}: the key cannot leave this HSM"
+            "n2 is a voting member but cannot sign with {locked}: the key cannot leave this HSM"
         )),
         "{stays}"
     );

@@ -18,7 +18,7 @@ fn replace(site: &Site, old: u8, new: u8, inviter: u8) {
 fn site_with_n1_replaced() -> Site {
     let site = Site::of_three();
     site.kill(1);
-    site.until(2, "cluster status", "does not answer");
+    site.wait_for_problem(2, "cluster status", "node_silent", "n1");
     replace(&site, 1, 4, 2);
     site
 }
@@ -36,16 +36,16 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
 
     // Running it again must not lead into a recovery, even though the other nodes aren't up yet.
     let too_early = "
-        ... Where is n2 now? Address [10.0.0.2]: «10.0.0.31»
+        ... Current address of n2 [10.0.0.2]: «10.0.0.31»
           That is the address of n1, not of n2.
-        Where is n2 now? Address [10.0.0.2]: «»
-        Where is n3 now? Address [10.0.0.3]: «10.0.0.33»
+        Current address of n2 [10.0.0.2]: «»
+        Current address of n3 [10.0.0.3]: «10.0.0.33»
           n3 is not responding there yet. This node will keep trying.
         quorate: this node has no quorum yet, ...";
     site.run(1, "setup --address 10.0.0.31").ends(1, too_early);
 
-    let found = "... (yes/no): «yes» ... Where is n1 now? Address [10.0.0.1]: «10.0.0.31» Found n1.
-        Where is n3 now? Address [10.0.0.3]: «» ...";
+    let found = "... (yes/no): «yes» ... Current address of n1 [10.0.0.1]: «10.0.0.31» Found n1.
+        Current address of n3 [10.0.0.3]: «» ...";
     site.run(2, "setup --address 10.0.0.32").ends(0, found);
     assert!(site.signs(32, FIRST_LEVEL));
 
@@ -53,9 +53,9 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     site.until(
         3,
         "setup --address 10.0.0.33 --yes 2>&1",
-        "nodes may fail now",
+        "Status page: http://10.0.0.33:7201/",
     );
-    site.until(2, "cluster status", "1 of 3 nodes may fail now");
+    site.wait_for_fault_tolerance(2, 1);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
     site.stop(3);
     site.stop(1);
     site.start(1);
-    site.until(1, "cluster status", "n3 (10.0.0.23) does not answer");
+    site.wait_for_problem(1, "cluster status", "node_silent", "n3 (10.0.0.23)");
 
     let haproxy = site
         .sh(1, "curl --noproxy '*' -f http://10.0.0.1:7201/haproxy.cfg")
@@ -96,11 +96,7 @@ fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
     site.kill(3);
 
     site.start(1);
-    site.until(
-        1,
-        "check",
-        "This node was removed from its cluster, and can never return",
-    );
+    site.wait_for_problem(1, "check", "removed", "cannot rejoin");
     site.script(1, "erase --yes").unwrap();
 }
 
@@ -113,7 +109,7 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
 
     // Only nodes that n1 has never heard of are left.
     site.start(1);
-    site.until(1, "cluster status", "reports that n1 was removed");
+    site.wait_for_problem(1, "cluster status", "removed", "reports that n1");
     let pid = site.pid(1);
     for command in ["check", "setup --yes", "invite --yes"] {
         let output = site.script(1, command).unwrap_err();
@@ -124,7 +120,7 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
     }
     site.run(1, "erase")
         .ends(1, "... (yes/no): «no» quorate: nothing was deleted.");
-    site.refuses(1, "erase --yes", "Only a person");
+    site.refuses(1, "erase --yes", "in a terminal");
     site.run(1, "recover").ends(
         1,
         "... WARNING: the node at * reports ... Continue anyway? (yes/no): «no» ...",
@@ -172,8 +168,8 @@ fn recover_changes_nothing_without_a_lost_cluster() {
     site.kill(2);
     site.kill(3);
     site.until(1, "check", "quorate recover");
-    site.refuses(1, "recover --yes", "only a person");
-    site.refuses(1, "erase --yes", "Only a person");
+    site.refuses(1, "recover --yes", "interactive confirmation");
+    site.refuses(1, "erase --yes", "in a terminal");
 }
 
 #[test]
@@ -191,21 +187,22 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
     }
     site.kill(2);
     site.kill(3);
-    site.until(1, "cluster status", "reaches no majority");
+    site.wait_for_quorum_loss(1);
     site.sh(1, "sed -i '/^octez_node/s/10.0.0.10/10.0.0.11/' node.toml")
         .unwrap();
 
     let recover = site.run(1, "recover").play(
-        "... Address of another octez-node: «10.0.0.12» It does not answer ...
+        "... Address of another octez-node: «10.0.0.12» Cannot reach ...
         Address of another octez-node: «10.0.0.10» Saved as `octez_node` ...
-        (yes/no): «yes» ... (yes/no): «yes» ... Monitoring pings are off ... Waiting for them.",
+        (yes/no): «yes» ... (yes/no): «yes» ... Monitoring pings are off ... resume later",
     );
     for machine in [4, 5] {
         site.script(machine, &recover.line()).unwrap();
     }
     recover.ends(
         0,
-        "... (yes/no): «yes» All three machines have joined, ... but the cluster needs your attention.
+        "... (yes/no): «yes» All 3 nodes have joined, but the cluster needs your attention.
+        Signing starts ... minutes.
         1. Node 2 of the lost cluster ... forget 10.0.0.2:7101
         ... Monitoring pings are off until you fix the first 2 problems, ...",
     );
@@ -213,6 +210,5 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
         .unwrap();
 
     site.script(1, "cluster forget --all --yes").unwrap();
-    site.run(1, "setup")
-        .ends(0, "All three machines are ready, ...");
+    site.run(1, "setup").ends(0, "All 3 nodes are ready, ...");
 }

@@ -117,7 +117,7 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
         let signer = start_old_signer(&site);
         let set_hazard = |is_on: bool| signer.state().trouble = (!is_on).then_some(Trouble::Off);
 
-        let refused = Refused("127.0.0.1:20090 still answers with");
+        let refused = Refused("127.0.0.1:20090 is still serving");
         let expected = Expected {
             guided: refused,
             cluster_recover: refused,
@@ -148,7 +148,7 @@ fn only_key_commands_continue_beside_a_competing_cluster_r42() {
     let site = Site::of_three();
     site.reinstall(1);
 
-    let text = "the cluster of the node at";
+    let text = "the cluster at";
     let expected = Expected {
         guided: Refused(text),
         cluster_recover: Refused(text),
@@ -167,7 +167,7 @@ fn only_key_commands_continue_beside_a_competing_cluster_r42() {
 #[test]
 fn only_key_commands_continue_after_a_recent_signature_r42() {
     let site = Site::new();
-    let refused = Refused("Another signer uses this key now");
+    let refused = Refused("Another signer is using");
     let expected = Expected {
         guided: refused,
         cluster_recover: refused,
@@ -188,7 +188,7 @@ fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
         }
     };
 
-    let text = "The chain cannot show another signer";
+    let text = "Cannot check the chain";
     let expected = Expected {
         guided: Refused(text),
         cluster_recover: Warned(text),
@@ -207,7 +207,7 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
         )
     };
 
-    let warned = Warned("The chain cannot show another signer");
+    let warned = Warned("Cannot check the chain");
     let expected = Expected {
         guided: Refused("is not synced"),
         cluster_recover: warned,
@@ -223,7 +223,7 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
     set_hazard(true);
     setup.ends(
         1,
-        "«yes» quorate: no key was activated. The chain cannot show another signer: ...",
+        "«yes» quorate: no key was activated. Cannot check the chain ...",
     );
 }
 
@@ -234,7 +234,7 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
         let site = Site::of_three();
         site.kill(2);
         site.kill(3);
-        site.until(1, "cluster status", "reaches no majority");
+        site.wait_for_quorum_loss(1);
 
         let recover = site
             .run(1, "recover")
@@ -250,8 +250,8 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
         );
 
         // Starting a second node would restore the quorum, and the cluster would sign beside the old signer.
-        site.refuses(2, "recover --yes", "127.0.0.1:20090 still answers with");
-        site.refuses(2, "status", "no node runs");
+        site.refuses(2, "recover --yes", "127.0.0.1:20090 is still serving");
+        site.refuses(2, "status", "node is not running");
     });
 }
 
@@ -267,7 +267,7 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
             1,
             "... Continue anyway? (yes/no): «no» quorate: the node was not started. ...",
         );
-        site.refuses(2, "status", "no node runs");
+        site.refuses(2, "status", "node is not running");
 
         // A script starts the node, as it always has. It then fails only because the peers are unreachable.
         site.refuses(

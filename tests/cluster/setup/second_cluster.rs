@@ -68,10 +68,7 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
 
     site.script(1, "key import --file key").unwrap();
     site.run(1, "key enroll $BAKER --head http://10.0.0.10:8732")
-        .ends(
-            1,
-            "... WARNING: the cluster of the node at ... continue: «no» ...",
-        );
+        .ends(1, "... WARNING: the cluster at ... continue: «no» ...");
 
     let line = site.script(2, "invite --yes").unwrap();
     site.script(1, &line.replace("quorate ", "")).unwrap();
@@ -96,7 +93,7 @@ fn a_node_restored_to_its_days_alone_is_disabled_r12() {
     site.until(1, "key list", "disabled");
     let checked = site.script(1, "check").unwrap_err();
     assert!(
-        checked.starts_with("Another signer uses your key.\n\n1. "),
+        checked.starts_with("✕ Another signer is using your key\n\n1. "),
         "{checked}"
     );
     assert!(
@@ -112,13 +109,13 @@ fn a_node_restored_to_its_days_alone_is_disabled_r12() {
 fn a_given_backup_is_recorded_or_refused_r12() {
     let site = Site::of_three();
     assert_eq!(site.copy_backup(1, &[1, 4, 5]).voters.len(), 3);
-    site.refuses(1, RECOVER, "still in the cluster of the backup");
-    site.refuses(4, RECOVER, "of the old cluster is running");
+    site.refuses(1, RECOVER, "still in the cluster");
+    site.refuses(4, RECOVER, "old cluster is still running");
     assert!(!site.is_ready(4));
     site.script(5, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
-    site.refuses(5, RECOVER, "of the old cluster is running");
-    site.refuses(5, "key add --yes", "a recovery is not complete");
+    site.refuses(5, RECOVER, "old cluster is still running");
+    site.refuses(5, "key add --yes", "unfinished recovery");
     site.reinstall(5);
     site.sh(5, "rm -r recovering").unwrap();
 
@@ -177,7 +174,7 @@ fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
         site.script(machine, &format!("{} --yes", line.trim()))
             .unwrap();
     }
-    site.until(4, "cluster status", "1 of 3 nodes may fail now");
+    site.wait_for_fault_tolerance(4, 1);
 }
 
 #[test]

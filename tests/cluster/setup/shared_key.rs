@@ -47,10 +47,10 @@ fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
 fn import(site: &Site, machine: u8, shares: &str) {
     let password = &made(site).1[&format!("node-{machine}")];
     let words = command("### 3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
-    let stored = format!("... the share of node {machine} is in");
+    let stored = format!("... Saved the share of node {machine} to");
     site.run(machine, &words).ends(
         0,
-        &format!("password of this share: «{password}» {stored} {stored} ... experimental: ..."),
+        &format!("Password for this share: «{password}» {stored} {stored} ... experimental: ..."),
     );
 }
 
@@ -109,12 +109,12 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     );
     site.run(1, &enroll).ends(
         0,
-        "... to continue: «yes» ... every node can sign with them",
+        "... to continue: «yes» ... Every node can sign with these keys.",
     );
     assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
 
     let delete = command("Then delete it on every node");
-    site.until(2, "check", "The whole key of $BAKER is on n1, n2 and n3");
+    site.wait_for_problem(2, "check", "whole_key", "$BAKER is on n1, n2 and n3");
     site.run(1, &delete)
         .ends(1, "quorate: $BAKER is enabled; ...");
     site.run(1, &command("### 6. "))
@@ -151,15 +151,15 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
 
 fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     site.kill(3);
-    site.until(1, "cluster status", "0 of 3 nodes may fail now");
-    let invite = site.run(1, "invite n3").play("... Waiting for it.");
+    site.wait_for_fault_tolerance(1, 0);
+    let invite = site.run(1, "invite n3").play("... resume later");
     site.run(4, &invite.line()).ends(
         0,
-        "n1 has a share of a key. This machine needs its own, ...",
+        "n1 uses a threshold key. This node needs its own share ...",
     );
     invite.ends(
         1,
-        "... It gets a vote but no share, ... (yes/no): «yes» ... no share is ever sent; ...",
+        "... (but no key share) ... (yes/no): «yes» ... never sent between nodes; ...",
     );
     assert!(site.signs_with(key, 4, 8_012_373) && site.key_files(4) == 0);
     site.run(4, "key import --file ../5/safe/whole.key")
@@ -171,7 +171,7 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     );
     let slip = password.replacen('-', "-X", 1);
     let typed = format!(
-        "password of the key: «{slip}» ... typo in group 2 of 4 password of the key: «password: {password}» ..."
+        "Password for the key: «{slip}» ... typo in group 2 of 4 Password for the key: «password: {password}» ..."
     );
     site.run(5, &format!("{} >made", command("## Replace a node")))
         .ends(0, &typed);
@@ -180,14 +180,14 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
         import(site, machine, "shares-2");
         assert!(site.signs_with(key, machine, 8_012_380 - u32::from(machine)));
     }
-    site.until(4, "key check", "deleted the old shares on node 1, node 2");
-    site.until(4, "cluster status", "1 of 3 nodes may fail now");
+    site.until(4, "key check", "deleted the old shares on n1 and n2");
+    site.wait_for_fault_tolerance(4, 1);
     site.run(1, "key import --file ../5/stick/shares/node-1")
-        .ends(1, "... it fits that of node 3, which was removed; ...");
+        .ends(1, "... includes node 3, which was removed; ...");
     site.kill(1);
     assert!(site.signs_with(key, 4, 8_012_390));
     site.kill(2);
-    site.until(4, "cluster status", "no majority");
+    site.wait_for_quorum_loss(4);
     site.run(4, "setup")
-        .ends(1, "... one machine cannot sign with it. ...");
+        .ends(1, "... single node cannot sign with it. ...");
 }

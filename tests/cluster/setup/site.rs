@@ -220,6 +220,73 @@ impl Site {
         .unwrap();
     }
 
+    /// Runs a command with `--json`, whatever its exit code.
+    fn json(&self, machine: u8, command: &str) -> Result<Value, String> {
+        let (Ok(output) | Err(output)) = self.script(machine, &format!("{command} --json"));
+        serde_json::from_str(output.lines().next().unwrap_or_default()).or(Err(output))
+    }
+
+    /// Waits until `check` or `cluster status` reports a problem with this code that mentions
+    /// `detail`. Returns its position in the list.
+    #[track_caller]
+    pub(super) fn wait_for_problem(
+        &self,
+        machine: u8,
+        command: &str,
+        code: &str,
+        detail: &str,
+    ) -> usize {
+        let detail = self.real(detail);
+        let is_expected = |problem: &Value| {
+            problem["code"] == code
+                && ["what", "next"]
+                    .iter()
+                    .any(|field| problem[field].as_str().unwrap().contains(&detail))
+        };
+        let find_problem = || {
+            let output = self.json(machine, command)?;
+            let problems = output
+                .get("problems")
+                .unwrap_or_else(|| &output["reports"][0]["findings"]);
+            problems
+                .as_array()
+                .unwrap()
+                .iter()
+                .position(is_expected)
+                .ok_or_else(|| problems.to_string())
+        };
+        wait_for_blocking(
+            &format!("`{command}` to report {code} with {detail:?}"),
+            PATIENCE,
+            find_problem,
+        )
+        .unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn wait_for_quorum_loss(&self, machine: u8) {
+        self.wait_for_problem(machine, "cluster status", "no_majority", "");
+    }
+
+    /// Waits until the cluster has three voters and tolerates exactly this many failures.
+    #[track_caller]
+    pub(super) fn wait_for_fault_tolerance(&self, machine: u8, failures: u8) {
+        let is_reached = || {
+            let status = self.json(machine, "cluster status")?;
+            let nodes = status["nodes"].as_array().unwrap();
+            let voters = nodes.iter().filter(|node| node["votes"] == true).count();
+            (voters == 3 && status["may_fail"] == failures)
+                .then_some(())
+                .ok_or_else(|| status.to_string())
+        };
+        wait_for_blocking(
+            &format!("a fault tolerance of {failures}"),
+            PATIENCE,
+            is_reached,
+        )
+        .unwrap();
+    }
+
     /// Returns whether a node signs an attestation of the baker, or refuses it.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
         self.signs_with(

@@ -47,15 +47,12 @@ async fn a_machine_with_the_line_gets_nothing_without_a_yes_r32() {
     site.kill(3);
     site.script(4, &format!("{line} --address 10.0.0.3 --name n3 --yes"))
         .unwrap();
-    setup.ends(
-        1,
-        "«yes» quorate: the invitation has changed meanwhile; run the same command again",
-    );
+    setup.ends(1, "«yes» quorate: the invitation changed ...");
 
-    site.run(1, "setup").play(INVITE).play(BOTH).ends(
-        1,
-        "«no» quorate: nothing was sent, and the line is worthless now. ...",
-    );
+    site.run(1, "setup")
+        .play(INVITE)
+        .play(BOTH)
+        .ends(1, "«no» quorate: nothing was sent, ... revoked. ...");
     site.run(5, &line).ends(1, INVALID);
     assert_eq!([2, 3, 4].map(|machine| site.key_files(machine)), [0; 3]);
     assert_eq!(node(1).status().await.unwrap().nodes.len(), 1);
@@ -89,7 +86,7 @@ fn a_line_works_once_in_its_time_and_for_its_keys_r32() {
     site.write(1, "other", "$OTHER_SECRET");
     line("key add --baker $OTHER --secret-key-file other --yes");
     site.script(2, &used).unwrap();
-    let _waits_for_all_keys = site.run(3, &used).play("... knows it.");
+    let _waits_for_all_keys = site.run(3, &used).play("... Connected to n1");
     site.run(1, "setup").ends(
         1,
         "... Send the secret key of $OTHER ... (yes/no): «no» ...",
@@ -102,7 +99,7 @@ fn a_line_works_once_in_its_time_and_for_its_keys_r32() {
 fn an_earlier_script_gets_unsigned_requests_and_a_warning() {
     let site = Site::new();
     let earlier = SCRIPT.replace("--authorized-key $CLIENT_KEY", "");
-    let warning = "... WARNING: Everybody who reaches a node may ask for signatures. ...";
+    let warning = "... WARNING: Request authentication is off: ...";
     site.run(1, &format!("{earlier} >line")).ends(0, warning);
     assert_eq!(site.unsigned_status(8_012_371), "200");
 }
@@ -111,13 +108,13 @@ fn an_earlier_script_gets_unsigned_requests_and_a_warning() {
 fn a_person_can_choose_unsigned_requests() {
     let site = Site::new();
     let asking = SCRIPT.replace("--authorized-key $CLIENT_KEY --yes", "");
-    let answers = "... [later]: «» ... Its public key (edpk...): «Hash: $CLIENT_HASH»
+    let answers = "... [later]: «» ... Authorized key (edpk...): «Hash: $CLIENT_HASH»
           public key does not start with ...
-          Paste what that command has printed. Type none to let everybody ask.
-        Its public key (edpk...): «Public Key: edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav»
-          $BAKER is a key of your baker. Create another one to sign its requests.
-        Its public key (edpk...): «none»
-        Everybody who reaches a node may ask for signatures. ... (yes/no): «yes» ... quorate join";
+          Paste the key that the command printed, or type none to skip authentication.
+        Authorized key (edpk...): «Public Key: edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav»
+          $BAKER is one of your baking keys. Create a separate key for authentication.
+        Authorized key (edpk...): «none»
+        Request authentication is off: ... (yes/no): «yes» ... quorate join";
     site.run(1, &asking).play(answers);
     assert_eq!(site.unsigned_status(8_012_371), "200");
 }

@@ -19,8 +19,8 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
     site.run(1, "erase")
         .ends(1, &format!("{question} «no» quorate: nothing was deleted."));
     let deleted = "
-        «yes» The node of this machine is deleted.
-        Deleted: the secret key or share of $BAKER. SSDs and backups keep deleted files.
+        «yes» Deleted: this machine's node.
+        Deleted: the secret key or share of $BAKER. Deleted files can survive on SSDs and in backups.
         Deleted: the password or PIN in $DIR/1/password.";
     site.run(1, "erase")
         .ends(0, &format!("{question} {deleted}"));
@@ -38,13 +38,13 @@ fn a_node_that_signs_is_not_erased() {
     assert!(site.signs(1, 8_012_371));
     site.run(3, "erase --yes").ends(
         1,
-        "quorate: this node signs with $BAKER, so nothing was deleted. ... invite n3 ...",
+        "quorate: ... signs with $BAKER, so nothing was deleted. ... invite n3` ...",
     );
     site.kill(3);
     assert!(
         site.script(3, "erase --yes")
             .unwrap_err()
-            .contains("Only a person in a terminal")
+            .contains("in a terminal")
     );
     assert_eq!(site.key_files(3), 1);
     site.run(3, "erase --yes").ends(
@@ -70,13 +70,13 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     );
     site.write(1, "other", "$OTHER_SECRET");
     let added = site.run(1, "key add --baker $OTHER --secret-key-file other --yes");
-    added.ends(0, "... Now connect your baker. On its machine, as root: quorate connect 10.0.0.1 --key $OTHER");
+    added.ends(0, "... Now connect your baker. On the baker host, run as root: quorate connect 10.0.0.1 --key $OTHER");
     (1..=3).for_each(|machine| site.kill(machine));
     let recovered = "
-        ... The secret key of $BAKER (paste it; nothing is shown): «$SECRET» This is the right one.
+        ... The secret key of $BAKER (hidden): «$SECRET» The key matches.
         The backup also has $OTHER. Add its secret key now? (yes/no): «yes»
-        ... Enter. The secret key of $OTHER (paste it; nothing is shown): «$OTHER_SECRET» This is the right one.
-        ... delete their disks? (yes/no): «yes» ... Waiting for them.";
+        ... HSM. The secret key of $OTHER (hidden): «$OTHER_SECRET» The key matches.
+        ... erase their disks? (yes/no): «yes» ... resume later";
     let words =
         "setup --backup ../1/backups --octez-node 10.0.0.10 --baker $BAKER --heartbeat-url later";
     site.run(4, words).play(recovered).press_ctrl_c();
@@ -85,6 +85,6 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     assert!(
         site.script(4, "cluster forget --all --yes")
             .unwrap_err()
-            .contains("no node of a lost cluster is missing")
+            .contains("no old nodes")
     );
 }
