@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use tezos::typed::trim;
 use toml_edit::visit_mut::{self, VisitMut};
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
@@ -42,7 +43,8 @@ pub(crate) fn add_keystore(document: &mut DocumentMut, keystore: Table) {
 
 /// Returns whether the only keystore is an unmodified [`default_keystore`].
 pub(crate) fn has_only_default_keystore(document: &DocumentMut, password_file: &Path) -> bool {
-    let keystores = document.get(keystore_field(document));
+    // A legacy `[[keys]]` table doesn't count, because removing it changes the default ops port.
+    let keystores = document.get("keystore");
     let keystore = |index: usize| keystores?.get(index)?.as_table_like();
     let is_default = |table: &dyn TableLike| {
         let field = |name| table.get(name)?.as_str();
@@ -89,7 +91,7 @@ struct AddressChange {
 
 impl VisitMut for AddressChange {
     fn visit_value_mut(&mut self, value: &mut Value) {
-        match value.as_str().map(str::parse::<SocketAddr>) {
+        match value.as_str().map(trim).map(str::parse::<SocketAddr>) {
             Some(Ok(address)) if address.ip() == self.old => {
                 replace(
                     value,
@@ -138,7 +140,11 @@ mod tests {
             "peers.address=ADDRESS\noctez_node = 'http://10.0.0.1:8732'\n",
             "peers = { address = ADDRESS, listen = '10.0.0.11:7101' }\n",
         ] {
-            for address in ["'10.0.0.1:7101'", r#""\u00310.0.0.1:7101""#] {
+            for address in [
+                "'10.0.0.1:7101'",
+                "' 10.0.0.1:7101 '",
+                r#""\u00310.0.0.1:7101""#,
+            ] {
                 let before = layout.replace("ADDRESS", address);
                 let after = edited(&before, |file| move_address(file, old, new));
                 assert_eq!(after, layout.replace("ADDRESS", "\"[fd00::2]:7101\""));
@@ -171,6 +177,7 @@ mod tests {
     fn only_the_unmodified_default_keystore_is_recognized() {
         for (text, expected) in [
             ("[[ keystore ]]\npassword_file='/p'\nbackend='file'", true),
+            ("[[keys]]\npassword_file='/p'\nbackend='file'", false),
             (
                 "keystore = [{ backend = 'file', password_file = '/p' }]",
                 true,

@@ -80,9 +80,7 @@ pub(crate) async fn update_address(
         return Ok(false);
     }
 
-    settings::edit(machine, |document| {
-        node_toml::move_address(document, old, new)
-    })?;
+    settings::move_address(machine, old, new)?;
     machine.stop().await?;
     Ok(true)
 }

@@ -147,6 +147,26 @@ pub(crate) fn edit(
     Ok(previous)
 }
 
+/// Changes the node's IP address, either in all of its settings or in none.
+pub(super) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Result<()> {
+    let mut document = parse(&read(machine)?)?;
+    node_toml::move_address(&mut document, old, new);
+    let text = document.to_string();
+
+    // The node accepts more ways to write an address than we can edit.
+    let config = validate(machine, &text)?;
+    let listeners = [config.peers_listen, config.signer.listen, config.ops_listen];
+    if config.peers_address.ip() == Some(old) || listeners.iter().any(|address| address.ip() == old)
+    {
+        return Err(ExitError::failed(format!(
+            "cannot replace every use of {old} in {}, so nothing was changed. Edit the file, and \
+             restart the node.",
+            machine.file.display()
+        )));
+    }
+    replace(machine, &text)
+}
+
 /// Replaces the text of `node.toml`.
 pub(super) fn replace(machine: &Machine, text: &str) -> Result<()> {
     let file = fs::canonicalize(&machine.file).map_err(ExitError::io)?;

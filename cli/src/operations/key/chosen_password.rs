@@ -1,5 +1,5 @@
-//! The password that a user chooses for `whole.key` when running `quorate key split` without
-//! `--whole-key`.
+//! The password that a user chooses for an offline copy of their keys, in `quorate key split` and
+//! `quorate key rotate --generate`.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,21 @@ use crate::ui::{output, prompt};
 const RECOMMENDED_LENGTH: usize = 12;
 const RECOMMENDED_DISTINCT_CHARACTERS: usize = 6;
 
+/// What a password protects.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    FullKey,
+    NewKeys,
+}
+
 /// Returns the first password in `--password-file`, or prompts for one.
 ///
 /// Version 0.6.0 accepted any nonempty password, so a poor choice only causes a warning.
-pub(super) fn read(passwords: &Passwords) -> Result<Password> {
+pub(crate) fn read(passwords: &Passwords, purpose: Purpose) -> Result<Password> {
     let mut lines = passwords.read()?.into_iter();
     let password = match lines.next() {
         Some(password) => password,
-        None => prompt()?,
+        None => prompt(purpose)?,
     };
 
     if lines.next().is_some() {
@@ -34,10 +41,16 @@ pub(super) fn read(passwords: &Passwords) -> Result<Password> {
         ));
     }
     if is_weak(password.as_bytes()) {
+        let (file, advice) = match purpose {
+            Purpose::FullKey => (
+                "whole.key",
+                ". Use `--whole-key FILE` to get a generated password",
+            ),
+            Purpose::NewKeys => ("the saved keys", ""),
+        };
         output::warning(&format!(
             "the password has fewer than {RECOMMENDED_LENGTH} characters or too few different \
-             ones, so anyone who obtains whole.key could guess it. Use `--whole-key FILE` to get \
-             a generated password"
+             ones, so anyone who obtains {file} could guess it{advice}"
         ));
     }
     Ok(password)
@@ -48,17 +61,23 @@ fn is_weak(password: &[u8]) -> bool {
         || BTreeSet::from_iter(password).len() < RECOMMENDED_DISTINCT_CHARACTERS
 }
 
-fn prompt() -> Result<Password> {
+fn prompt(purpose: Purpose) -> Result<Password> {
     if !prompt::has_terminal() {
-        return Err(ExitError::new(
-            Exit::Password,
-            "there is no terminal to prompt for a password; use `--whole-key FILE` to store the \
-             key under a generated password, or `--password-file` to choose your own",
-        ));
+        return Err(match purpose {
+            Purpose::FullKey => ExitError::new(
+                Exit::Password,
+                "there is no terminal to prompt for a password; use `--whole-key FILE` to store \
+                 the key under a generated password, or `--password-file` to choose your own",
+            ),
+            Purpose::NewKeys => prompt::missing("--password-file FILE"),
+        });
     }
 
     // If both answers are typed ahead, the first prompt receives them together.
-    let typed = prompt::password("New password for the full key: ")?;
+    let typed = prompt::password(match purpose {
+        Purpose::FullKey => "New password for the full key: ",
+        Purpose::NewKeys => "Choose a password for the new keys: ",
+    })?;
     let password = Password::first_line(typed.as_bytes(), "the password")?;
     let confirmation = match Password::all_lines(typed.as_bytes(), "the password")?
         .into_iter()

@@ -8,7 +8,7 @@ pub(crate) mod apply;
 pub(crate) mod availability;
 pub(crate) mod change;
 pub(crate) mod check;
-mod chosen_password;
+pub(crate) mod chosen_password;
 pub(crate) mod copy;
 pub(crate) mod delete;
 mod dropped_items;

@@ -18,7 +18,7 @@ use tezos::{
     Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber,
 };
 
-use super::chosen_password;
+use super::chosen_password::{self, Purpose};
 use super::full_key::FullKeyFile;
 use super::passwords::Passwords;
 use super::secret_input::SecretInput;
@@ -146,7 +146,8 @@ impl Split {
         input: &SecretInput,
     ) -> Result<Storage> {
         if self.key_file.is_none() && self.full_key_file.is_none() {
-            return self.store_next_to_shares(keys, &chosen_password::read(&input.passwords)?);
+            let password = chosen_password::read(&input.passwords, Purpose::FullKey)?;
+            return self.store_next_to_shares(keys, &password);
         }
 
         disk::create_dir(&self.out).map_err(ExitError::io)?;

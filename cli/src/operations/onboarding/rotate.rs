@@ -1,11 +1,11 @@
 //! Enrolls a baker's next consensus and companion keys, before they are registered on the chain.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{self, Path, PathBuf};
 
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
-use node::keys::password::{Password, read_passwords};
 use raft_store::disk;
 use rules::state::KeyRole;
 use serde_json::json;
@@ -19,9 +19,11 @@ use super::{add, chain, secrets, send};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::user;
+use crate::operations::key::chosen_password::{self, Purpose};
+use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::next_steps;
-use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
+use crate::ui::{Progress, Prompt, Style, Text, output};
 
 /// The new keys, in the order in which they are registered.
 const ROLES: [(&str, KeyRole); 2] = [
@@ -67,6 +69,8 @@ impl Rotate {
         let manager = baker.address;
 
         let new_keys = if self.generate {
+            self.unused_path()?;
+            self.warn_if_on_own_disk(&machine.config()?.data_dir);
             generate_keys()?
         } else {
             self.read_keys()?
@@ -97,22 +101,24 @@ impl Rotate {
             if self.generate {
                 self.save_keys(&new_keys)?;
             }
-            for new in unenrolled {
-                secrets::store_key(machine, &new.secret)?;
-            }
-            machine.node()?.reload(false).await?;
-            enrollment.enroll().await?;
+            let enroll = async {
+                for new in unenrolled {
+                    secrets::store_key(machine, &new.secret)?;
+                }
+                machine.node()?.reload(false).await?;
+                enrollment.enroll().await
+            };
+            enroll.await.map_err(with_resume_advice)?;
         }
 
         // The operator must not register a key that has no failover, so we show the next steps only
         // once every node has the keys.
-        if let Err(error) = send::send_and_report(machine, self.prompt).await {
-            let message = format!(
-                "{error}\nThen run this command again, without `--generate`, to see the next steps."
-            );
-            return Err(ExitError::new(error.exit, message));
-        }
-        show_next_steps(machine, manager, &new_keys, &reports).await
+        send::send_and_report(machine, self.prompt)
+            .await
+            .map_err(with_resume_advice)?;
+        show_next_steps(machine, manager, &new_keys, &reports)
+            .await
+            .map_err(with_resume_advice)
     }
 
     fn confirm(&self, keys: &[&NewKey]) -> Result<()> {
@@ -126,8 +132,24 @@ impl Rotate {
         self.prompt.require(&question, "nothing was changed.")
     }
 
-    /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
-    fn save_keys(&self, keys: &[NewKey]) -> Result<()> {
+    fn warn_if_on_own_disk(&self, data_dir: &Path) {
+        let Some(device) = device_of(&self.wallet) else {
+            return;
+        };
+        if [data_dir, Path::new("/")]
+            .map(device_of)
+            .contains(&Some(device))
+        {
+            output::warning(&format!(
+                "{} is on this node's own disk, so that copy of the keys would be lost with the \
+                 node. Check that your removable storage is mounted, or move the copy afterward.",
+                self.wallet.display()
+            ));
+        }
+    }
+
+    /// Returns where to save generated keys, unless that would overwrite earlier ones.
+    fn unused_path(&self) -> Result<PathBuf> {
         let path = self.wallet.join("secret_keys");
         user::check_links(&path)?;
         if disk::exists(&path).map_err(ExitError::io)? {
@@ -138,14 +160,21 @@ impl Rotate {
             );
             return Err(ExitError::new(Exit::Config, message));
         }
+        Ok(path)
+    }
 
-        let password = self.new_password()?;
+    /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
+    fn save_keys(&self, keys: &[NewKey]) -> Result<()> {
+        let passwords = Passwords::open(self.password_file.clone(), false)?;
+        let password = chosen_password::read(&passwords, Purpose::NewKeys)?;
         let mut entries = Vec::new();
         for NewKey { name, secret, .. } in keys {
             let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
             entries.push(json!({ "name": name, "value": encrypted.to_string() }));
         }
 
+        // The storage may have been mounted while we were asking questions.
+        let path = self.unused_path()?;
         disk::create_dir(&self.wallet).map_err(ExitError::io)?;
         let text = format!("{:#}\n", json!(entries));
         disk::write_atomically(&path, &[text.as_bytes()]).map_err(ExitError::io)?;
@@ -154,26 +183,6 @@ impl Rotate {
             path.display()
         ));
         Ok(())
-    }
-
-    fn new_password(&self) -> Result<Password> {
-        if let Some(path) = &self.password_file {
-            let first = read_passwords(path, &user::open(path)?)?.into_iter().next();
-            return first
-                .ok_or_else(|| ExitError::new(Exit::Password, "the password file is empty"));
-        }
-        if !prompt::has_terminal() {
-            return Err(prompt::missing("--password-file FILE"));
-        }
-
-        let password = prompt::password("Choose a password for the new keys: ")?;
-        if prompt::password("Repeat it: ")?.as_bytes() != password.as_bytes() {
-            return Err(ExitError::new(
-                Exit::Password,
-                "the passwords differ; nothing was changed",
-            ));
-        }
-        Password::first_line(password.as_bytes(), "the password")
     }
 
     fn read_keys(&self) -> Result<Vec<NewKey>> {
@@ -195,6 +204,22 @@ impl Rotate {
         }
         Ok(keys)
     }
+}
+
+/// Once the keys are saved, generating another pair would leave the first one half enrolled.
+fn with_resume_advice(mut error: ExitError) -> ExitError {
+    error
+        .what
+        .push_str("\nThen run this command again, without `--generate`, to see the next steps.");
+    error
+}
+
+/// Identifies the file system on which a directory is, or would be created.
+fn device_of(dir: &Path) -> Option<u64> {
+    path::absolute(dir)
+        .ok()?
+        .ancestors()
+        .find_map(|dir| Some(dir.metadata().ok()?.dev()))
 }
 
 fn generate_keys() -> Result<Vec<NewKey>> {
