@@ -2,7 +2,7 @@
 
 use node::facts::RosterKey;
 use status::Cost;
-use status::words::{and, authorizing};
+use status::words::and;
 use tezos::PublicKey;
 use tezos::printed::shell;
 
@@ -49,7 +49,8 @@ pub(super) async fn check(
 
     // Adding an authorized key isn't enough for a threshold key, which also needs `key trust` and
     // must lose the previous one.
-    let can_add = !refusing.is_empty() && !keys.iter().any(|key| key.shared);
+    let is_threshold = keys.iter().any(|key| key.shared);
+    let can_add = !refusing.is_empty() && !is_threshold;
     let alias = client
         .aliases
         .iter()
@@ -57,23 +58,28 @@ pub(super) async fn check(
         .map_or(REQUESTS, |alias| &alias.name);
     report.add(match wallet.public_key(alias) {
         Some(public_key) if can_add => not_authorized(wallet, &public_key, &refusing),
-        Some(_) | None => no_authorized_key(wallet),
+        Some(_) | None => no_authorized_key(wallet, is_threshold),
     });
 }
 
-fn no_authorized_key(wallet: &Wallet) -> Finding {
+fn no_authorized_key(wallet: &Wallet, is_threshold: bool) -> Finding {
     let diagnosis = format!(
         "The wallet {} has no authorized key, so its requests will be refused",
         wallet.0.display()
     );
     let fix = format!(
         "To create one, run `quorate connect --request-key --base-dir {}`.\n\
-         Then run this on a node for each key, repeating the option for every authorized key that \
-         you want to keep",
+         Then run this on a node for each key",
         shell(&wallet.0)
     );
+    // A threshold key must have only one baker, so its authorized key is replaced.
+    let option = if is_threshold {
+        "--authorized-key"
+    } else {
+        "--add-authorized-key"
+    };
     Finding::new(LocalCode::NoAuthorizedKey, Cost::Now, diagnosis)
-        .with_command(fix, "quorate key edit KEY --authorized-key PUBLIC_KEY")
+        .with_command(fix, format!("quorate key edit KEY {option} PUBLIC_KEY"))
 }
 
 fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) -> Finding {
@@ -84,8 +90,8 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
     );
 
     let mut steps = vec![
-        "If this host replaces another baker, stop that baker first, and leave out its \
-         `--authorized-key`.",
+        "If this host replaces another baker, stop that baker first, and revoke its key with \
+         `--remove-authorized-key`.",
     ];
     if keys.len() > 1 {
         steps.push(
@@ -97,8 +103,10 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
     let edits: Vec<_> = keys
         .iter()
         .map(|key| {
-            let options = authorizing(key.authorized_keys.iter().chain([public_key]));
-            format!("quorate key edit {} {options}", key.key)
+            format!(
+                "quorate key edit {} --add-authorized-key {public_key}",
+                key.key
+            )
         })
         .collect();
     Finding::new(LocalCode::NotAuthorized, Cost::Now, diagnosis)

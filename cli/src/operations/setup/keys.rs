@@ -84,8 +84,8 @@ fn check_authorized_keys(setup: &Setup, policies: &[&Policy]) -> Result<()> {
             .any(|policy| !policy.authorized_keys.contains(key))
         {
             return Err(ExitError::failed(format!(
-                "your keys are already enrolled. To replace their authorized keys, run `quorate \
-                 key edit KEY --authorized-key {key}` for each."
+                "your keys are already enrolled. To add this authorized key, run `quorate \
+                 key edit KEY --add-authorized-key {key}` for each."
             )));
         }
     }
