@@ -9,6 +9,7 @@ use rules::names::Address;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
+use super::haproxy_config::HaproxyConfig;
 use super::record::Node;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -80,6 +81,24 @@ pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
     server
 }
 
+/// Writes the `server` entries into a configuration. HAProxy forgets what it has resolved when it
+/// reloads, so each name also gets an address that works during a DNS outage.
+pub(crate) async fn configure(config: &HaproxyConfig, servers: &[Node]) -> HaproxyConfig {
+    let lookups = servers
+        .iter()
+        .filter(|server| server.signer.ip().is_none())
+        .map(async |server| (server, resolve(&server.signer).await));
+
+    let mut config = config.with_servers(servers);
+    for (server, addresses) in join_all(lookups).await {
+        // IPv4 sorts first, which matches HAProxy's `resolve-prefer`.
+        let mut ips: Vec<_> = addresses.iter().map(SocketAddr::ip).collect();
+        ips.sort();
+        config = config.with_initial_address(&server.name, &ips);
+    }
+    config
+}
+
 /// Picks one of a name's addresses. Preferring the last known one avoids needless reloads.
 async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
     let last_ip = last_known.and_then(Address::ip);
@@ -113,7 +132,7 @@ async fn is_in_dns(name: &Address, expected: &Address) -> bool {
         .any(|address| Some(address.ip()) == expected.ip())
 }
 
-async fn resolve(address: &str) -> Vec<SocketAddr> {
+pub(crate) async fn resolve(address: &str) -> Vec<SocketAddr> {
     let Ok(resolver) = Resolver::shared(address) else {
         return Vec::new();
     };

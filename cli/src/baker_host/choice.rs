@@ -25,7 +25,7 @@ pub(crate) struct Candidate {
     pub(crate) listen: SocketAddr,
     /// Whether its cluster can still sign, on nodes other than the new cluster's.
     pub(crate) is_running: bool,
-    /// Whether its cluster is down, and its wallets are gone or point elsewhere.
+    /// Whether none of its nodes responds, and its wallets are gone or point elsewhere.
     pub(crate) is_unused: bool,
 }
 

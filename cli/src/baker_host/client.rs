@@ -12,13 +12,16 @@ use status::words::and;
 use tezos::{ChainId, PublicKeyHash};
 
 use super::connection::Connection;
+use super::frontend::Frontend;
 use crate::Result;
 use crate::local::http::get;
 use crate::local::line::{Line, account};
 use crate::local::octez::{Container, Program, is_held_by, owner};
+use crate::local::process::Process;
 use crate::local::wallets::{Alias, COPY, REQUESTS, Signs, Wallet};
 
 const OCTEZ_CLIENT: &str = "octez-client";
+const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:8732";
 
 /// Builds commands for one wallet. They run as its owner, so root never writes to the wallet.
 pub(crate) struct Client<'a> {
@@ -94,13 +97,9 @@ impl<'a> Client<'a> {
             None
         };
 
-        let endpoint = bakers
-            .first()
-            .and_then(|baker| baker.option(["--endpoint", "-E"]))
-            .or_else(|| wallet.endpoint());
         Some(Self {
             aliases: wallet.aliases()?,
-            endpoint: endpoint.unwrap_or_else(|| "http://127.0.0.1:8732".to_owned()),
+            endpoint: endpoint(bakers.first().copied(), &wallet),
             program: program.unwrap_or_else(|| OCTEZ_CLIENT.to_owned()),
             needed: Vec::new(),
             wallet,
@@ -182,7 +181,7 @@ impl<'a> Client<'a> {
             ]));
         }
         let is_mainnet = self
-            .rpc("/version")
+            .rpc(&self.endpoint, "/version")
             .await
             .is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
 
@@ -251,27 +250,75 @@ impl<'a> Client<'a> {
     }
 
     pub(super) async fn chain(&self) -> Option<ChainId> {
-        serde_json::from_str(&self.rpc("/chains/main/chain_id").await?).ok()
+        self.chain_at(&self.endpoint).await
     }
 
-    async fn rpc(&self, path: &str) -> Option<String> {
+    pub(super) async fn chain_of(&self, baker: &Program) -> Option<ChainId> {
+        self.chain_at(&endpoint(Some(baker), &self.wallet)).await
+    }
+
+    async fn chain_at(&self, endpoint: &str) -> Option<ChainId> {
+        serde_json::from_str(&self.rpc(endpoint, "/chains/main/chain_id").await?).ok()
+    }
+
+    async fn rpc(&self, endpoint: &str, path: &str) -> Option<String> {
         // The endpoint's address means something else on the host.
         if self.bakers.iter().any(|baker| baker.has_own_network()) {
             return None;
         }
 
-        let url = format!("{}{path}", self.endpoint.trim_end_matches('/'));
+        let url = format!("{}{path}", endpoint.trim_end_matches('/'));
         Some(get(&url, None).await.ok()?.body)
     }
 
     /// Returns whether it points at a connection's load balancer, or is meant to.
     pub(crate) fn uses(&self, connection: &Connection) -> bool {
         let frontend = connection.frontend();
+        self.is_recorded_in(connection) || self.aliases.iter().any(|alias| frontend.serves(alias))
+    }
+
+    pub(crate) fn is_recorded_in(&self, connection: &Connection) -> bool {
         connection
             .record
             .wallets
             .contains_key(&real_path(&self.wallet.0))
-            || self.aliases.iter().any(|alias| frontend.serves(alias))
+    }
+
+    /// Returns those of the cluster's keys that it requests from a load balancer.
+    pub(crate) fn requested_keys<'k>(
+        &self,
+        frontend: &Frontend,
+        keys: &[&'k RosterKey],
+    ) -> Vec<&'k RosterKey> {
+        let mut requested = keys.to_vec();
+        requested.retain(|key| {
+            self.aliases
+                .iter()
+                .any(|alias| alias.key == key.key && frontend.serves(alias))
+        });
+        requested
+    }
+
+    /// Returns the keys on a baker's command line. Without any, it uses the whole wallet.
+    pub(crate) fn keys_named_by(&self, baker: &Program) -> Vec<PublicKeyHash> {
+        let arguments = || baker.words.iter().skip_while(|word| *word != "run");
+        let is_named = |alias: &&Alias| {
+            arguments().any(|word| *word == alias.name || *word == alias.key.to_string())
+        };
+        self.aliases
+            .iter()
+            .filter(is_named)
+            .map(|alias| alias.key)
+            .collect()
+    }
+
+    /// A baker reads its keys only at startup, so a newer wallet doesn't show how it signs.
+    pub(crate) fn has_changed_since_start_of(&self, baker: &Program) -> bool {
+        let baker_age = baker.pid.and_then(|pid| Process(pid).age());
+        self.wallet
+            .keys_age()
+            .zip(baker_age)
+            .is_some_and(|(wallet_age, baker_age)| wallet_age < baker_age)
     }
 
     pub(crate) const fn has_baker(&self) -> bool {
@@ -287,9 +334,7 @@ impl<'a> Client<'a> {
 
     /// Returns whether its baker is running or starts at boot.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.bakers
-            .iter()
-            .any(|baker| baker.pid.is_some() || baker.is_enabled)
+        self.bakers.iter().any(|baker| baker.is_in_use())
     }
 
     /// Returns whether a baker may use it. If no baker was found, any wallet could be the baker's.
@@ -328,6 +373,13 @@ impl<'a> Client<'a> {
         let known = self.aliases.iter().find(|alias| alias.key == key);
         known.map_or_else(|| format!("quorate-{key}"), |alias| alias.name.clone())
     }
+}
+
+fn endpoint(baker: Option<&Program>, wallet: &Wallet) -> String {
+    baker
+        .and_then(|baker| baker.option(["--endpoint", "-E"]))
+        .or_else(|| wallet.endpoint())
+        .unwrap_or_else(|| DEFAULT_ENDPOINT.to_owned())
 }
 
 pub(super) fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {

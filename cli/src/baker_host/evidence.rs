@@ -1,8 +1,8 @@
 //! Decides whether a baker is connected.
 //!
-//! **Invariant:** only a consensus message that the cluster has signed for this host makes a baker
-//! connected. Processes and files can explain why that evidence is missing, but they never replace
-//! it.
+//! **Invariant:** a baker is connected only if it is running, and the cluster has signed a consensus
+//! message that no other running baker on this host could have requested. Processes and files can
+//! explain why that evidence is missing, but they never replace it.
 
 /// Older signatures prove nothing. Even the smallest baker has attestation rights several times in
 /// this period.
@@ -28,6 +28,10 @@ pub(crate) enum Signatures {
     ForThisHost {
         age_s: u64,
     },
+    /// It has signed for this host, where another baker could have made the request.
+    ForEitherBaker {
+        age_s: u64,
+    },
     /// It is signing, but its nodes are too old to report for whom.
     ForSomeHost,
     /// It is signing, but no node remembers doing so for this host. Nodes forget that when they
@@ -46,6 +50,10 @@ pub(crate) enum Verdict {
     Stopped,
     NeedsRestart,
     Connected {
+        age_s: u64,
+    },
+    /// The cluster has signed for this host, but nothing ties that to a running baker.
+    Unattributed {
         age_s: u64,
     },
     /// The baker's container can't reach the load balancer.
@@ -86,7 +94,7 @@ fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
     };
 
     match (signatures, baker) {
-        (Signatures::ForThisHost { age_s }, _) if age_s <= age_s_max => {
+        (Signatures::ForThisHost { age_s }, BakerState::Running { .. }) if age_s <= age_s_max => {
             Verdict::Connected { age_s }
         }
         (
@@ -102,6 +110,11 @@ fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
                 ..
             },
         ) => Verdict::NeedsRestart,
+        (Signatures::ForThisHost { age_s } | Signatures::ForEitherBaker { age_s }, _)
+            if age_s <= age_s_max =>
+        {
+            Verdict::Unattributed { age_s }
+        }
         (Signatures::ForSomeHost, _) => Verdict::Unverifiable,
         (Signatures::Elsewhere, BakerState::NotFound) => Verdict::BakesElsewhere,
         (_, BakerState::NotFound) => Verdict::WaitingForBaker,
@@ -139,7 +152,7 @@ mod tests {
             (
                 BakerState::NotFound,
                 signed(5),
-                Verdict::Connected { age_s: 5 },
+                Verdict::Unattributed { age_s: 5 },
             ),
             (BakerState::Stopped, signed(5), Verdict::Stopped),
             (
@@ -219,5 +232,23 @@ mod tests {
             judge(running(60, false, false), &one_of_two),
             Verdict::Connected { age_s: 5 }
         );
+    }
+
+    #[test]
+    fn two_bakers_cannot_share_a_signature_as_evidence() {
+        for (has_stale_keys, expected) in [
+            (true, Verdict::NeedsRestart),
+            (false, Verdict::Unattributed { age_s: 5 }),
+        ] {
+            let baker = BakerState::Running {
+                age_s: 60,
+                has_stale_keys,
+                is_cut_off: false,
+            };
+            assert_eq!(
+                judge(baker, &[Signatures::ForEitherBaker { age_s: 5 }]),
+                expected
+            );
+        }
     }
 }

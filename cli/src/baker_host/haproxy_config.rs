@@ -1,6 +1,6 @@
 //! Reads and edits the text of an HAProxy configuration, preserving the operator's changes.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use node::facts::Roster;
 use node::ops::load_balancers;
@@ -93,18 +93,49 @@ impl HaproxyConfig {
         Self(load_balancers::with_server_lines(&self.0, lines))
     }
 
+    /// Sets the address that HAProxy uses for a named server until DNS responds. The current one
+    /// stays while it is among `resolved`, or if the name didn't resolve.
+    pub(super) fn with_initial_address(&self, server: &str, resolved: &[IpAddr]) -> Self {
+        let Some(address) = resolved.first().map(ToString::to_string) else {
+            return self.clone();
+        };
+
+        let mut text = String::new();
+        for (line, Setting { section, mut words }) in self.0.lines().zip(self.settings()) {
+            let is_server = section == "backend quorate" && words.starts_with(&["server", server]);
+            let is_current =
+                remove_initial_address(&mut words).is_some_and(|old| resolved.contains(&old));
+            // Any other form of `init-addr` is the operator's.
+            if !is_server || is_current || words.contains(&"init-addr") {
+                text.push_str(&format!("{line}\n"));
+                continue;
+            }
+
+            let end = words
+                .iter()
+                .take_while(|word| !word.starts_with('#'))
+                .count();
+            words.splice(end..end, ["init-addr", &address]);
+            text.push_str(&format!("    {}\n", words.join(" ")));
+        }
+        Self(text)
+    }
+
     /// Returns a node's line, keeping any options that the operator has added to it.
     fn server_line(&self, node: &Node) -> String {
         let port = node.ops_port.to_string();
         let mut options = vec!["check", "port", &port];
         for setting in self.settings() {
             if setting.section == "backend quorate"
-                && let ["server", name, _, old @ ..] = setting.words.as_slice()
+                && let ["server", name, old_signer, old @ ..] = setting.words.as_slice()
                 && **name == *node.name
                 && let Some(index) = old.iter().position(|word| *word == "port")
                 && let (before, [_, _, after @ ..]) = old.split_at(index)
             {
                 options = [before, &["port", &port], after].concat();
+                if **old_signer != *node.signer {
+                    remove_initial_address(&mut options);
+                }
             }
         }
 
@@ -162,6 +193,15 @@ impl HaproxyConfig {
 struct Setting<'a> {
     section: &'a str,
     words: Vec<&'a str>,
+}
+
+/// Removes `init-addr IP` from a server's options, and returns that address.
+fn remove_initial_address(words: &mut Vec<&str>) -> Option<IpAddr> {
+    let option = words.iter().position(|word| *word == "init-addr")?;
+    let value = option.checked_add(1)?;
+    let address = words.get(value)?.parse().ok()?;
+    words.drain(option..=value);
+    Some(address)
 }
 
 fn parse_bind(text: &str) -> Option<SocketAddr> {
@@ -228,5 +268,35 @@ mod tests {
         let config = edited("*:1");
         assert_eq!(config.servers().len(), 1);
         assert_eq!(config.with_servers(&config.servers()).0, config.0);
+    }
+
+    #[test]
+    fn a_named_server_starts_with_its_last_known_address() {
+        let config = |options: &str| {
+            HaproxyConfig(format!(
+                "backend quorate\n    server n1 one:6732 check port 7201{options}\n"
+            ))
+        };
+        let resolved = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
+
+        for (before, after) in [
+            ("", " init-addr 10.0.0.1"),
+            (" # Paris", " init-addr 10.0.0.1 # Paris"),
+            (" init-addr 10.0.0.9", " init-addr 10.0.0.1"),
+            (" init-addr 10.0.0.2", " init-addr 10.0.0.2"),
+            (" init-addr libc,none", " init-addr libc,none"),
+        ] {
+            let before = config(before);
+            assert_eq!(
+                before.with_initial_address("n1", &resolved).0,
+                config(after).0
+            );
+            assert_eq!(before.with_initial_address("n1", &[]).0, before.0);
+        }
+
+        let old = config(" init-addr 10.0.0.1");
+        let mut moved = old.servers();
+        moved[0].signer = "two:6732".parse().unwrap();
+        assert!(!old.with_servers(&moved).0.contains("init-addr"));
     }
 }

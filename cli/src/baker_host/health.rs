@@ -66,9 +66,7 @@ impl Health {
         // The address may belong to another cluster by now, whose health says nothing about ours.
         let ops = node.ops();
         let roster = nodes::roster(&ops).await.ok()?;
-        if let (Some(ours), Some(theirs)) = (&record.cluster_id, &roster.cluster_id)
-            && ours != theirs
-        {
+        if nodes::is_other_cluster(record, &roster) {
             return None;
         }
 

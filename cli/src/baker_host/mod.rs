@@ -11,6 +11,7 @@ pub(crate) mod evidence;
 pub(crate) mod frontend;
 pub(crate) mod haproxy_config;
 pub(crate) mod health;
+pub(crate) mod instances;
 pub(crate) mod needed_keys;
 pub(crate) mod nodes;
 pub(crate) mod record;

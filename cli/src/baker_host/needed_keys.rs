@@ -9,12 +9,17 @@ use status::{Baker, BakerKey};
 use tezos::PublicKeyHash;
 
 use super::client::{Client, is_other_chain};
+use super::connection::Connection;
 
 /// Limits the requests to octez-node for a wallet with a large address book.
 const DELEGATE_LOOKUPS_MAX: usize = 16;
 
 /// Fills in [`Client::needed`] for the wallets that a baker may use.
-pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster) {
+pub(crate) async fn find_needed_keys(
+    clients: &mut [Client<'_>],
+    connection: &Connection,
+    roster: &Roster,
+) {
     let mut in_use: BTreeSet<_> = roster.keys.iter().map(|key| key.key).collect();
     in_use.retain(|key| {
         clients
@@ -25,7 +30,7 @@ pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster
     let has_baker = clients.iter().any(Client::has_baker);
     let lookups = clients
         .iter_mut()
-        .filter(|client| client.has_baker() || !has_baker)
+        .filter(|client| client.has_baker() || !has_baker || client.is_recorded_in(connection))
         .map(async |client| client.needed = needed_by(client, roster, &in_use).await);
     join_all(lookups).await;
 }

@@ -1,6 +1,6 @@
 //! The requests that a baker host sends directly to the nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -10,7 +10,7 @@ use node::exit::ExitError;
 use node::facts::{HostReport, Roster, Server, SignedMembership};
 use node::input::foreign;
 use rules::names::NodeName;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::record::{Node, Record};
 use super::trust::{self, NodeList, Response, Responses};
@@ -19,6 +19,19 @@ use crate::local::http::get;
 
 /// How long we wait for another response once a majority agrees.
 const GRACE: Duration = Duration::from_secs(1);
+
+/// How often a node can announce a change that doesn't materialize before we stop listening to it.
+const FALSE_ALARMS_MAX: u8 = 10;
+
+/// Why none of the recorded nodes has provided a roster.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) enum NoRoster {
+    /// Nothing responded at all.
+    Unreachable,
+    Unusable,
+    /// The node at this address has a different cluster ID, as it does after a recovery.
+    OtherCluster(String),
+}
 
 pub(crate) enum RosterError {
     Unreachable,
@@ -50,14 +63,25 @@ pub(crate) async fn roster(ops: &str) -> Result<Roster, RosterError> {
 /// Asks all recorded nodes, and returns the most credible answer. A node that was replaced while it
 /// was cut off still reports the old list, and its address may even belong to another cluster by
 /// now.
-pub(crate) async fn best_roster(record: &Record) -> Option<Roster> {
+pub(crate) async fn best_roster(record: &Record) -> Result<Roster, NoRoster> {
     let requests = record
         .nodes
         .iter()
-        .map(async |node| roster(&node.ops()).await);
-    let mut rosters: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
-    if let Some(ours) = &record.cluster_id {
-        rosters.retain(|roster| roster.cluster_id.as_ref().is_none_or(|id| id == ours));
+        .map(async |node| (node, roster(&node.ops()).await));
+
+    let mut rosters = Vec::new();
+    let mut failure = NoRoster::Unreachable;
+    for (node, response) in join_all(requests).await {
+        match response {
+            Ok(roster) if is_other_cluster(record, &roster) => {
+                failure = NoRoster::OtherCluster(node.ops())
+            }
+            Ok(roster) => rosters.push(roster),
+            Err(RosterError::Unusable(_)) if failure == NoRoster::Unreachable => {
+                failure = NoRoster::Unusable
+            }
+            Err(_) => {}
+        }
     }
 
     let addresses =
@@ -74,12 +98,20 @@ pub(crate) async fn best_roster(record: &Record) -> Option<Roster> {
             responding(roster),
         )
     };
-    rosters.iter().max_by_key(credibility).cloned()
+    rosters
+        .iter()
+        .max_by_key(credibility)
+        .cloned()
+        .ok_or(failure)
+}
+
+pub(super) fn is_other_cluster(record: &Record, roster: &Roster) -> bool {
+    matches!((&record.cluster_id, &roster.cluster_id), (Some(ours), Some(theirs)) if ours != theirs)
 }
 
 /// Like [`best_roster`], but once identity keys are pinned, the nodes change only if a majority has
 /// signed for that.
-pub(crate) async fn trusted_roster(record: &Record) -> Option<Roster> {
+pub(crate) async fn trusted_roster(record: &Record) -> Result<Roster, NoRoster> {
     let mut roster = best_roster(record).await?;
     if record.cluster_id.is_some() {
         let signed = majority_list(record).await;
@@ -89,7 +121,7 @@ pub(crate) async fn trusted_roster(record: &Record) -> Option<Roster> {
         );
         roster.cluster_id.clone_from(&record.cluster_id);
     }
-    Some(roster)
+    Ok(roster)
 }
 
 /// Returns the list that a majority of the trusted nodes sign, if there is one.
@@ -185,23 +217,55 @@ pub(crate) async fn signed_lists(record: &Record) -> Result<Responses> {
     Ok(responses)
 }
 
-/// Returns after `limit`, or as soon as a node reports that the voters differ from the recorded
-/// ones.
-pub(crate) async fn wait_for_change(record: &Record, limit: Duration) {
-    let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
-    let voters = Vec::from_iter(pinned.map(|key| key.to_string())).join(",");
-    let watch = async |node: &Node| {
-        let url = format!("http://{}/membership/changes?voters={voters}", node.ops());
-        if !get(&url, None)
-            .await
-            .is_ok_and(|response| response.status == 200)
-        {
-            sleep(limit).await;
-        }
-    };
+/// Waits for membership changes. A removed node disagrees with the record forever, so each node can
+/// end the wait only a few times until the record changes.
+#[derive(Default)]
+pub(crate) struct MembershipWatch {
+    voters: String,
+    wakeups: BTreeMap<NodeName, u8>,
+}
 
-    let mut watches = FuturesUnordered::from_iter(record.nodes.iter().map(watch));
-    timeout(limit, watches.next()).await.ok();
+impl MembershipWatch {
+    /// Returns after `limit`, or as soon as a node reports that the voters differ from the recorded
+    /// ones.
+    pub(crate) async fn wait(&mut self, record: &Record, limit: Duration) {
+        let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
+        let voters = Vec::from_iter(pinned.map(|key| key.to_string())).join(",");
+        if voters != self.voters {
+            self.voters = voters;
+            self.wakeups.clear();
+        }
+
+        let mut watches: FuturesUnordered<_> =
+            record.nodes.iter().map(|node| self.watch(node)).collect();
+        let first = timeout(limit, watches.next()).await;
+        drop(watches);
+        if let Ok(Some(name)) = first {
+            let count = self.wakeups.entry(name).or_default();
+            *count = count.saturating_add(1);
+        }
+    }
+
+    /// Finishes only if the node reports a change.
+    async fn watch(&self, node: &Node) -> NodeName {
+        let url = format!(
+            "http://{}/membership/changes?voters={}",
+            node.ops(),
+            self.voters
+        );
+        let is_credible = self
+            .wakeups
+            .get(&node.name)
+            .is_none_or(|count| *count < FALSE_ALARMS_MAX);
+        if is_credible
+            && get(&url, None)
+                .await
+                .is_ok_and(|response| response.status == 200)
+        {
+            return node.name.clone();
+        }
+        std::future::pending().await
+    }
 }
 
 async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {

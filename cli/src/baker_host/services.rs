@@ -130,8 +130,10 @@ pub(crate) fn start_follower() -> Result<()> {
 
 /// Rejecting world-writable directories also rules out those that a reboot empties, such as `/tmp`.
 fn is_protected(path: &Path) -> bool {
-    path.metadata()
-        .is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o002 == 0)
+    path.metadata().is_ok_and(|metadata| {
+        let forbidden = if metadata.gid() == 0 { 0o002 } else { 0o022 };
+        metadata.uid() == 0 && metadata.mode() & forbidden == 0
+    })
 }
 
 /// Lets other commands find this process with [`is_follower_running`].

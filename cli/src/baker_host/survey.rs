@@ -2,6 +2,7 @@
 //! remember.
 
 use std::collections::BTreeSet;
+use std::ptr;
 
 use super::client::{Client, real_path, uses};
 use super::connection::Connection;
@@ -41,11 +42,19 @@ impl Survey {
         }
     }
 
-    /// Returns the bakers whose wallets exist only inside their containers.
-    pub(crate) fn bakers_without_wallet(&self) -> impl Iterator<Item = &Program> {
+    /// Returns the running or enabled bakers that we can't match with a readable wallet.
+    pub(crate) fn uninspected_bakers(&self) -> Vec<&Program> {
+        let inspected: Vec<_> = self
+            .clients()
+            .into_iter()
+            .filter(|client| client.wallet.0.is_dir())
+            .flat_map(|client| client.bakers)
+            .collect();
         self.programs
             .iter()
-            .filter(|program| program.is_baker && program.wallet.is_none())
+            .filter(|program| program.is_baker && program.is_in_use())
+            .filter(|baker| !inspected.iter().any(|known| ptr::eq(*known, *baker)))
+            .collect()
     }
 
     /// Returns the wallets of clients and bakers, but not those of signers.

@@ -1,6 +1,7 @@
 //! Inspects the processes of this machine through `/proc`, including those in containers.
 
 use std::fs::{self, File};
+use std::iter::successors;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,8 +53,12 @@ impl Process {
         self.status("Uid:").map(Uid::from_raw)
     }
 
-    pub(super) fn parent(self) -> Option<Self> {
+    pub(crate) fn parent(self) -> Option<Self> {
         self.status("PPid:").map(Self)
+    }
+
+    pub(crate) fn ancestors(self) -> impl Iterator<Item = Self> {
+        successors(self.parent(), |process| process.parent())
     }
 
     pub(crate) fn age(self) -> Option<Duration> {

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::iter::successors;
+use std::thread;
+use std::time::Duration;
 
 use nix::unistd::Uid;
 use status::words::and;
 
 use super::line::Line;
-use super::octez::{Program, SIGNER_PATTERN, Service, file_name, starts_baker};
+use super::octez::{Program, SIGNER_PATTERN, Service, file_name, is_dedicated, starts_baker};
 use super::process::Process;
 use super::systemd::Unit;
 
@@ -42,6 +44,10 @@ const BACKGROUND_JOB: &str = "[^&>|]&([^&>]|$)";
 /// The properties that list the units that stop along with a unit.
 const STOP_PROPAGATION: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo";
 
+/// A child process that lives longer than this counts as a program of its own.
+const SUBPROCESS_LIFETIME: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Returns the command that stops a signer permanently, or a baker until it is started again.
 ///
 /// # Errors
@@ -66,6 +72,12 @@ fn stop_baker_service(baker: &Program, service: &Service) -> Result<Line, String
     let others = other_programs(baker, service);
     if !others.is_empty() {
         return Err(format!("Stopping {name} would also stop {}.", and(others)));
+    }
+
+    if !is_dedicated(&service.unit) {
+        return Err(format!(
+            "{name} may do more than run the baker, so you must stop and start the baker yourself."
+        ));
     }
 
     let dependents = dependents(baker, service);
@@ -109,7 +121,9 @@ pub(crate) fn can_restart(baker: &Program) -> bool {
     // A wrapper stops and starts the inner unit separately, which leaves that unit's dependents
     // off.
     baker.service.as_ref().is_some_and(|service| {
-        service.unit == service.handle && other_programs(baker, service).is_empty()
+        service.unit == service.handle
+            && is_dedicated(&service.unit)
+            && other_programs(baker, service).is_empty()
     })
 }
 
@@ -131,7 +145,7 @@ fn unit_to_stop(service: &Service) -> &Unit {
 
 /// A unit's current processes don't show this, because the operator may have just killed its baker.
 fn starts_only_signer(unit: &Unit) -> bool {
-    if starts_baker(unit) {
+    if starts_baker(unit) || !is_dedicated(unit) {
         return false;
     }
 
@@ -203,9 +217,29 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
                 .pid
                 .is_some_and(|pid| process.reads_output_of(Process(pid)))
         })
-        .filter_map(Process::name)
-        .filter(|name| !PLUMBING.contains(&name.as_str()))
+        .filter_map(|process| Some((process, process.name()?)))
+        .filter(|(process, name)| {
+            !PLUMBING.contains(&name.as_str()) && !is_brief_subprocess(*process, program)
+        })
+        .map(|(_, name)| name)
         .collect()
+}
+
+/// Waits to see whether one of a program's descendants exits promptly. Ancestry alone proves
+/// nothing, because a script's background jobs become children of the program that it `exec`s.
+fn is_brief_subprocess(process: Process, program: &Program) -> bool {
+    let is_descendant = process
+        .ancestors()
+        .any(|ancestor| Some(ancestor.0) == program.pid);
+    let has_exited = || process.words().is_empty();
+
+    while is_descendant
+        && !has_exited()
+        && process.age().is_some_and(|age| age < SUBPROCESS_LIFETIME)
+    {
+        thread::sleep(POLL_INTERVAL);
+    }
+    has_exited()
 }
 
 /// Returns the units that would stop along with a program, or that would start a signer again.

@@ -128,7 +128,7 @@ impl Unit {
     }
 
     /// Returns whether it is enabled, or pulled in by a unit that is.
-    pub(super) fn starts_at_boot(&self) -> bool {
+    pub(crate) fn starts_at_boot(&self) -> bool {
         let mut units = BTreeSet::from([self.clone()]);
         for _ in 0..DEPTH_MAX {
             if units

@@ -14,6 +14,7 @@ use super::check::{load_balancer, local_node};
 use crate::Result;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::health::Health;
+use crate::baker_host::nodes::{self, NoRoster};
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 
@@ -178,7 +179,11 @@ async fn cluster_status(machine: &Machine, connection: &Connection) -> ClusterSt
 
     let mut problems = Vec::new();
     if health.is_none() {
-        problems.push(load_balancer::cluster_unreachable(machine, connection).problem);
+        let roster = nodes::best_roster(&connection.record).await;
+        let reason = roster.err().unwrap_or(NoRoster::Unusable);
+        let finding =
+            load_balancer::cluster_unreachable(machine, connection, &reason, probe.is_ok());
+        problems.push(finding.problem);
     }
     if let Err(finding) = probe {
         problems.push(finding.problem);

@@ -2,6 +2,7 @@
 //! systemd unit would run.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use nix::unistd::{Uid, User};
 
@@ -15,11 +16,12 @@ pub(super) struct Invocation {
     pub(super) words: Vec<String>,
     pub(super) environment: Environment,
     pub(super) user: Uid,
+    pub(super) working_dir: PathBuf,
 }
 
 impl Invocation {
     pub(super) fn from_unit(unit: &Unit) -> Option<Self> {
-        let properties = unit.show("ExecStart,User,Environment,EnvironmentFiles");
+        let properties = unit.show("ExecStart,User,Environment,EnvironmentFiles,WorkingDirectory");
         let user = unit.user().or_else(|| configured_user(&properties))?;
         let environment = unit_environment(unit, &properties, user)?;
 
@@ -32,6 +34,7 @@ impl Invocation {
             words: split_words(&expand_variables(command, &environment)),
             environment,
             user,
+            working_dir: working_dir(&properties, user)?,
         })
     }
 }
@@ -92,6 +95,19 @@ fn configured_user(properties: &Properties) -> Option<Uid> {
         Ok(uid) => Some(Uid::from_raw(uid)),
         Err(_) => Some(User::from_name(name).ok()??.uid),
     }
+}
+
+fn working_dir(properties: &Properties, user: Uid) -> Option<PathBuf> {
+    // A prefix marks a directory that is allowed to be missing.
+    let setting = properties
+        .values("WorkingDirectory")
+        .next()
+        .unwrap_or_default();
+    Some(match setting.trim_start_matches(['!', '-']) {
+        "" => "/".into(),
+        "~" => account(user)?.dir,
+        dir => dir.into(),
+    })
 }
 
 fn unit_environment(unit: &Unit, properties: &Properties, user: Uid) -> Option<Environment> {

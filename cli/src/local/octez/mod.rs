@@ -143,10 +143,7 @@ impl Program {
         } else {
             SIGNER_PATTERN
         };
-        if !has_likely_name(&unit.name)
-            && Self::from_unit(&unit).is_none()
-            && unit.locate_in_script(pattern).is_none()
-        {
+        if !is_dedicated(&unit) && unit.locate_in_script(pattern).is_none() {
             return Some(program);
         }
         Some(program.in_unit(unit))
@@ -165,14 +162,12 @@ impl Program {
             words,
             environment: parse_environment(process.read("environ")?.split('\0')),
             user: process.user()?,
+            working_dir: process.working_dir(),
         };
         let mut program = Self::from_invocation(kind, invocation);
         program.pid = Some(process.0);
 
-        let wallet = program
-            .wallet
-            .take()
-            .map(|dir| process.working_dir().join(dir));
+        let wallet = program.wallet.take();
         if process.is_in_container() {
             program.wallet = wallet.as_ref().and_then(|dir| process.host_path(dir));
             program.container = Some(Container {
@@ -231,6 +226,7 @@ impl Program {
             words,
             environment,
             user,
+            working_dir,
         } = invocation;
         let mut program = Self::new(kind == Kind::Baker, user, words);
 
@@ -244,10 +240,10 @@ impl Program {
         };
 
         program.wallet = match program.option(["--base-dir", "-d"]).or(from_variable) {
-            Some(dir) => Some(Path::new(&dir).components().collect()),
+            Some(dir) => Some(working_dir.join(dir).components().collect()),
             None => environment
                 .get("HOME")
-                .map(|home| Path::new(home).join(default)),
+                .map(|home| working_dir.join(home).join(default)),
         };
         program
     }
@@ -256,6 +252,18 @@ impl Program {
         self.service
             .as_ref()
             .is_some_and(|service| service.unit == *unit || service.handle == *unit)
+    }
+
+    /// Returns whether it is running or starts at boot.
+    pub(crate) const fn is_in_use(&self) -> bool {
+        self.pid.is_some() || self.is_enabled
+    }
+
+    /// Returns the protocol of a baker that handles only one, such as `octez-baker-PsRiotum`.
+    pub(crate) fn protocol(&self) -> Option<&str> {
+        file_name(self.words.first()?)
+            .strip_prefix("octez-baker-")
+            .filter(|suffix| suffix.starts_with('P'))
     }
 
     pub(crate) fn has_own_network(&self) -> bool {
@@ -468,6 +476,12 @@ pub(crate) fn owner(path: &Path) -> Option<Uid> {
     fs::metadata(path)
         .ok()
         .map(|metadata| Uid::from_raw(metadata.uid()))
+}
+
+/// Returns whether a unit exists to run Tezos software. Others, such as `rc-local.service`, can do
+/// anything when they stop or start, so we only report on them.
+pub(crate) fn is_dedicated(unit: &Unit) -> bool {
+    has_likely_name(&unit.name) || Program::from_unit(unit).is_some()
 }
 
 fn has_likely_name(unit: &str) -> bool {

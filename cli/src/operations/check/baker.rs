@@ -5,25 +5,27 @@ use std::path::Path;
 
 use futures_util::future::join;
 use node::exit::{Exit, ExitError};
-use node::facts::{Roster, RosterKey};
+use node::facts::RosterKey;
 use reqwest::Url;
 use status::Cost;
-use status::words::and;
 use tezos::PublicKeyHash;
 
+use super::connected::Evidence;
 use super::finding::{Finding, LocalCode};
+use super::other_bakers::{self, IntendedBaker};
 use super::report::Report;
 use super::wallets::WalletCheck;
-use super::{authorization, baker_process, connected, load_balancer, remote_cluster};
+use super::{authorization, baker_process, cluster, connected, load_balancer, remote_cluster};
 use crate::Result;
 use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::Frontend;
+use crate::baker_host::instances::Instance;
 use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes;
 use crate::baker_host::survey::Survey;
 use crate::local::machine::Machine;
-use crate::local::octez::{starts_baker, unidentified_units};
+use crate::local::old_signer::Sighting;
 use crate::ui::Progress;
 
 /// Checks the signer at a URL, which doesn't have to come from `quorate connect`.
@@ -135,45 +137,129 @@ pub(crate) async fn check(
         report.add(missing_wallet(dir));
     }
 
-    let Some(roster) = roster.as_ref().filter(|roster| !roster.keys.is_empty()) else {
+    let Some(roster) = roster
+        .as_ref()
+        .ok()
+        .filter(|roster| !roster.keys.is_empty())
+    else {
         return;
     };
-    find_needed_keys(&mut clients, roster).await;
+    find_needed_keys(&mut clients, connection, roster).await;
     clients.retain(|client| should_use(client, connection, survey, &keys));
 
-    let evidence = nodes::host_reports(&connection.servers()).await;
-    if clients.is_empty() {
-        let is_connected = connected::check(report, &frontend, None, &keys, &evidence);
-        if !is_connected {
-            report.add(no_wallet(&frontend, roster));
+    let nodes = nodes::host_reports(&connection.servers()).await;
+    for key in &keys {
+        if nodes
+            .reports
+            .iter()
+            .any(|node| node.can_register_keys.contains(&key.key))
+        {
+            report.add(cluster::can_register_keys(key.key));
         }
-        return;
     }
 
-    let mut is_connected = false;
-    for client in &clients {
-        let is_named =
-            named_wallet.is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0));
-        if !is_named && !client.may_bake(&clients) {
-            continue;
+    let instances = Instance::all(&clients, &frontend, &keys);
+    let bakers = BakerCheck {
+        connection,
+        clients: &clients,
+        keys: &keys,
+        signers: &signers,
+        named_wallet,
+        evidence: Evidence {
+            frontend: &frontend,
+            nodes: &nodes,
+            instances: &instances,
+        },
+    };
+    bakers.run(report).await;
+    other_bakers::check_duplicates(report, &instances).await;
+    other_bakers::check_hidden(report, survey, bakers.intended_baker());
+}
+
+/// Checks the bakers of the wallets that should use a connection.
+struct BakerCheck<'a> {
+    connection: &'a Connection,
+    clients: &'a [Client<'a>],
+    keys: &'a [&'a RosterKey],
+    signers: &'a [Sighting<'a>],
+    named_wallet: Option<&'a Path>,
+    evidence: Evidence<'a>,
+}
+
+impl BakerCheck<'_> {
+    async fn run(&self, report: &mut Report) {
+        if self.clients.is_empty() {
+            self.evidence.check(report, None, self.keys);
+            if !self.evidence.has_signed_for_host(self.keys) {
+                report.add(no_wallet(self.evidence.frontend, self.keys));
+            }
+        }
+        for client in self.clients {
+            self.check_wallet(report, client).await;
+        }
+    }
+
+    async fn check_wallet(&self, report: &mut Report, client: &Client<'_>) {
+        let frontend = self.evidence.frontend;
+        let requested = client.requested_keys(frontend, self.keys);
+        let is_superseded = self.is_superseded(client);
+
+        // Advice to start a retired baker would leave the operator with two.
+        if is_superseded && let Some(baker) = client.bakers.first() {
+            report.note(format!(
+                "Not checked: {}, which is stopped and disabled while another baker has its keys.",
+                baker.name()
+            ));
+            if self.is_named(client) {
+                authorization::check(report, &frontend.url, client, &requested).await;
+            }
+            return;
         }
 
-        let mut requested = keys.clone();
-        requested.retain(|key| {
-            client
-                .aliases
-                .iter()
-                .any(|alias| alias.key == key.key && frontend.serves(alias))
-        });
+        let expects_baker =
+            client.is_recorded_in(self.connection) && !client.needed.is_empty() && !is_superseded;
+        if !expects_baker && !self.is_named(client) && !client.may_bake(self.clients) {
+            report.note(format!(
+                "Not checked: whether {} can bake, because no baker was found for it.",
+                client.wallet.0.display()
+            ));
+            return;
+        }
+
         authorization::check(report, &frontend.url, client, &requested).await;
-        baker_process::check(report, client, &requested, &signers);
+        baker_process::check(report, client, &requested, self.signers);
         baker_process::check_starts_at_boot(report, client);
         connected::check_needed_keys(report, client, &requested);
-        is_connected |= connected::check(report, &frontend, Some(client), &requested, &evidence);
+        self.evidence.check(report, Some(client), &requested);
     }
 
-    if !is_connected && named_wallet.is_none() && !clients.iter().any(Client::has_baker) {
-        report.extend(hidden_baker(survey));
+    /// Returns whether a wallet is idle, and other bakers on this host have taken over its keys.
+    fn is_superseded(&self, client: &Client<'_>) -> bool {
+        let successors = || self.clients.iter().filter(|other| other.is_in_use());
+        if client.is_in_use() || successors().next().is_none() {
+            return false;
+        }
+
+        self.keys
+            .iter()
+            .filter(|key| client.wants(key.key) && connected::is_due(Some(client), key))
+            .all(|key| successors().any(|other| other.can_sign_with(key.key)))
+    }
+
+    fn is_named(&self, client: &Client<'_>) -> bool {
+        self.named_wallet
+            .is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0))
+    }
+
+    fn intended_baker(&self) -> IntendedBaker {
+        let with_baker = || self.clients.iter().filter(|client| client.has_baker());
+        if self.named_wallet.is_some() && !with_baker().any(|client| self.is_named(client)) {
+            IntendedBaker::Named
+        } else if with_baker().next().is_some() || self.evidence.has_signed_for_host(self.keys) {
+            IntendedBaker::Present
+        } else {
+            IntendedBaker::Missing
+        }
     }
 }
 
@@ -204,11 +290,11 @@ fn missing_wallet(dir: &Path) -> Finding {
     )
 }
 
-fn no_wallet(frontend: &Frontend, roster: &Roster) -> Finding {
+fn no_wallet(frontend: &Frontend, keys: &[&RosterKey]) -> Finding {
     let url = frontend
         .external_url()
         .unwrap_or_else(|| frontend.url.clone());
-    let imports = roster.keys.iter().map(|key| {
+    let imports = keys.iter().map(|key| {
         format!(
             "octez-client import secret key NAME {url}/{} --force",
             key.key
@@ -221,33 +307,5 @@ fn no_wallet(frontend: &Frontend, roster: &Roster) -> Finding {
          system, back it up, run this for each of the baker's keys with its alias as NAME, and \
          restart the baker",
         imports.collect(),
-    )
-}
-
-/// Points out containers and stopped units that could hold a baker whose wallet we haven't seen.
-fn hidden_baker(survey: &Survey) -> Option<Finding> {
-    let units = unidentified_units(&survey.programs);
-    let mut places: Vec<_> = units.iter().map(|unit| unit.name.clone()).collect();
-    places.extend(survey.bakers_without_wallet().map(|baker| baker.name()));
-    if places.is_empty() {
-        return None;
-    }
-
-    // A suggestive name alone deserves only a note, because the unit could just as well pay
-    // rewards.
-    let has_baker =
-        units.iter().any(starts_baker) || survey.bakers_without_wallet().next().is_some();
-    let cost = if has_baker { Cost::Now } else { Cost::Nothing };
-
-    let diagnosis = format!(
-        "Your baker may be in {}, where Quorate can't see which wallet it uses",
-        and(&places)
-    );
-    Some(
-        Finding::new(LocalCode::BakerHidden, cost, diagnosis).with_command(
-            "That wallet may still sign without Quorate. Unless it is listed below, keep the \
-             baker stopped until you have run",
-            "quorate connect ADDRESS --base-dir DIR",
-        ),
     )
 }

@@ -9,7 +9,7 @@ use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use super::signers::revived_by;
 use crate::baker_host::client::Client;
-use crate::local::octez::Program;
+use crate::local::octez::{Program, is_dedicated};
 use crate::local::old_signer::Sighting;
 
 /// Whether a baker with a different authorized key uses the same consensus keys.
@@ -112,6 +112,9 @@ fn stopped(baker: &Program, other: OtherBaker, signers: &[Sighting<'_>]) -> Opti
     let finding = Finding::new(LocalCode::BakerStopped, cost, diagnosis);
     Some(match revived_by(baker, signers) {
         Some(advice) => finding.with_fix(advice),
+        None if !is_dedicated(&baker.service.as_ref()?.unit) => finding.with_fix(
+            "If no other baker has replaced it, start it with the command in that unit's script.",
+        ),
         None => finding.with_command(fix, restart.text()),
     })
 }

@@ -77,6 +77,17 @@ fn has_current_state(status: &Status) -> bool {
     status.leader.is_some() && !is_cut_off
 }
 
+pub(super) fn can_register_keys(key: PublicKeyHash) -> Finding {
+    let diagnosis = format!(
+        "{key} can register consensus keys, so an attacker on the baker host could take your tez"
+    );
+    Finding::new(LocalCode::CanRegisterKeys, Cost::Nothing, diagnosis).with_command(
+        "Unless you are rotating keys right now, remove `update_consensus_key` from its \
+         operations. On a node, run",
+        format!("quorate key edit {key} --remove-operation update_consensus_key"),
+    )
+}
+
 struct Cluster<'a> {
     machine: &'a Machine,
     config: Config,
@@ -95,16 +106,7 @@ impl Cluster<'_> {
                     .operations
                     .contains(&OperationName::UpdateConsensusKey)
             {
-                let diagnosis = format!(
-                    "{hash} can register consensus keys, so an attacker on the baker host could \
-                     take your tez"
-                );
-                report.add(
-                    Finding::new(LocalCode::CanRegisterKeys, Cost::Nothing, diagnosis).with_fix(
-                        "Unless you are rotating keys right now, remove `update_consensus_key` \
-                         from its operations.",
-                    ),
-                );
+                report.add(can_register_keys(hash));
             }
         }
     }

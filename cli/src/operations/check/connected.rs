@@ -4,64 +4,141 @@ use std::time::Duration;
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;
-use status::Cost;
 use status::words::{and, duration};
+use status::{Cost, LEVEL_S};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::client::Client;
 use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Signatures, Verdict, judge};
 use crate::baker_host::frontend::Frontend;
+use crate::baker_host::instances::Instance;
 use crate::baker_host::nodes::HostReports;
 use crate::local::octez::Program;
-use crate::local::process::Process;
 use crate::local::wallets::Alias;
 
 /// A start script can import keys and then `exec` the baker, whose process is then slightly older
 /// than its wallet.
 const STARTUP: Duration = Duration::from_secs(60);
 
-/// Reports whether the baker that uses `keys` is connected, and returns that too. Its wallet may be
-/// unknown.
-pub(super) fn check(
-    report: &mut Report,
-    frontend: &Frontend,
-    client: Option<&Client<'_>>,
-    keys: &[&RosterKey],
-    nodes: &HostReports,
-) -> bool {
-    let baker = client.and_then(|client| client.bakers.first());
-    let name = baker.map_or_else(
-        || "your baker".to_owned(),
-        |baker| format!("your baker ({})", baker.name()),
-    );
-    let state = client.map_or(BakerState::NotFound, |client| state_of(client, frontend));
+/// What a connection's bakers are judged by.
+pub(super) struct Evidence<'a> {
+    pub(super) frontend: &'a Frontend,
+    pub(super) nodes: &'a HostReports,
+    pub(super) instances: &'a [Instance<'a>],
+}
 
-    if keys.is_empty() {
-        report.add(not_connected(
-            LocalCode::WalletNotConnected,
-            Cost::Now,
-            &format!("{name} uses none of the cluster's enabled keys"),
+impl Evidence<'_> {
+    /// Reports whether each baker of a wallet is connected. The wallet requests `keys`, and may be
+    /// unknown.
+    pub(super) fn check(
+        &self,
+        report: &mut Report,
+        client: Option<&Client<'_>>,
+        keys: &[&RosterKey],
+    ) {
+        let baker = client.and_then(|client| client.bakers.first().copied());
+        if keys.is_empty() {
+            report.add(not_connected(
+                LocalCode::WalletNotConnected,
+                Cost::Now,
+                &format!(
+                    "{} uses none of the cluster's enabled keys",
+                    describe(baker)
+                ),
+            ));
+            return;
+        }
+
+        let running: Vec<_> = self
+            .instances
+            .iter()
+            .filter(|instance| client.is_some_and(|client| client.wallet == instance.client.wallet))
+            .collect();
+        if !running.is_empty() {
+            for instance in running {
+                self.check_instance(report, instance);
+            }
+            return;
+        }
+
+        let state = match baker {
+            Some(baker) if baker.pid.is_none() => BakerState::Stopped,
+            Some(_) | None => BakerState::NotFound,
+        };
+        let evidence: Vec<_> = keys
+            .iter()
+            .filter_map(|key| signatures(client, key, self.nodes))
+            .collect();
+        let verdict = judge(state, &evidence);
+        report.extend(explain(
+            verdict,
+            &describe(baker),
+            report.unless_connecting(Cost::Now),
         ));
-        return false;
     }
 
-    let evidence: Vec<_> = keys
-        .iter()
-        .filter_map(|key| signatures(client, key, nodes))
-        .collect();
-    let verdict = judge(state, &evidence);
-    let Verdict::Connected { age_s } = verdict else {
-        report.extend(explain(verdict, &name, report.unless_connecting(Cost::Now)));
-        return false;
-    };
+    /// Returns whether one of the keys has recently signed for anything on this host.
+    pub(super) fn has_signed_for_host(&self, keys: &[&RosterKey]) -> bool {
+        keys.iter()
+            .filter_map(|key| signed_s(None, key, self.nodes))
+            .any(|age_s| age_s <= AGE_S_MAX)
+    }
 
-    report.note(format!(
-        "Connected: the cluster signed for {name} {} ago.",
-        duration(age_s)
-    ));
-    report.extend(client.and_then(unloaded_pending_key));
-    true
+    fn check_instance(&self, report: &mut Report, instance: &Instance<'_>) {
+        let name = describe(Some(instance.program));
+        if instance.keys.is_empty() {
+            report.note(format!(
+                "Not checked: {name}, whose command line names none of the cluster's keys."
+            ));
+            return;
+        }
+
+        let evidence: Vec<_> = instance
+            .keys
+            .iter()
+            .filter_map(|key| self.signatures_for(instance, key))
+            .collect();
+        let verdict = judge(state_of(instance, self.frontend), &evidence);
+        let Verdict::Connected { age_s } = verdict else {
+            report.extend(explain(verdict, &name, report.unless_connecting(Cost::Now)));
+            return;
+        };
+
+        report.note(format!(
+            "Connected: the cluster signed for {name} {} ago.",
+            duration(age_s)
+        ));
+        report.extend(unloaded_pending_key(instance));
+    }
+
+    fn signatures_for(&self, instance: &Instance<'_>, key: &RosterKey) -> Option<Signatures> {
+        let signatures = signatures(Some(instance.client), key, self.nodes)?;
+        let Signatures::ForThisHost { age_s } = signatures else {
+            return Some(signatures);
+        };
+
+        let has_twin = self
+            .instances
+            .iter()
+            .any(|other| instance.is_mistakable_for(other, key));
+        // The signature may also have been for a baker that has exited. The sign of that is a wallet
+        // whose watermark keeps rising without the cluster.
+        let has_moved_on = instance.has_stale_keys()
+            && age_s > 2 * LEVEL_S
+            && instance.client.wallet.asked_up_to(key.key) > key.attested.first().copied();
+        if has_twin || has_moved_on {
+            return Some(Signatures::ForEitherBaker { age_s });
+        }
+        Some(signatures)
+    }
+}
+
+fn describe(baker: Option<&Program>) -> String {
+    match baker {
+        Some(baker) => format!("your baker ({})", baker.name()),
+        None => "your baker".to_owned(),
+    }
 }
 
 /// `silence_cost` applies if the baker should have requested a signature by now.
@@ -70,6 +147,18 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         // The advice for a stopped baker depends on the other bakers, so `baker_process` reports
         // it.
         Verdict::Connected { .. } | Verdict::Stopped => return None,
+        Verdict::Unattributed { age_s } => Finding::new(
+            LocalCode::BakerUnconfirmed,
+            Cost::Nothing,
+            format!(
+                "Not confirmed: the cluster signed for this host {} ago, but maybe not for {baker}",
+                duration(age_s)
+            ),
+        )
+        .with_fix(
+            "A signature counts only if exactly one running baker could have requested it. Make \
+             sure that your baker is running, and read its log.",
+        ),
         Verdict::CutOff => not_connected(
             LocalCode::BakerCutOff,
             Cost::Now,
@@ -184,33 +273,14 @@ pub(super) fn check_needed_keys(report: &mut Report, client: &Client<'_>, keys: 
     );
 }
 
-fn state_of(client: &Client<'_>, frontend: &Frontend) -> BakerState {
-    let Some(age) = baker_age(client) else {
-        return if client.has_baker() {
-            BakerState::Stopped
-        } else {
-            BakerState::NotFound
-        };
-    };
-
+fn state_of(instance: &Instance<'_>, frontend: &Frontend) -> BakerState {
     let is_host_only = |alias: &Alias| frontend.serves(alias) && frontend.is_host_only(alias);
     BakerState::Running {
-        age_s: age.as_secs(),
-        has_stale_keys: client
-            .wallet
-            .keys_age()
-            .is_some_and(|wallet_age| wallet_age < age),
-        is_cut_off: client.running_bakers().any(Program::has_own_network)
-            && client.aliases.iter().any(is_host_only),
+        age_s: instance.age.as_secs(),
+        has_stale_keys: instance.has_stale_keys(),
+        is_cut_off: instance.program.has_own_network()
+            && instance.client.aliases.iter().any(is_host_only),
     }
-}
-
-fn baker_age(client: &Client<'_>) -> Option<Duration> {
-    client
-        .bakers
-        .iter()
-        .filter_map(|baker| Process(baker.pid?).age())
-        .max()
 }
 
 /// Returns `None` for a key that isn't expected to sign.
@@ -221,7 +291,7 @@ fn signatures(
 ) -> Option<Signatures> {
     let signed_s = signed_s(client, key, nodes).filter(|age_s| *age_s <= AGE_S_MAX);
     if let Some(age_s) = signed_s {
-        return Some(Signatures::ForThisHost { age_s });
+        return is_registered(client, key).then_some(Signatures::ForThisHost { age_s });
     }
 
     if !is_due(client, key) {
@@ -235,7 +305,19 @@ fn signatures(
     })
 }
 
-fn is_due(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
+/// Returns whether a key is active or pending, as far as we know. The last signature of a replaced
+/// key says nothing about its successor.
+fn is_registered(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
+    let registered = match (client, &key.delegate) {
+        (Some(client), _) if !client.needed.is_empty() => &client.needed,
+        (_, Some(delegate)) if !delegate.keys.is_empty() => &delegate.keys,
+        _ => return true,
+    };
+    registered.iter().any(|known| known.hash == key.key)
+}
+
+/// Returns whether a key is expected to attest.
+pub(super) fn is_due(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
     // A companion key signs only when there is DAL content.
     if key.never_attests || key.role == KeyRole::Companion {
         return false;
@@ -284,12 +366,13 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
 }
 
 /// Signatures with the current key don't show that a running baker has loaded the next one.
-fn unloaded_pending_key(client: &Client<'_>) -> Option<Finding> {
+fn unloaded_pending_key(instance: &Instance<'_>) -> Option<Finding> {
+    let client = instance.client;
     let key = client
         .needed
         .iter()
         .find(|key| key.pending.is_some() && client.can_sign_with(key.hash))?;
-    let changed_after = baker_age(client)?.checked_sub(client.wallet.keys_age()?)?;
+    let changed_after = instance.age.checked_sub(client.wallet.keys_age()?)?;
 
     let cost = if changed_after > STARTUP {
         Cost::Soon
@@ -313,16 +396,15 @@ fn check_command_line(
     client: &Client<'_>,
     keys: &[&RosterKey],
 ) {
-    let arguments = || baker.words.iter().skip_while(|word| *word != "run");
-    let is_named = |alias: &&Alias| {
-        arguments().any(|word| *word == alias.name || *word == alias.key.to_string())
-    };
-    let named = Vec::from_iter(
+    let mut named = client.keys_named_by(baker);
+    if named.is_empty() {
+        return;
+    }
+    // Several bakers can divide a wallet's keys between them.
+    named.extend(
         client
-            .aliases
-            .iter()
-            .filter(is_named)
-            .map(|alias| alias.key),
+            .running_bakers()
+            .flat_map(|other| client.keys_named_by(other)),
     );
 
     // Beside a consensus key, the manager key is only used for operations.
@@ -330,7 +412,7 @@ fn check_command_line(
         .iter()
         .filter(|key| key.role != KeyRole::Baker || keys.len() == 1);
     let missing = Vec::from_iter(baking.map(|key| key.key).filter(|key| !named.contains(key)));
-    if named.is_empty() || missing.is_empty() {
+    if missing.is_empty() {
         return;
     }
 

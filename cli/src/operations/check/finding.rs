@@ -37,9 +37,11 @@ pub(crate) enum LocalCode {
     UnknownSigner,
 
     // The load balancer
+    AddressUnusable,
     BalancerDisabled,
     BalancerDown,
     BalancerOutdated,
+    ClusterReplaced,
     ClusterUnreachable,
     ConnectionUnreadable,
     FollowerStopped,
@@ -80,6 +82,7 @@ pub(crate) enum LocalCode {
     BakerOverdue,
     BakerStopped,
     BakerUnconfirmed,
+    DuplicateBaker,
     NoRecordState,
 }
 

@@ -1,6 +1,6 @@
 //! Checks that a load balancer has the cluster's current nodes, and will keep up with them.
 
-use node::facts::Roster;
+use node::facts::{Roster, Server};
 use rules::names::NodeName;
 use status::Cost;
 use status::words::and;
@@ -15,6 +15,52 @@ use crate::baker_host::trust::{self, Refusal};
 use crate::baker_host::{addresses, nodes};
 use crate::local::machine::Machine;
 use crate::local::systemd::Unit;
+
+/// Returns the roster with the nodes that the load balancer should have. Those are the ones that a
+/// majority has signed for, if there is such a list.
+pub(super) async fn check_node_list(
+    report: &mut Report,
+    connection: &Connection,
+    reported: &Roster,
+) -> Roster {
+    let mut roster = reported.clone();
+    let Ok(responses) = nodes::signed_lists(&connection.record).await else {
+        return roster;
+    };
+
+    let decision = trust::decide(&connection.record, &responses);
+    let finding = decision
+        .as_ref()
+        .err()
+        .map(|refusal| stalled(report, refusal));
+    report.record(
+        "a majority of the trusted nodes confirm the node list",
+        finding,
+    );
+    let Ok(list) = decision else { return roster };
+
+    // The address of a node that is down is only its peers' guess.
+    for advertised in reported.nodes.iter().filter(|node| node.answers) {
+        let kept = list.nodes.iter().find(|node| {
+            node.fingerprint == advertised.fingerprint && node.signer != advertised.signer
+        });
+        report.extend(kept.map(|kept| unusable_address(advertised, kept)));
+    }
+    nodes::set_nodes(&mut roster, &list.nodes);
+    roster
+}
+
+fn unusable_address(advertised: &Server, kept: &Node) -> Finding {
+    let diagnosis = format!(
+        "{} advertises {}, which this host can't reach",
+        advertised.name, advertised.signer
+    );
+    Finding::new(LocalCode::AddressUnusable, Cost::Nothing, diagnosis).with_fix(format!(
+        "The load balancer keeps using {}. If the node has moved, check the route and the firewall \
+         for its new address.",
+        kept.signer
+    ))
+}
 
 /// Returns the cluster's nodes that the load balancer knows.
 pub(super) async fn check(
@@ -40,15 +86,6 @@ pub(super) async fn check(
         }
     }
     report.record("the load balancer knows all nodes", outdated(&unknown));
-
-    if let Ok(responses) = nodes::signed_lists(&connection.record).await {
-        let refusal = trust::decide(&connection.record, &responses).err();
-        let finding = refusal.map(|refusal| stalled(report, &refusal));
-        report.record(
-            "a majority of the trusted nodes confirm the node list",
-            finding,
-        );
-    }
 
     let stopped = if services::uses_systemd(machine) {
         report.record(

@@ -15,6 +15,7 @@ use super::following;
 use super::ports::Reachability;
 use super::report::Report;
 use crate::baker_host::connection::Connection;
+use crate::baker_host::nodes::NoRoster;
 use crate::baker_host::services;
 use crate::local::http::get;
 use crate::local::machine::{Machine, PAUSE};
@@ -23,15 +24,15 @@ use crate::local::old_signer::NO_KEY;
 /// How long HAProxy may take to notice that a node is ready.
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(3);
 
-/// Returns whether Quorate responds at the load balancer. `roster` is `None` if no node responded.
+/// Returns whether Quorate responds at the load balancer.
 pub(super) async fn check(
     report: &mut Report,
     machine: &Machine,
     connection: &Connection,
-    roster: Option<&Roster>,
+    roster: Result<&Roster, &NoRoster>,
 ) -> bool {
     let url = connection.frontend().url;
-    if roster.is_some_and(|roster| roster.keys.is_empty()) {
+    if roster.is_ok_and(|roster| roster.keys.is_empty()) {
         report.add(
             Finding::cluster(Code::NoKey, Cost::Now, "The cluster has no enabled key").with_fix(
                 "This is expected if you have migrated to another signer. Otherwise, run \
@@ -43,9 +44,12 @@ pub(super) async fn check(
     }
 
     let is_up = check_frontend(report, &url, true).await;
-    let Some(roster) = roster else {
-        report.add(cluster_unreachable(machine, connection));
-        return is_up;
+    let roster = match roster {
+        Ok(roster) => &following::check_node_list(report, connection, roster).await,
+        Err(reason) => {
+            report.add(cluster_unreachable(machine, connection, reason, is_up));
+            return is_up;
+        }
     };
 
     let reachability = Reachability::probe(roster).await;
@@ -146,21 +150,37 @@ pub(crate) async fn probe_node(url: &str, name: &str) -> Result<(), Finding> {
     }
 }
 
-pub(crate) fn cluster_unreachable(machine: &Machine, connection: &Connection) -> Finding {
+/// `is_up` says whether Quorate still responds at the load balancer. Disconnecting would then stop
+/// the baker, so we don't suggest it.
+pub(crate) fn cluster_unreachable(
+    machine: &Machine,
+    connection: &Connection,
+    reason: &NoRoster,
+    is_up: bool,
+) -> Finding {
+    if let NoRoster::OtherCluster(address) = reason {
+        let diagnosis = format!("{address} now belongs to another cluster");
+        return Finding::new(LocalCode::ClusterReplaced, Cost::Now, diagnosis).with_command(
+            "After a recovery, run",
+            format!("quorate connect {address}"),
+        );
+    }
+
     let names = connection
         .record
         .nodes
         .iter()
         .map(|node| format!("{} ({})", node.name, node.signer.bare_host()));
     let diagnosis = format!("The cluster is not responding at {}", and(names));
-    let fix = format!(
-        "{}\n\
-         Otherwise, run `quorate status` on a node. If that node is healthy, run this here with \
-         its address",
-        services::how_to_disconnect(&connection.slot, machine)
+    let mut fix = String::from(
+        "Run `quorate status` on a node. If that node is healthy, run `quorate connect ADDRESS` \
+         here with its address.",
     );
-    Finding::new(LocalCode::ClusterUnreachable, Cost::Now, diagnosis)
-        .with_command(fix, "quorate connect ADDRESS")
+    if !is_up {
+        fix.push('\n');
+        fix.push_str(&services::how_to_disconnect(&connection.slot, machine));
+    }
+    Finding::new(LocalCode::ClusterUnreachable, Cost::Now, diagnosis).with_fix(fix)
 }
 
 /// Strips the path and any credentials from a URL.

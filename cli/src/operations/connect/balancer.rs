@@ -11,12 +11,14 @@ use crate::Result;
 use crate::baker_host::choice::{Candidate, Choice, Profile, choose};
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
+use crate::baker_host::nodes::NoRoster;
 use crate::baker_host::record::{Node, Record};
 use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
 use crate::baker_host::{addresses, nodes, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::active_signers;
+use crate::local::wallets::Wallet;
 use crate::ui::{Progress, Prompt, output};
 
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
@@ -103,7 +105,7 @@ pub(super) async fn start(
     for node in addresses::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
         servers.push(addresses::server_for(&node, &config.servers()).await);
     }
-    connection.config = Some(config.with_servers(&servers));
+    connection.config = Some(addresses::configure(&config, &servers).await);
 
     let lock = WriteLock::acquire(machine)?;
     connection.save(&lock)?;
@@ -133,11 +135,11 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
         .nodes
         .retain(|node| !new.addresses.contains(&node.signer));
 
-    if let Some(roster) = nodes::best_roster(&remaining)
-        .await
-        .filter(nodes::has_quorum)
+    let response = nodes::best_roster(&remaining).await;
+    if let Ok(roster) = &response
+        && nodes::has_quorum(roster)
     {
-        let live = Profile::of(&roster);
+        let live = Profile::of(roster);
         if !live.keys.is_empty() && live.addresses != new.addresses {
             let cluster = Profile {
                 keys: live.keys,
@@ -163,8 +165,16 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
             .filter(|alias| frontend.serves(alias))
             .map(|alias| alias.key),
     );
-    // If no wallet was ever recorded, its users could be anywhere.
-    let is_unused = requested.is_empty() && !old.record.wallets.is_empty();
+
+    // If no wallet was ever recorded, its users could be anywhere. A deleted wallet reads as empty.
+    let recorded = &old.record.wallets;
+    let knows_all_users = !recorded.is_empty()
+        && recorded
+            .keys()
+            .all(|dir| Wallet(dir.clone()).aliases().is_some());
+    // A cluster that has merely lost its quorum may be back in a moment.
+    let is_gone = matches!(response, Err(NoRoster::Unreachable));
+    let is_unused = is_gone && knows_all_users && requested.is_empty();
 
     let mut cluster = old.profile();
     cluster.keys.extend(requested);

@@ -58,6 +58,7 @@ struct Follower<'a> {
 impl Follower<'_> {
     async fn run(self) {
         let mut last_outcome = String::new();
+        let mut membership = nodes::MembershipWatch::default();
         loop {
             let outcome = self.refresh().await.unwrap_or_else(|error| error.what);
             if outcome != last_outcome {
@@ -70,7 +71,7 @@ impl Follower<'_> {
 
             sleep(INTERVAL_MIN).await;
             match Connection::load(&self.slot) {
-                Ok(Some(connection)) => nodes::wait_for_change(&connection.record, INTERVAL).await,
+                Ok(Some(connection)) => membership.wait(&connection.record, INTERVAL).await,
                 Ok(None) | Err(_) => sleep(INTERVAL).await,
             }
         }
@@ -116,7 +117,7 @@ impl Follower<'_> {
         let after = Connection {
             slot,
             record,
-            config: Some(config.with_servers(&servers)),
+            config: Some(addresses::configure(&config, &servers).await),
         };
         if !needs_reload && before.as_ref() == Some(&after) && self.slot.record_file().exists() {
             return Ok(outcome);

@@ -35,12 +35,13 @@ use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::needed_keys::find_needed_keys;
-use crate::baker_host::nodes::{self, RosterError};
-use crate::baker_host::services;
+use crate::baker_host::nodes::{self, NoRoster, RosterError};
 use crate::baker_host::survey::Survey;
+use crate::baker_host::{addresses, services};
 use crate::local::line::Line;
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
+use crate::local::wallets::Signs;
 use crate::ui::{Progress, Prompt, Screen, Style, Text, output};
 
 /// What to connect. Anything that is left out is discovered on this host.
@@ -136,12 +137,8 @@ impl Connect {
             drop(progress);
 
             errors.extend(match roster {
-                Some(roster) => self.connect(machine, survey, &roster).await.err(),
-                None => Some(needs_address(&format!(
-                    "no node of the cluster behind {} responds.\n{}\nOtherwise, ",
-                    connection.frontend().url,
-                    services::how_to_disconnect(&connection.slot, machine)
-                ))),
+                Ok(roster) => self.connect(machine, survey, &roster).await.err(),
+                Err(reason) => Some(cluster_lost(machine, connection, &reason).await),
             });
         }
 
@@ -220,16 +217,17 @@ impl Connect {
             None => survey.clients_for(connection),
         };
         let has_other_networks = remove_other_networks(&mut clients, roster).await;
-        find_needed_keys(&mut clients, roster).await;
+        find_needed_keys(&mut clients, connection, roster).await;
 
-        let recorded = &connection.record.wallets;
-        let has_known_wallet = clients.iter().any(|client| {
-            client.has_baker() || recorded.contains_key(&real_path(&client.wallet.0))
-        });
+        let has_known_wallet = clients
+            .iter()
+            .any(|client| client.has_baker() || client.is_recorded_in(connection));
+        let has_other_bakers =
+            has_other_networks || leaves_baker_behind(survey, connection, &clients);
         Ok(Wallets {
             clients,
             is_guess: self.base_dir.is_none() && !has_known_wallet,
-            has_other_bakers: has_other_networks || survey.bakers_without_wallet().next().is_some(),
+            has_other_bakers,
         })
     }
 
@@ -294,10 +292,71 @@ pub(crate) fn take_survey(machine: &Machine) -> Survey {
     Survey::take(Connection::all(machine).into_iter().flatten().collect())
 }
 
+/// Returns whether a baker outside the `selected` wallets may depend on another signer for one of
+/// the cluster's keys.
+fn leaves_baker_behind(survey: &Survey, connection: &Connection, selected: &[Client<'_>]) -> bool {
+    let is_selected = |dir: &Path| {
+        selected
+            .iter()
+            .any(|client| real_path(&client.wallet.0) == real_path(dir))
+    };
+    if survey
+        .uninspected_bakers()
+        .iter()
+        .any(|baker| !baker.wallet.as_deref().is_some_and(is_selected))
+    {
+        return true;
+    }
+
+    let frontend = connection.frontend();
+    let may_use_other_signer = |client: &Client<'_>| {
+        let is_stale = client
+            .running_bakers()
+            .any(|baker| client.has_changed_since_start_of(baker));
+        client.aliases.iter().any(|alias| {
+            connection.record.keys.contains(&alias.key)
+                && matches!(alias.signs, Signs::At(_))
+                && (is_stale || !frontend.serves(alias))
+        })
+    };
+    survey
+        .clients()
+        .iter()
+        .filter(|client| client.is_in_use() && !is_selected(&client.wallet.0))
+        .any(may_use_other_signer)
+}
+
+async fn cluster_lost(machine: &Machine, connection: &Connection, reason: &NoRoster) -> ExitError {
+    if let NoRoster::OtherCluster(address) = reason {
+        let message = format!(
+            "{address} now belongs to another cluster. After a recovery, run: quorate connect \
+             {address}"
+        );
+        return ExitError::new(Exit::Config, message);
+    }
+
+    let url = connection.frontend().url;
+    let mut message = format!(
+        "no node of the cluster behind {url} responds, so specify a running node: quorate connect \
+         ADDRESS"
+    );
+    if load_balancer::probe(&url, true).await.is_err() {
+        message.push('\n');
+        message.push_str(&services::how_to_disconnect(&connection.slot, machine));
+    }
+    ExitError::new(Exit::Config, message)
+}
+
 async fn roster_from(node: &Address) -> Result<Roster> {
     match nodes::roster(node).await {
         Ok(roster) => Ok(roster),
         Err(RosterError::Unusable(reason)) => Err(ExitError::failed(format!("{node} {reason}."))),
+        Err(RosterError::Unreachable) if addresses::resolve(node).await.is_empty() => {
+            Err(ExitError::failed(format!(
+                "cannot resolve the name {}. Check its spelling, or use the node's IP address.",
+                node.bare_host()
+            )))
+        }
         Err(RosterError::Unreachable) => {
             let signer = Address::typed(node.host(), DEFAULT_ADDRESS.port()).unwrap_or_default();
             let rule = firewall_rule(&signer, node.port()).await;

@@ -104,7 +104,7 @@ async fn refusal(
         return Some(format!(
             "Each baker needs its own authorized key. First run `quorate connect --request-key` \
              on the other baker host. Then, for each key, run this on a node: quorate key edit {} \
-             --authorized-key PUBLIC_KEY",
+             --add-authorized-key PUBLIC_KEY",
             key.key
         ));
     }
@@ -174,7 +174,7 @@ async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) 
     let started = Instant::now();
     while started.elapsed() < wait {
         sleep(POLL_INTERVAL).await;
-        if let Some(roster) = nodes::best_roster(record).await
+        if let Ok(roster) = nodes::best_roster(record).await
             && let Some(current) = roster.keys.iter().find(|current| current.key == key.key)
             && last_level(client, current) > Some(level)
         {

@@ -1,0 +1,114 @@
+//! Checks for bakers besides the intended one: duplicates, and those that we can't inspect.
+
+use status::Cost;
+use status::words::and;
+
+use super::connected::is_due;
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
+use crate::baker_host::instances::Instance;
+use crate::baker_host::survey::Survey;
+use crate::local::octez::{starts_baker, unidentified_units};
+use crate::local::systemd::Unit;
+
+/// What we know about the baker that the operator means to use.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum IntendedBaker {
+    /// We have found it, or the cluster signs for this host.
+    Present,
+    /// The operator has just named its wallet, so it is probably one of the hidden ones.
+    Named,
+    Missing,
+}
+
+pub(super) async fn check_duplicates(report: &mut Report, instances: &[Instance<'_>]) {
+    for (index, later) in instances.iter().enumerate() {
+        for earlier in instances.iter().take(index) {
+            let shares_key = earlier.keys.iter().any(|key| {
+                is_due(Some(earlier.client), key) && earlier.is_mistakable_for(later, key)
+            });
+            if shares_key && earlier.competes_with(later).await {
+                report.add(duplicate([earlier, later]));
+            }
+        }
+    }
+}
+
+fn duplicate(bakers: [&Instance<'_>; 2]) -> Finding {
+    let diagnosis = format!(
+        "Two bakers on this host use the same key: {}",
+        and(bakers.map(Instance::name))
+    );
+    let oldest_stale = bakers
+        .into_iter()
+        .filter(|baker| baker.has_stale_keys())
+        .max_by_key(|baker| baker.age);
+
+    match oldest_stale {
+        Some(baker) => Finding::new(LocalCode::DuplicateBaker, Cost::Stake, diagnosis).with_fix(format!(
+            "Stop {} now, and keep it stopped. It is older than the last change to its wallet, so \
+             it may still have the secret key and double sign.",
+            baker.name()
+        )),
+        None => Finding::new(LocalCode::DuplicateBaker, Cost::Now, diagnosis).with_fix(
+            "Stop and disable one of them. Unless each has its own authorized key, the cluster \
+             can't tell them apart, and they could harm consensus. See two-bakers.md.",
+        ),
+    }
+}
+
+/// Points out every process, container and stopped unit that could hold a baker whose wallet we
+/// haven't seen.
+pub(super) fn check_hidden(report: &mut Report, survey: &Survey, intended: IntendedBaker) {
+    let mut units = unidentified_units(&survey.programs);
+    if intended != IntendedBaker::Missing {
+        units.retain(Unit::starts_at_boot);
+    }
+
+    // A suggestive name alone doesn't fail the check, because the unit could just as well pay
+    // rewards.
+    let mut suspects = Vec::new();
+    let mut unchecked = Vec::new();
+    let mut cost = Cost::Nothing;
+    for unit in units {
+        if intended != IntendedBaker::Named && starts_baker(&unit) {
+            cost = Cost::Now;
+            suspects.push(unit.name);
+        } else if intended == IntendedBaker::Missing {
+            suspects.push(unit.name);
+        } else {
+            unchecked.push(unit.name);
+        }
+    }
+
+    for baker in survey.uninspected_bakers() {
+        if intended == IntendedBaker::Missing && baker.wallet.is_none() {
+            cost = Cost::Now;
+            suspects.push(baker.name());
+        } else {
+            unchecked.push(baker.name());
+        }
+    }
+
+    if !unchecked.is_empty() {
+        report.note(format!(
+            "Not checked: {}, which may bake with a wallet that Quorate can't see.",
+            and(&unchecked)
+        ));
+    }
+    if !suspects.is_empty() {
+        report.add(hidden(&suspects, cost));
+    }
+}
+
+fn hidden(places: &[String], cost: Cost) -> Finding {
+    let diagnosis = format!(
+        "Your baker may be in {}, where Quorate can't see which wallet it uses",
+        and(places)
+    );
+    Finding::new(LocalCode::BakerHidden, cost, diagnosis).with_command(
+        "That wallet may still sign without Quorate. If you have retired that baker, disable it. \
+         Otherwise, unless its wallet is listed below, keep the baker stopped until you have run",
+        "quorate connect ADDRESS --base-dir DIR",
+    )
+}
