@@ -105,7 +105,7 @@ async fn a_renewed_certificate_needs_no_restart() {
     // Without a signal.
     link(&node.dir, "privkey.pem", &new.key);
     uses(&new).await;
-    wait("its end to be announced", &status, "ends in 10 days").await;
+    wait("its end to be announced", &status, "expires in 10 days").await;
     let metrics = raw::exchange(node.ports().ops, &raw::get("/metrics"))
         .await
         .body;

@@ -179,7 +179,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
     );
 
     kill_process(running.nodes[victim - 1], Signal::KILL).unwrap();
-    running.line_with(&format!("Node {victim} ended"));
+    running.line_with(&format!("Node {victim} exited"));
     let log = dir.join(format!("node{victim}/node.log"));
     let starts = || {
         std::fs::read_to_string(&log)
@@ -202,14 +202,14 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
         .output()
         .unwrap();
     assert!(removed.status.success(), "{}", text(&removed));
-    running.line_with("It stays stopped");
+    running.line_with("won't be restarted");
 
     kill_process(Pid::from_child(&running.process), Signal::INT).unwrap();
     assert!(running.process.wait().unwrap().success());
     running.nodes_end().await;
 
     let again = dev(&dir, &["--demo"]).output().unwrap();
-    let delete = format!("to begin again with new nodes, delete {}", dir.display());
+    let delete = format!("new cluster, delete {}", dir.display());
     assert!(text(&again).contains(&delete), "{}", text(&again));
 }
 

@@ -135,6 +135,7 @@ async fn outputs(world: &World, node: u64) -> String {
     let mut all = vec![std::fs::read_to_string(world.node(node).log()).unwrap()];
     for words in [
         "status",
+        "status --verbose",
         "cluster status",
         "check",
         "key check",
@@ -206,10 +207,10 @@ async fn no_output_has_the_raw_text_of_a_peer() {
             .unwrap(),
     );
     let shown = [
-        "has no effect now: a MARK",
+        "is not working: a MARK",
         "is not trusted: a MARK",
-        "does not answer",
-        "The last call failed: a MARK",
+        "is unreachable",
+        "attempt failed: a MARK",
     ];
     for (stage, expected) in (0..).zip(shown) {
         service.stage.store(stage, Ordering::Relaxed);

@@ -64,8 +64,8 @@ async fn a_node_on_an_overlay_in_memory_is_refused() {
             "the overlay on ",
             "(tmpfs on ",
             "turn off the \"Overlay File System\" in `raspi-config`",
-            "set `data_dir` to a place on another disk",
-            "only old files of this node",
+            "set `data_dir` to a path on another disk",
+            "only stale copies",
         ] {
             assert!(text.contains(expected), "{command}: {expected:?}: {text}");
         }

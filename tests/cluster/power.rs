@@ -116,7 +116,7 @@ async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
     reports(&world, leader, "quorate_raft_is_leader 0").await;
     more(&signed, 20).await;
     let status = world.quorate(leader, &["cluster", "status"]).await;
-    let advice = format!("n{leader} runs on a battery");
+    let advice = format!("n{leader} is running on battery");
     assert!(status.contains(&advice), "{status}");
 
     // A dead driver says nothing about the power.

@@ -62,7 +62,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     wait_for("node 2 to start", PATIENCE, starts).await.unwrap();
     let running = new.process.run(&recover).await.unwrap_err().to_string();
     assert!(
-        running.contains("node 2 at ") && running.contains("is running"),
+        running.contains("node 2 of the old cluster is still running"),
         "{running}"
     );
     world.kill(2);
@@ -81,10 +81,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     assert!(again.contains("is already enrolled"), "{again}");
     let client = new.client();
     let below = insist(&client, &world.checker, &key, &sign(120)).await;
-    assert!(
-        format!("{below:?}").contains("at level 121"),
-        "{below:?}"
-    );
+    assert!(format!("{below:?}").contains("at level 121"), "{below:?}");
     insist(&client, &world.checker, &key, &sign(121))
         .await
         .signature();
@@ -124,7 +121,7 @@ async fn refuses_a_low_key(new: &NewNode, recover: &[&str], key: &PublicKey) {
     new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
         .await;
     let refused = new.process.run(recover).await.unwrap_err().to_string();
-    assert!(refused.contains("may sign again"), "{refused}");
+    assert!(refused.contains("could double sign"), "{refused}");
     let status = new.runs(&["cluster", "status"]).await;
     assert!(
         !status.contains("lost cluster"),

@@ -48,6 +48,16 @@ fn members(status: &Status) -> Vec<String> {
     status.nodes.iter().map(member).collect()
 }
 
+async fn voter_count(node: &NodeProcess) -> usize {
+    let json = node.run(&["cluster", "status", "--json"]).await.unwrap();
+    let status: Status = serde_json::from_str(&json).unwrap();
+    status
+        .nodes
+        .iter()
+        .filter(|node| node.status == NodeStatus::Voter)
+        .count()
+}
+
 #[tokio::test]
 async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let mut world = World::of(&[Curve::Ed25519]).await;
@@ -70,15 +80,16 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let output = world.quorate(1, &command).await;
     println!("{output}");
     for line in [
-        "node 5 has a copy of the log, and votes",
-        "node 5 can sign with 1 of 1 keys",
+        "n5 has caught up and is now a voter",
+        "n5 can sign with 1 of 1 keys",
         "was removed permanently",
-        "1 of 3 nodes may fail now",
+        "Fault tolerance: 1 node.",
     ] {
         assert!(output.contains(line), "{line:?} is missing:\n{output}");
     }
     let again = world.quorate(2, &command).await;
-    assert!(again.ends_with("1 of 3 nodes may fail now"), "{again}");
+    assert!(again.ends_with("Fault tolerance: 1 node."), "{again}");
+    assert_eq!(voter_count(world.node(2)).await, 3);
 
     // The new node knows what was signed before, and replaces a second one that fails.
     world.kill(1);
@@ -159,7 +170,8 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
     stop.store(true, Ordering::Relaxed);
     baking.await.unwrap();
     let status = new[0].runs(&["cluster", "status"]).await;
-    assert!(status.ends_with("1 of 3 nodes may fail now"), "{status}");
+    assert!(status.ends_with("Fault tolerance: 1 node."), "{status}");
+    assert_eq!(voter_count(&new[0].process).await, 3);
 }
 
 #[tokio::test]
@@ -192,8 +204,8 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     let join = [one.member.clone()];
     let mut new = Vec::new();
     for (id, end) in [
-        (12, "1 of 3 nodes may fail now"),
-        (14, "2 of 5 nodes may fail now"),
+        (12, "Fault tolerance: 1 node."),
+        (14, "Fault tolerance: 2 nodes."),
     ] {
         for id in id..id + 2 {
             new.push(NewNode::start(id, world.dir(), &keys, &join).await);
@@ -201,6 +213,7 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
         let [.., a, b] = &new[..] else { unreachable!() };
         let output = one.runs(&["cluster", "add", &a.member, &b.member]).await;
         assert!(output.ends_with(end), "{output}");
+        assert_eq!(voter_count(&one.process).await, new.len() + 1);
         let others = client(&[a.process.signer_url(), b.process.signer_url()]);
         let same = insist(&others, &world.checker, &key, &signed).await;
         assert_eq!(same.signature(), first);
@@ -214,9 +227,11 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
         .await
         .signature();
     let output = one.runs(&["cluster", "remove", "2", "3", "--yes"]).await;
-    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+    assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
+    assert_eq!(voter_count(&one.process).await, 3);
     let output = one.runs(&["cluster", "remove", "4", "5", "--yes"]).await;
-    assert!(output.ends_with("0 of 1 nodes may fail now"), "{output}");
+    assert!(output.contains("Fault tolerance: 0 nodes."), "{output}");
+    assert_eq!(voter_count(&one.process).await, 1);
     let other = attestation(&key, level_round(2, 0), 1);
     insist(&alone, &world.checker, &key, &other)
         .await

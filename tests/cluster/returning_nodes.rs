@@ -231,7 +231,7 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
         // Another node knows it too, and names the real address.
         let is_shown = || async {
             let said = world.quorate(2, &["cluster", "status"]).await;
-            let fits = said.contains("The node at 127.0.0.1:7 says that it has");
+            let fits = said.contains("127.0.0.1:7 also claims");
             fits.then_some(()).ok_or(said)
         };
         wait_for("a warning", PATIENCE, is_shown).await.unwrap();
@@ -241,7 +241,7 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
         () = baker => {}
     }
     let log = lines().split_off(before);
-    assert_eq!(log.matches("says that it has").count(), 1, "{log}");
+    assert_eq!(log.matches("also claims").count(), 1, "{log}");
     assert!(
         !log.contains("peer connection") && !log.contains("peer port"),
         "{log}"

@@ -111,8 +111,8 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
     for asked in [1, 2] {
         let compared = || async {
             let (done, said) = world.said(asked, &["key", "check"]).await;
-            let why = format!("  node 1: {} is set to `deterministic`", hashes[0]);
-            match !done && said.contains(&why) && said.contains("node 2 can sign") {
+            let why = format!("  n1: {} is set to `deterministic`", hashes[0]);
+            match !done && said.contains(&why) && said.contains("n2  can sign") {
                 true => Ok(()),
                 false => Err(said),
             }

@@ -123,14 +123,14 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
         .unwrap();
     let rows = String::from_utf8_lossy(&compared.stdout);
     assert!(
-        !compared.status.success() && rows.contains("node 2 cannot sign"),
+        !compared.status.success() && rows.contains("n2  cannot sign"),
         "{rows}"
     );
     // Every node shows the reason.
     let compared = || async {
         let (_done, said) = world.said(1, &["key", "check"]).await;
         let file = format!("{}.sealed: the key", companion.hash());
-        match said.contains("  node 2: ") && said.contains(&file) {
+        match said.contains("  n2: ") && said.contains(&file) {
             true => Ok(()),
             false => Err(said),
         }

@@ -49,11 +49,11 @@ async fn a_tz4_key_needs_its_companion_key() {
     says(&key(&world, &enroll).await, missing);
     says(
         &key(&world, &format!("{enroll} {other} --yes")).await,
-        "have no high watermark of",
+        "no high watermark for",
     );
     says(
         &key(&world, &format!("{enroll} --companion {one} --yes")).await,
-        "named twice",
+        "listed twice",
     );
     let said = key(&world, &format!("{enroll} --companion {companion} --yes")).await;
     assert_eq!(said.matches("from level 9").count(), 2, "{said}");
@@ -107,7 +107,9 @@ async fn an_edit_shows_what_a_baker_loses() {
     )
     .await;
     assert!(
-        said.ends_with("yay, nay, pass\n") && said.starts_with("done"),
+        said.contains("yay, nay, pass\n")
+            && !said.to_lowercase().contains("warning")
+            && said.starts_with("done"),
         "{said}"
     );
     let edit = async |options: &str| key(&world, &format!("edit {hash} {options}")).await;
@@ -127,7 +129,7 @@ async fn an_edit_shows_what_a_baker_loses() {
         &format!("has signed on {CHAIN} in the last hour"),
     );
     let said = edit(&format!("--chain {CHAIN}=9")).await;
-    says(&said, "takes away `--chain NetXdQprcVkpaWU=5`");
+    says(&said, "removes `--chain NetXdQprcVkpaWU=5`");
     assert!(!said.contains("last hour"), "{said}");
 
     let said = edit(&format!("--authorized-key {first} --yes")).await;

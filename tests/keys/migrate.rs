@@ -94,7 +94,10 @@ async fn move_watermarks_and_back(is_recorded: bool) {
     ];
     enroll.extend(is_recorded.then_some("--signatures=recorded"));
     let said = refused(&world, &enroll).await;
-    assert_eq!(said.matches("the old signer may still run").count(), 3);
+    assert_eq!(
+        said.matches("the old signer may still be running").count(),
+        3
+    );
     a_minute_passes(old);
     let (_, said) = world.said(1, &enroll).await;
     assert!(said.contains("add `--authorized-keys-file"), "{said}");
@@ -168,13 +171,13 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
             .await
     };
     for (old, expected) in [
-        (format!("{has}/a"), "still answers with"),
-        (format!("{has}/a/{hash}"), "still answers with"),
+        (format!("{has}/a"), "still serving"),
+        (format!("{has}/a/{hash}"), "still serving"),
         (
             format!("{has}/a/").replace("//", "//me:hunter2@"),
-            "still answers with",
+            "still serving",
         ),
-        (locked, "does not say which keys it has"),
+        (locked, "did not report which keys"),
         (hangs.local_addr().unwrap().to_string(), "cannot tell"),
     ] {
         let (done, said) = enroll(&old).await;
@@ -240,8 +243,8 @@ async fn a_key_without_watermarks_starts_above_the_head() {
         (format!("{CHAIN}={old}"), "this machine's clock"),
         (format!("{CHAIN}={ahead}"), "this machine's clock"),
         (format!("{CHAIN}={endless}"), "length limit exceeded"),
-        (format!("{CHAIN}={no_node}"), "as an octez-node does"),
-        ("http://127.0.0.1:1".to_owned(), "no octez-node answers"),
+        (format!("{CHAIN}={no_node}"), "unexpected response"),
+        ("http://127.0.0.1:1".to_owned(), "cannot reach octez-node"),
         (redirect().await, "use https://127.0.0.1:1"),
     ] {
         let said = refused(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;

@@ -13,6 +13,14 @@ fn spelt(secret: &SecretKey) -> String {
     format!("unencrypted:{}\n", &*secret.reveal())
 }
 
+fn printed_fingerprint(output: &CommandOutput) -> &str {
+    output
+        .err
+        .lines()
+        .find_map(|line| line.strip_prefix("fingerprint "))
+        .unwrap()
+}
+
 fn read(path: &Path) -> Vec<u8> {
     fs::read(path).unwrap()
 }
@@ -60,7 +68,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let seal = ["key", "seal"];
     let first = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
-    assert!(first.err.contains("created the sealing key"), "{first:?}");
+    assert!(first.err.contains("Created the sealing key"), "{first:?}");
     let path = node.sealed(&secret);
     assert_eq!(
         fs::metadata(&path).unwrap().permissions().mode() & 0o777,
@@ -69,7 +77,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let before = read(&path);
     let again = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
-    assert!(!again.err.contains("created the sealing key"), "{again:?}");
+    assert!(!again.err.contains("Created the sealing key"), "{again:?}");
     assert_ne!(read(&path), before);
 
     // A file that does not open may be the only copy of a key.
@@ -120,7 +128,7 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
     assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
     let made = all
         .iter()
-        .filter(|said| said.err.contains("created the sealing key"));
+        .filter(|said| said.err.contains("Created the sealing key"));
     assert_eq!(made.count(), 1, "{all:?}");
     // With two keys of that name, this would fail.
     let again = node.run(&["key", "seal"], &one).await;
@@ -185,8 +193,7 @@ async fn a_replaced_copy_request_gets_no_key() {
     let key = made.out.split(' ').next().unwrap().to_owned();
     let request = ["key", "copy", "request", "--keystore", "2"];
     let (own, other) = (node.run(&request, "").await, node.run(&request, "").await);
-    let fingerprint = own.err.lines().next().unwrap();
-    let fingerprint = fingerprint.strip_prefix("fingerprint ").unwrap();
+    let fingerprint = printed_fingerprint(&own);
     let by_phone = fingerprint.to_uppercase().replace('-', " ");
     let send = [
         "key",
@@ -204,7 +211,7 @@ async fn a_replaced_copy_request_gets_no_key() {
         refused.out.is_empty() && refused.err.contains("nothing was sent"),
         "{refused:?}"
     );
-    let passes = other.err.split_whitespace().nth(1).unwrap();
+    let passes = printed_fingerprint(&other);
     assert!(!refused.err.contains(passes), "{refused:?}");
     let sent = node.run(&send, &own.out).await;
     assert_eq!(sent.exit, 0, "{sent:?}");

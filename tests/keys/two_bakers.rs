@@ -19,7 +19,7 @@ use crate::support::world::{CHAIN, Outcome, PATIENCE, World, insist, level_round
 
 #[derive(Clone)]
 pub(crate) struct Baker {
-    request_key: PublicKey,
+    pub(super) request_key: PublicKey,
     key: PublicKey,
     client: Arc<Client>,
     checker: Arc<Checker>,
@@ -197,7 +197,7 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
             .ends_with("went to your other baker; no action is needed")
     );
     for id in 1..=3 {
-        shows(&world, id, "/", "2 of 2 bakers ask").await;
+        shows(&world, id, "/", "2 of 2 bakers active").await;
         let status = world.cluster.status(id).await.unwrap();
         assert!(
             status.unsigned.is_empty() && status.not_baking.is_none(),
@@ -224,5 +224,5 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
             .conflict()
             .contains("already signed with different data")
     );
-    shows(&world, 2, "/baking", "has refused a second block").await;
+    shows(&world, 2, "/baking", "conflicting block").await;
 }

@@ -94,7 +94,7 @@ fn malformed(key: &PublicKey, good: &[u8]) -> Vec<Row> {
             "no digit",
             body(&format!("\"{digits}0g\"")),
             400,
-            "no hexadecimal digit",
+            "invalid hexadecimal digit",
         ),
         row("0x", body(&format!("\"0x{digits}\"")), 400, "without 0x"),
         row(

@@ -146,11 +146,11 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
         }
         bakery
             .shows(&format!(
-                "It says: the signer at {}",
+                "reports: the signer at {}",
                 bakery.device(broken).address
             ))
             .await;
-        bakery.shows("0 of 3 nodes may fail").await;
+        bakery.shows("Fault tolerance: 0 nodes. Another").await;
         bakery.set_all(None);
         wait_for("its check", PATIENCE, async || {
             bakery.world.cluster.key_reports(broken).await.unwrap()[0].loaded
@@ -207,7 +207,7 @@ async fn the_spare_signs_what_a_dead_leader_never_released() {
     // A machine without power closes no connection, as a stopped process.
     for (signal, delay) in [(Signal::KILL, 465), (Signal::STOP, 800)] {
         bakery.reload().await;
-        bakery.shows("1 of 3 nodes may fail").await;
+        bakery.shows("Fault tolerance: 1 node.").await;
         bakery
             .devices
             .iter()
@@ -253,7 +253,7 @@ async fn a_message_that_all_devices_refuse_costs_only_itself() {
     bakery.shows("quorate key reload").await;
     assert!(!bakery.world.said(3, &["key", "check"]).await.0);
     bakery.reload().await;
-    bakery.shows("1 of 3 nodes may fail").await;
+    bakery.shows("Fault tolerance: 1 node.").await;
 }
 
 #[tokio::test]
@@ -284,7 +284,7 @@ async fn a_dead_spare_shows_without_a_request() {
             .all(|message| message[0] == 3))
     );
     bakery.set_all(None);
-    bakery.shows("1 of 3 nodes may fail").await;
+    bakery.shows("Fault tolerance: 1 node.").await;
 }
 
 #[tokio::test]
@@ -340,14 +340,14 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
         world
             .quorate(3, &["key", "check"])
             .await
-            .contains("node 2 can sign, node 3 votes only")
+            .contains("n2  can sign\n  n3  voting only")
     );
     let status = world.quorate(3, &["cluster", "status"]).await;
     assert!(
-        status.contains("votes only") && !status.contains("cannot") && !status.contains("differs"),
+        status.contains("voting only") && !status.contains("cannot") && !status.contains("differs"),
         "{status}"
     );
-    for (path, text) in [("/", "votes only"), ("/metrics", "quorate_votes_only 1")] {
+    for (path, text) in [("/", "voting only"), ("/metrics", "quorate_votes_only 1")] {
         assert!(
             raw::exchange(world.node(3).ports().ops, &raw::get(path))
                 .await
@@ -356,13 +356,13 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
         );
     }
     for (words, why) in [
-        ("key generate ed25519", "stores nothing"),
-        ("key import", "stores nothing"),
-        ("key delete KEY --yes", "is in a device"),
+        ("key generate ed25519", "cannot store keys"),
+        ("key import", "cannot store keys"),
+        ("key delete KEY --yes", "is in a hardware signer"),
         ("key prove-possession KEY", "device's own tools"),
         (
             "key edit KEY --signatures deterministic --yes",
-            "does not sign deterministically",
+            "cannot sign deterministically",
         ),
     ] {
         let (is_ok, said) = world
@@ -397,13 +397,13 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
 async fn check_fails_if_others_can_ask_the_signer() {
     let bakery = Bakery::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
     let check = async || bakery.world.said(1, &["check", "--all"]).await.1;
-    assert!(check().await.contains("fine: no other machine can ask"));
+    assert!(check().await.contains("ok: no other host can reach"));
     let socket = std::path::Path::new(bakery.device(1).address.strip_prefix("unix:").unwrap());
     for path in socket.ancestors().take(2) {
         fs::set_permissions(path, Permissions::from_mode(0o777)).unwrap();
     }
     assert!(check().await.contains("is open to every user"));
-    bakery.shows("On n1, a baker can go around Quorate").await;
+    bakery.shows("On n1, a baker can bypass Quorate").await;
     let open = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
     let (port, file) = (
         open.local_addr().unwrap().port(),

@@ -29,11 +29,11 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     assert!(import_whole(&world, 3, &whole).await.0);
     split.import(&world, &[1]).await;
     split.enroll(&world, &[]).await;
-    says(
+    check_finds(
         &world,
         2,
-        &["check"],
-        &format!("The whole key of {} is on n3", split.hash()),
+        Code::WholeKey,
+        &format!("{} is on n3", split.hash()),
     )
     .await;
     assert!(
@@ -41,7 +41,7 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
             &world,
             3,
             &["key", "send", "--yes"],
-            "no share is ever sent"
+            "shares are never sent"
         )
         .await
     );
@@ -54,7 +54,7 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
         "{:?}",
         admin.send_keys(&[to], &[whole.public_key().hash()]).await
     );
-    assert!(sent.contains("it is a shared key"), "{sent}");
+    assert!(sent.contains("threshold key are never sent"), "{sent}");
     says(
         &world,
         2,
@@ -65,7 +65,7 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     (1..=3).for_each(|node| world.kill(node));
     let (stored, said) = import_whole(&world, 2, &whole).await;
     assert!(
-        !stored && said.contains("is shared, and this is its whole key"),
+        !stored && said.contains("full key of the threshold key"),
         "{said}"
     );
     assert_eq!([1, 2].map(|node| files(&world, node, "keys")), [1, 0]);
@@ -101,7 +101,7 @@ async fn a_retired_split_cannot_return() {
     };
     let is_refused = async |split: &Split, node| {
         let (stored, said) = split.give(&world, "import", node, node).await;
-        !stored && said.contains("is of a retired split")
+        !stored && said.contains("retired split")
     };
     let (first, second) = (split("a", &[]).await, split("b", &[]).await);
     first.import(&world, &[1, 2, 3]).await;
@@ -116,7 +116,7 @@ async fn a_retired_split_cannot_return() {
     ];
     numbered[1].import(&world, &[1]).await;
     // The others have it from the hellos.
-    says(&world, 1, &["check"], "On n2 and n3, the share of").await;
+    check_finds(&world, 1, Code::RetiredShare, "On n2 and n3,").await;
     for other in [
         &numbered[0],
         &split("e", &["--number", "8"]).await,
@@ -147,9 +147,9 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
     )
     .await;
     let status = ["cluster", "status"];
-    says(&world, 3, &status, "0 of 3 nodes may fail now").await;
+    says(&world, 3, &status, "Fault tolerance: 0 nodes. Another").await;
     world.kill(1);
-    says(&world, 2, &status, "your baker gets no signatures: ").await;
+    says(&world, 2, &status, "Quorate is not signing: ").await;
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn old_shares_of_a_disabled_key_are_not_forgotten() {
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
     let check = ["key", "check"];
     new.import(&world, &[1, 2]).await;
-    assert!(!says(&world, 1, &check, "node 3: it lacks the newest share").await);
+    assert!(!says(&world, 1, &check, "n3: needs its share").await);
     new.import(&world, &[3]).await;
     assert!(says(&world, 1, &check, "deleted the old shares").await);
 }
@@ -193,7 +193,7 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
     let world = start(&[]).await;
     let (began, said) = world.said(1, &["setup", "--backup", text(&backup)]).await;
     assert!(
-        !began && said.contains("Keep the whole key offline"),
+        !began && said.contains("Keep the full key offline"),
         "{said}"
     );
     let first = format!("--first-level={CHAIN}=5000");
@@ -206,26 +206,18 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
         text(&backup),
     ];
     assert!(import_whole(&world, 3, &whole).await.0);
-    assert!(
-        !says(
-            &world,
-            1,
-            &recover,
-            "is shared, and node 3 has its whole key"
-        )
-        .await
-    );
+    assert!(!says(&world, 1, &recover, "n3 holds the full key").await);
     world
         .quorate(3, &["key", "delete", new.hash(), "--yes"])
         .await;
     retired.import(&world, &[1]).await;
-    assert!(!says(&world, 1, &recover, "is of a retired split").await);
+    assert!(!says(&world, 1, &recover, "retired split").await);
     new.import(&world, &[1, 2, 3]).await;
     let (recovered, said) = world.said(1, &recover).await;
     assert!(
         recovered
             && said.contains("cannot stop it. Erase its disk")
-            && !said.contains("Let it reach"),
+            && !said.contains("unless it reaches"),
         "{said}"
     );
     assert!(said.contains("last copy of a key"), "{said}");

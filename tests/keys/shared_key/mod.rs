@@ -11,7 +11,8 @@ use cli::dev::config::Plan;
 use cli::dev::message::consensus;
 use client::{Client, Options};
 use raft_store::disk;
-use serde_json::Value;
+use serde_json::{Value, json};
+use status::Code;
 use test_kit::wait_for;
 use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
 
@@ -154,6 +155,25 @@ async fn says(world: &World, node: u64, words: &[&str], expected: &str) -> bool 
     wait_for(expected, PATIENCE, look).await.unwrap()
 }
 
+/// Waits until `quorate check` has a finding with this code that mentions `subject`.
+async fn check_finds(world: &World, node: u64, code: Code, subject: &str) {
+    let look = || async {
+        let (_, output) = world.said(node, &["check", "--json"]).await;
+        // If the check fails, an error message follows the JSON.
+        let mut values = serde_json::Deserializer::from_str(&output).into_iter::<Value>();
+        let result = values.next().unwrap().unwrap();
+
+        let findings = result["reports"][0]["findings"].as_array().unwrap();
+        let found = findings
+            .iter()
+            .any(|finding| finding["code"] == json!(code) && finding.to_string().contains(subject));
+        found.then_some(()).ok_or(output)
+    };
+    wait_for(&format!("{code:?}"), PATIENCE, look)
+        .await
+        .unwrap();
+}
+
 fn files(world: &World, node: u64, dir: &str) -> usize {
     fs::read_dir(world.node(node).data_dir().join(dir))
         .unwrap()
@@ -184,7 +204,7 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
     );
     let (stored, said) = first.give(&world, "import", 1, 2).await;
     assert!(
-        !stored && said.contains("share of node 2, and this is node 1"),
+        !stored && said.contains("belongs to node 2, but n1 is node 1"),
         "{said}"
     );
     first.import(&world, &[1, 2, 3]).await;
@@ -195,7 +215,7 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
             &world,
             2,
             &["key", "check"],
-            "node 1 can sign, node 2 can sign, node 3 can sign"
+            "n1  can sign\n  n2  can sign\n  n3  can sign"
         )
         .await
     );
@@ -237,7 +257,7 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
             &world,
             node,
             &["cluster", "status"],
-            "1 of 3 nodes may fail now",
+            "Fault tolerance: 1 node.",
         )
         .await;
     }
@@ -250,13 +270,13 @@ async fn old_shares_stay_until_every_node_has_the_new_one() {
     let (whole, check) = (old.whole(&world), ["key", "check"]);
     old.import(&world, &[1]).await;
     old.enroll(&world, &[]).await;
-    says(&world, 1, &["cluster", "status"], "no node can sign").await;
+    says(&world, 1, &["cluster", "status"], "No node can sign").await;
     old.import(&world, &[2]).await;
     says(
         &world,
         1,
         &["cluster", "status"],
-        "0 of 3 nodes may fail now",
+        "Fault tolerance: 0 nodes. Another",
     )
     .await;
     signs(&mut world, &whole).await;
@@ -264,36 +284,25 @@ async fn old_shares_stay_until_every_node_has_the_new_one() {
 
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
     new.import(&world, &[1, 2]).await;
-    assert!(!says(&world, 1, &check, "node 3: it lacks the newest share").await);
+    assert!(!says(&world, 1, &check, "n3: needs its share").await);
     world.kill(1);
     signs(&mut world, &whole).await;
     new.import(&world, &[3]).await;
-    assert!(!says(&world, 2, &check, "node 1 does not respond").await);
+    assert!(!says(&world, 2, &check, "n1  unreachable").await);
     assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [2; 3]);
     // A node that is off cannot say who it is, but it has a share of this split already.
     let (stored, said) = new.give(&world, "import", 1, 2).await;
-    assert!(
-        !stored && said.contains("no machine may have two"),
-        "{said}"
-    );
+    assert!(!stored && said.contains("never hold two shares"), "{said}");
 
     world.start(1);
     says(
         &world,
         1,
         &["cluster", "status"],
-        "1 of 3 nodes may fail now",
+        "Fault tolerance: 1 node.",
     )
     .await;
-    assert!(
-        says(
-            &world,
-            3,
-            &check,
-            "deleted the old shares on node 1, node 2, node 3"
-        )
-        .await
-    );
+    assert!(says(&world, 3, &check, "deleted the old shares on n1, n2 and n3").await);
     assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [1; 3]);
     world.kill(2);
     signs(&mut world, &whole).await;
@@ -318,7 +327,7 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
     split.import(&world, &[1, 2]).await;
     let (stored, said) = split.give(&world, "import", 3, 3).await;
     assert!(stored && said.contains("cannot vote, stake"), "{said}");
-    assert!(!says(&world, 1, &check, "node 1 can sign").await);
+    assert!(!says(&world, 1, &check, "n1  can sign").await);
     assert!(
         !says(
             &world,
@@ -341,14 +350,14 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
                 &world,
                 1,
                 &check,
-                &format!("node {node}: it still has the whole key")
+                &format!("n{node}: still has the full key")
             )
             .await
         );
         assert!(says(&world, node, &delete, "done").await && !file(&world, node).exists());
         signs(&mut world, &whole).await;
     }
-    assert!(says(&world, 1, &check, "node 3 can sign").await);
+    assert!(says(&world, 1, &check, "n3  can sign").await);
 }
 
 #[tokio::test]
@@ -373,7 +382,7 @@ async fn an_hsm_seals_a_share() {
             &world,
             1,
             &["key", "check"],
-            "deleted the old shares on node 1, node 2, node 3"
+            "deleted the old shares on n1, n2 and n3"
         )
         .await
     );

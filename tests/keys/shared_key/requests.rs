@@ -68,13 +68,7 @@ async fn a_replaced_request_key_stays_revoked() {
     split.enroll(&world, &[]).await;
     // A mistake can be undone.
     authorize(&world, &split, &new).await;
-    says(
-        &world,
-        1,
-        &["key", "check"],
-        "node 3: this node does not trust",
-    )
-    .await;
+    says(&world, 1, &["key", "check"], "n3: this node does not trust").await;
     authorize(&world, &split, BAKER).await;
     is_checked(&world).await;
 
@@ -210,11 +204,5 @@ async fn a_second_baker_of_a_shared_key_still_conflicts() {
         "{text}"
     );
     assert!(signs_for(&other_secret, &mut world, &split).await);
-    says(
-        &world,
-        2,
-        &["check"],
-        "is shared, and has signed for the bakers",
-    )
-    .await;
+    check_finds(&world, 2, Code::SharedBakers, split.hash()).await;
 }

@@ -75,11 +75,11 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     );
     for (options, why) in [
         ("--nodes 1,2", "three or five nodes"),
-        ("--nodes 1,2,2", "named twice"),
-        ("--nodes n1,n2,n3", "use the numbers"),
-        ("--nodes 0,1,2", "start with 1"),
+        ("--nodes 1,2,2", "listed twice"),
+        ("--nodes n1,n2,n3", "numeric node IDs"),
+        ("--nodes 0,1,2", "start at 1"),
         ("--nodes 1,2,3 --threshold 1", "must be a majority"),
-        ("--nodes 1,2,3 --threshold 3", "lets one node fail"),
+        ("--nodes 1,2,3 --threshold 3", "tolerate a node failure"),
         ("--nodes 1,2,3,4,5 --threshold 2", "must be a majority"),
         ("--nodes 1,2,3 --key tz1", "only a tz4 key"),
         ("--nodes 1,2,3 --key missing", "cannot read"),
@@ -92,7 +92,7 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
         "key split --nodes 1,2,3 --whole-key ./split/whole.key",
         "outside `--out`",
     );
-    computer.refuses("key split --nodes 1,2,3 --whole-key tz1", "exists already");
+    computer.refuses("key split --nodes 1,2,3 --whole-key tz1", "already exists");
     assert!(!computer.0.path().join("split").exists());
 
     let five = computer.run(&format!("{SPLIT} --nodes 5,4,3,2,9")).unwrap();
@@ -106,7 +106,7 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     // The secret in a share looks like a whole key.
     computer.refuses(
         &format!("{SPLIT} --nodes 1,2,3 --out b --key split/node-2.share"),
-        "not a whole key",
+        "not a full key",
     );
 }
 
@@ -169,10 +169,7 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     computer.write("typed", password(1));
     computer.refuses(import, "--authorized-key PUBLIC_KEY");
     configure(SETTINGS);
-    computer.refuses(
-        import,
-        "wrong password for this share: it has no typing error",
-    );
+    computer.refuses(import, "wrong password for this share: it has no typos");
     computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
     computer.refuses(import, "typo in group 3 of 4");
     // Its secret alone looks like a whole key.
@@ -186,11 +183,11 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     );
     computer.refuses(
         "key import --file secret --password-file typed",
-        "not a whole key",
+        "not a full key",
     );
     computer.refuses(
         "key split --nodes 1,2,3 --out b --key secret --password-file typed",
-        "not a whole key",
+        "not a full key",
     );
     computer.refuses("key import --file split", "several nodes");
     let by_hand = String::from_utf8_lossy(password(0))
@@ -290,18 +287,21 @@ fn a_whole_key_of_format_1_opens_and_counts_its_splits() {
 }
 
 fn import_beside_a_share(computer: &Computer, hash: &str) {
-    computer.refuses("key import --file split/whole.key", "No online machine");
+    computer.refuses("key import --file split/whole.key", "must stay offline");
     let near = computer.said("key import --file split/node-1.share --password-file typed");
     assert!(
-        near.contains("split/whole.key has a whole key") && !near.contains("elete"),
+        near.contains("split/whole.key contains a full key") && !near.contains("elete"),
         "{near}"
     );
     let stored: Value =
         serde_json::from_str(&computer.read(&format!("data/keys/{hash}.share"))).unwrap();
     computer.write("secret", stored["secret"].as_str().unwrap().as_bytes());
-    computer.refuses("key import --file secret", "not a whole key");
+    computer.refuses("key import --file secret", "not a full key");
     let new_password = computer.said(&format!("key import --file data/keys/{hash}.share"));
-    assert!(!new_password.contains("delete"), "{new_password}");
+    assert!(
+        !new_password.to_lowercase().contains("delete"),
+        "{new_password}"
+    );
     let other = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
     computer.write("other", format!(r#"{{"secret":"{}"}}"#, *other).as_bytes());
     computer.run("key import --file other").unwrap();
