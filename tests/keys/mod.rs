@@ -2,6 +2,7 @@
 
 mod apply;
 mod auto_mode;
+mod default_head;
 mod devices;
 mod hsm_crashes;
 mod hsm_faults;
@@ -9,6 +10,7 @@ mod hsm_outages;
 mod hsm_secrets;
 mod key_ceremonies;
 mod key_warnings;
+mod list_edits;
 pub(crate) mod migrate;
 mod shared_key;
 mod token_commands;
