@@ -2,6 +2,8 @@
 
 use std::{io, thread};
 
+use serde_json::Value;
+
 use super::command::{self, Said};
 use super::machine::{Machine, named_in};
 use super::person::Person;
@@ -28,9 +30,42 @@ enum Advice {
     Forget,
 }
 
+/// Returns the advice of `quorate check`. Version 0.6.0 has no `--json`, and a check that can't
+/// finish only prints an error.
+fn advice_in_check(output: &str) -> Vec<Advice> {
+    let json = output
+        .lines()
+        .find_map(|line| serde_json::from_str(line).ok().filter(Value::is_object));
+    let Some(json) = json else {
+        return advice_in(output);
+    };
+
+    list(&json, "/reports")
+        .iter()
+        .flat_map(|report| list(report, "/findings"))
+        .flat_map(advice_in_finding)
+        .collect()
+}
+
+/// Commands come from the finding's fix rather than its code, because that fix is under test.
+fn advice_in_finding(finding: &Value) -> Vec<Advice> {
+    let mut parts = vec![text(finding, "/what"), text(finding, "/next")];
+    parts.extend(list(finding, "/commands").iter().filter_map(Value::as_str));
+    let advice = advice_in(&parts.join(" "));
+
+    match text(finding, "/code") {
+        // This quotes the reply to a past request, whose advice may be outdated.
+        "not_signed" => Vec::new(),
+        "old_signer" => vec![Advice::StopOldSigner],
+        // On a single node, `setup` prints the same join command as `invite`.
+        "one_node" if advice == [Advice::Setup] => vec![Advice::Invite(None)],
+        _ => advice,
+    }
+}
+
 /// Returns the advice in a text, in its order.
 fn advice_in(text: &str) -> Vec<Advice> {
-    // The reasons for old requests stay for a day.
+    // Version 0.6.0 keeps quoting the replies to past requests for a day.
     let parts = text
         .split("\n\n")
         .filter(|part| !part.contains("A request got no signature"));
@@ -63,41 +98,46 @@ fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
         }
         () if begins(&["quorate recover"]) => Advice::Recover,
         () if begins(&["Stop it permanently"]) => Advice::StopOldSigner,
-        // It prints the same line as `invite`.
-        () if begins(&["quorate setup"]) && before.ends_with("more machines, run:") => {
-            Advice::Invite(None)
-        }
         () if begins(&["quorate setup"]) => Advice::Setup,
         () if begins(&["quorate invite` there"]) => Advice::Invite(named()),
         () if begins(&["quorate invite"]) => Advice::Invite(None),
-        () if begins(&["switch it off", "switch that one off"]) => Advice::SwitchOff(named()?),
+        () if begins(&["switch it off", "switch that one off", "shut this one down"]) => {
+            Advice::SwitchOff(named()?)
+        }
         () if begins(&["quorate cluster forget"]) => Advice::Forget,
         () => return None,
     })
 }
 
+fn check_arguments(machine: &Machine) -> &'static str {
+    if machine.state().is_earlier {
+        "check"
+    } else {
+        "check --json"
+    }
+}
+
 fn check(machine: &Machine) -> io::Result<Option<Said>> {
     let is_installed = machine.config().exists() && !machine.state().is_off;
     is_installed
-        .then(|| command::script(&machine.line("check")))
+        .then(|| command::script(&machine.line(check_arguments(machine))))
         .transpose()
 }
 
 impl Person<'_> {
     /// Returns the advice of the last error, then that of `quorate check`.
     fn advice(&mut self, machine: &Machine, checked: Option<Said>) -> Vec<Advice> {
-        let mut text = self.errors.remove(&machine.number).unwrap_or_default();
+        let error = self.errors.remove(&machine.number).unwrap_or_default();
+        let mut advice = advice_in(&error);
         if let Some(said) = checked {
-            self.read(machine, "check", &said);
+            self.read(machine, check_arguments(machine), &said);
             self.errors.remove(&machine.number);
-            text = format!("{text}\n\n{}", said.text);
+            advice.extend(advice_in_check(&said.text));
         }
         let off = self.lab.machines.iter().filter(|it| it.state().is_off);
         let done: Vec<_> = off.map(|it| Advice::SwitchOff(it.number)).collect();
-        advice_in(&text)
-            .into_iter()
-            .filter(|it| !done.contains(it))
-            .collect()
+        advice.retain(|step| !done.contains(step));
+        advice
     }
 
     pub(super) fn follow_first_advice(&mut self, machine: &Machine) -> io::Result<()> {
@@ -292,6 +332,28 @@ impl Person<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advice_is_read_from_json_findings_after_a_progress_line() {
+        let json = serde_json::json!({ "reports": [{ "findings": [
+            { "code": "old_signer" },
+            { "code": "rival", "what": "10.0.0.2 has the key", "next": "Then switch it off." },
+            { "code": "not_signed", "what": "Run `quorate key enable`" },
+            { "code": "one_node", "next": "Run:", "commands": ["quorate setup"] },
+            { "code": "no_key", "next": "Run:", "commands": ["quorate setup"] },
+        ]}]});
+
+        assert_eq!(
+            advice_in_check(&format!("Checking this node...\n{json}\n")),
+            [
+                Advice::StopOldSigner,
+                Advice::SwitchOff(2),
+                Advice::Invite(None),
+                Advice::Setup
+            ]
+        );
+        assert_eq!(advice_in_check("Run:\n  quorate node"), [Advice::Start]);
+    }
 
     #[test]
     fn advice_is_found_in_the_order_of_the_text() {
