@@ -94,7 +94,7 @@ async fn start_from(release: &Path) {
     let new = new_node(&world, 4).await;
     let replace = ["cluster", "replace", "3", &new.member, "--yes"];
     let output = world.quorate(1, &replace).await;
-    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+    assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
 }
 
 /// Reads the backup that was written shortly before the end.

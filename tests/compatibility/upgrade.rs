@@ -238,17 +238,17 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         assert!(is_done, "{status}");
         restart(&mut world, id, Path::new(quorate())).await;
         // As the manual says.
-        let status = wait_for("a node that may fail", PATIENCE, || async {
-            let status = world.quorate(id, &["cluster", "status"]).await;
-            if status.contains("1 of 3 nodes may fail") {
-                Ok(status)
-            } else {
-                Err(status)
-            }
+        let status = wait_for("fault tolerance to recover", PATIENCE, || async {
+            let json = world.quorate(id, &["cluster", "status", "--json"]).await;
+            let status: serde_json::Value = serde_json::from_str(&json).unwrap();
+            (status["may_fail"] == 1).then_some(status).ok_or(json)
         });
         let status = status.await.unwrap();
+        let problems = status["problems"].as_array().unwrap();
         assert_eq!(
-            status.contains("different versions"),
+            problems
+                .iter()
+                .any(|problem| problem["code"] == status::Code::VersionsDiffer.name()),
             differs && count < 3,
             "{status}"
         );

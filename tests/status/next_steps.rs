@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use status::words::capital;
 use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 
@@ -33,8 +32,8 @@ async fn key_check_knows_the_last_change() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let (hash, enrolled) = enroll_new_key(&world, 1).await;
     let missing = [
-        "node 1 can sign, node 2 cannot sign, node 3 cannot sign",
-        "node 3: this node does not have the secret key; run `quorate key import` there",
+        "n1  can sign\n  n2  cannot sign\n  n3  cannot sign",
+        "`quorate key send` on n1, or `quorate key import` on n3",
     ];
     for text in missing {
         assert!(enrolled.contains(text), "{text:?} is missing:\n{enrolled}");
@@ -51,8 +50,7 @@ async fn key_check_knows_the_last_change() {
         let import = ["key", "import", "--file", &file];
         world.quorate(id, &import).await;
     }
-    let all = "node 1 can sign, node 2 can sign, node 3 can sign";
-    let complete = format!("{hash}  {all}");
+    let complete = format!("{hash}\n  n1  can sign\n  n2  can sign\n  n3  can sign");
     for id in [2, 3, 2, 3] {
         let disable = ["key", "disable", &hash, "--yes"];
         world.quorate(1, &disable).await;
@@ -73,7 +71,7 @@ async fn key_check_knows_the_last_change() {
     world.kill(1);
     world.kill(2);
     restart(&mut world, 3).await;
-    assert!(!checks(&world, 3, &["no majority confirms"]).await);
+    assert!(!checks(&world, 3, &["no quorum"]).await);
 }
 
 /// Starts a node again, and waits only until it takes commands.
@@ -125,11 +123,11 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let hash = key.hash().to_string();
-    let title = "ready to sign, but your baker has not asked yet";
+    let title = "Ready to sign, and waiting for your baker";
     let new = status(&world, 1).await;
     assert!(new.starts_with(title), "{new}");
-    assert!(new.ends_with("1 of 3 nodes may fail now"), "{new}");
-    assert!(page(&world, 1).await.contains(&capital(title)));
+    assert!(new.ends_with("Fault tolerance: 1 node."), "{new}");
+    assert!(page(&world, 1).await.contains(title));
 
     // Another baker uses the same key, through a follower.
     let follower = world.followers().await[0];
@@ -155,9 +153,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
         page(&world, other).await,
     );
     assert!(
-        shown.starts_with(
-            "your baker needs your attention: Quorate has refused a second attestation"
-        ),
+        shown.starts_with("Your baker needs your attention: Quorate refused to double sign"),
         "{shown}"
     );
     let log = fs::read_to_string(world.node(follower).log()).unwrap();
@@ -173,7 +169,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     let (waits, _) = enroll_new_key(&world, 101).await;
     let shown = status(&world, 1).await;
     assert!(
-        shown.contains(&format!("{waits}  signs from level 101, in about ")),
+        shown.contains(&format!("{waits}  starts signing at level 101, in about ")),
         "{shown}"
     );
 
@@ -210,11 +206,11 @@ async fn a_replacement_ends_with_what_is_still_to_do() {
     for text in [
         &format!("server n4 127.0.0.1:{signer} check port {ops}"),
         &format!("\"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\""),
-        "node 4: this node does not have the secret key; run `quorate key import` there",
+        "`quorate key import` on n4",
     ] {
         assert!(output.contains(text), "{text:?} is missing:\n{output}");
     }
-    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+    assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
 }
 
 #[tokio::test]
@@ -239,5 +235,5 @@ async fn a_new_node_that_does_not_know_the_cluster_is_told_how_to_join() {
     new.process.start().unwrap();
     let replace = ["cluster", "replace", "4", &member, "--yes"];
     let output = world.quorate(1, &replace).await;
-    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+    assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
 }

@@ -74,11 +74,11 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let at = world.next_level_round();
     let message = |baker| attestation(&key, at, baker);
     world.ask(&[1], &key, &message(1)).await.signature();
-    shows(&world, 1, "healthy", "1 of 3 nodes may fail now").await;
+    shows(&world, 1, "healthy", "Fault tolerance: 1 ").await;
     let page = shows(&world, 1, "healthy", "Last attestation: 1, ").await;
     let age = [" seconds ago. ", " 1 second ago. "];
     assert!(age.iter().any(|age| page.contains(age)), "{page}");
-    let title = "Your baker gets signatures - Quorate";
+    let title = "Quorate is signing - Quorate";
     assert!(page.contains(title), "{page}");
     assert!(page.contains("Signed in the last hour: 1."), "{page}");
 
@@ -98,11 +98,6 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     world.insist(&[2], &key, &next).await.signature();
     shows(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
     world.kill(1);
-    shows(
-        &world,
-        2,
-        "no-majority",
-        "no majority: this node reaches 1 of 3 nodes",
-    )
-    .await;
+    let page = shows(&world, 2, "no-majority", "data-code=\"no_majority\"").await;
+    assert!(page.contains("only 1 of 3 nodes"), "{page}");
 }

@@ -13,16 +13,18 @@ expect 0 quorate -c n1/template.toml config check
 printed 'has a placeholder'
 
 start_signatory 6740 tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN
-expect 0 quorate check http://127.0.0.11:6732/$key
-printed 'its keys cannot be seen'
+expect 0 quorate check --json http://127.0.0.11:6732/$key
+printed '"code":"unknown_signer"'
 expect 0 quorate -c n1/node.toml key enable $key --yes
 printed 'did not report the key'
 
 # The harmless signer above must not hide a dangerous one.
 start_signatory 6741 $key
-expect 1 quorate check http://127.0.0.11:6732/$key
-printed "is serving $key"
-expect 1 quorate -c n1/node.toml check
-printed "still answers with $key"
+expect 1 quorate check --json http://127.0.0.11:6732/$key
+printed '"code":"old_signer"'
+printed "serving $key"
+expect 1 quorate -c n1/node.toml check --json
+printed '"code":"old_signer"'
+printed "serving $key"
 expect 1 quorate -c n1/node.toml key enable $key --yes
-printed "still answers with $key"
+printed "serving $key"

@@ -18,6 +18,7 @@ use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use self::bakery::{Bakery, LOOK, preattestation, watching};
 use crate::cluster::power::reports;
+use crate::status::commands::check_json;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{CHAIN, PATIENCE, level_round};
 
@@ -46,10 +47,12 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
             .collect();
         assert!(text.contains(&signature) && text.contains(&hex::encode(&bytes)));
     }
-    let (_, check) = bakery.world.said(3, &["check"]).await;
-    assert!(
-        check.starts_with("Another signer is using your key.\n\n1. "),
-        "{check}"
+    let check = check_json(&bakery.world, 3).await.unwrap();
+    let report = &check["reports"][0];
+    assert_eq!(report["findings"][0]["code"], "other_signer", "{check}");
+    assert_eq!(
+        report["headline"]["title"],
+        "another signer is using your key"
     );
     println!(
         "{}",
@@ -105,10 +108,13 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
         bakery.status(1, found).await;
         bakery.chain.facts().fault = Fault::Restarts;
         let (done, said) = bakery.world.said(1, &command).await;
-        assert!(!done && said.contains("must first stay silent"), "{said}");
+        assert!(
+            !done && said.contains("needs an observation period"),
+            "{said}"
+        );
         bakery.chain.facts().fault = Fault::None;
         let (done, said) = bakery.world.said(1, &command).await;
-        let silent = format!("stays silent until level {}", level + 30);
+        let silent = format!("signing at level {}", level + 30);
         assert!(done && said.contains(&silent), "{said}");
     }
     let unchanged = async || bakery.world.quorate(1, &apply).await;
@@ -127,7 +133,7 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     assert!(unchanged().await.contains("nothing to change"));
     assert!(bakery.key("disable", &[]).await.0);
     let (done, said) = bakery.key("enable", &[]).await;
-    assert!(done && said.contains("signs immediately"), "{said}");
+    assert!(done && said.contains("signing immediately"), "{said}");
     bakery.bake(161, &[Kind::Preattestation]).await;
     assert!(bakery.key("disable", &[]).await.0);
     let (done, said) = bakery
@@ -137,7 +143,7 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
         )
         .await;
     assert!(
-        done && said.contains("200, but another signer would not be seen"),
+        done && said.contains("200, but Quorate cannot detect"),
         "{said}"
     );
 }
@@ -175,11 +181,11 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     bakery.looked().await;
     bakery.other_signs(174);
     let stopped = || async {
-        let status = new.runs(&["cluster", "status"]).await;
-        status
-            .starts_with("Another signer is using your key")
+        let json = new.runs(&["cluster", "status", "--json"]).await;
+        let status: serde_json::Value = serde_json::from_str(&json).unwrap();
+        (status["problems"][0]["code"] == "other_signer")
             .then_some(())
-            .ok_or(status)
+            .ok_or(json)
     };
     wait_for("the finding", PATIENCE, stopped).await.unwrap();
 }

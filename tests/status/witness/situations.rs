@@ -14,6 +14,7 @@ use tezos::{Curve, Kind, PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
 use super::bakery::Bakery;
+use crate::status::commands::check_json;
 use crate::support::world::{CHAIN, PATIENCE, level_round, post};
 
 const MINUTE: Duration = Duration::from_millis(1200);
@@ -192,18 +193,24 @@ impl Scene {
                 {
                     return wrong(&page);
                 }
-                let (status, (passes, check)) = (
-                    world.said(id, &["cluster", "status"]).await.1,
-                    world.said(id, &["check"]).await,
-                );
-                for text in [&status, &check] {
-                    let line = text
-                        .lines()
-                        .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
-                    if line.map(words) != first.as_ref().map(|it| words(&it.what)) {
-                        return wrong(text);
-                    }
+                let diagnosis = first.as_ref().map(|problem| words(&problem.what));
+                let (_, status) = world.said(id, &["cluster", "status"]).await;
+                let line = status
+                    .lines()
+                    .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
+                if line.map(words) != diagnosis {
+                    return wrong(&status);
                 }
+
+                let check = check_json(world, id).await?;
+                let finding = &check["reports"][0]["findings"][0];
+                if finding["code"].as_str() != cause.map(|(code, _)| code.name())
+                    || finding["what"].as_str().map(words) != diagnosis
+                {
+                    return wrong(&check.to_string());
+                }
+
+                let passes = check["ok"] == true;
                 let is_baking = self.bakery.get(id, "/baking").await.status == 200;
                 let cost = cause.map_or(Cost::Nothing, |(_, cost)| cost);
                 match (passes, is_baking) == (cost == Cost::Nothing, cost > Cost::Now) {
