@@ -156,11 +156,12 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
     );
     let elsewhere =
         |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
-    let said = elsewhere("### 2. Request");
-    machine.paste(&format!(
-        "FINGERPRINT={}",
-        said.split_whitespace().nth(1).unwrap()
-    ));
+    let output = elsewhere("### 2. Request");
+    let fingerprint = output
+        .lines()
+        .find_map(|line| line.strip_prefix("fingerprint "))
+        .unwrap();
+    machine.paste(&format!("FINGERPRINT={fingerprint}"));
     machine.paste(step("### 3. Wrap"));
     elsewhere("### 4. Store the copy");
     machine.paste(step("### 5. Lock"));

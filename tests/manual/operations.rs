@@ -76,7 +76,7 @@ async fn the_commands_of_the_operations_page_work() {
         world.cluster.status(1).await.unwrap().facts.member,
     );
     let status = page.run("cluster status").await;
-    assert!(status.ends_with("1 of 3 nodes may fail now\n"), "{status}");
+    assert!(status.ends_with("Fault tolerance: 1 node.\n"), "{status}");
 
     // Replace a node.
     world.kill(3);
@@ -94,7 +94,7 @@ async fn the_commands_of_the_operations_page_work() {
     let four = NewNode::start_with_keys(new, member, &keys).await;
     let replaced = page.run("cluster replace").await;
     assert!(
-        replaced.ends_with("1 of 3 nodes may fail now\n"),
+        replaced.ends_with("Fault tolerance: 1 node.\n"),
         "{replaced}"
     );
 

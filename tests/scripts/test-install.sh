@@ -21,6 +21,7 @@ machines=(n1 n2 n3 baker)
 # The containers are named after this process, so two runs do not disturb each other.
 name() { echo "q$$-$1"; }
 declare -A pid launcher
+healthy='^Fault tolerance: 1 node[.]$'
 
 clean_up() {
 	rm -f "$dir/baking"
@@ -149,8 +150,8 @@ by_hand() {
 	for number in 6 7; do
 		if step $number | grep -q 'key enroll'; then
 			follow $number n1
-			# Version 0.1.0 needed a moment for that.
-			tail -n 1 "$dir/out" | grep '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
+			# The second pattern is for versions up to 0.7.0. Version 0.1.0 needed a moment to report it.
+			tail -n 1 "$dir/out" | grep -e "$healthy" -e '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
 		else
 			follow $number baker
 		fi
@@ -206,7 +207,7 @@ replace_all_nodes() {
 		create "$new"
 		follow 1 "$new"
 		on "$new" "$(on n$((number % 3 + 1)) "quorate invite ${host[$old]} --yes")"
-		eventually "$new" "quorate cluster status | grep -x '1 of 3 nodes may fail now'"
+		eventually "$new" "quorate cluster status | grep '$healthy'"
 		timeout 60 sh -c "while grep -q ' ${host[$old]}:' '$dir/baker/etc/quorate/haproxy.cfg'; do sleep 1; done"
 		kill -KILL "${pid[$old]}"
 		pid[$old]=${pid[$new]} host[$old]=${host[$new]}
@@ -234,13 +235,13 @@ person() {
 	local asked machine
 	asked=$(date +%s%3N)
 	answer 'your baker \(' "$key"
-	answer 'Its ping URL' later
-	answer 'nothing is shown' "$(cat "$dir/secret")"
-	answer 'Its public key' "$(create_request_key </dev/null)"
+	answer 'Ping URL' later
+	answer '\(hidden\):' "$(cat "$dir/secret")"
+	answer 'Authorized key \(' "$(create_request_key </dev/null)"
 	answer 'after a reboot' yes
 	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
-	answer 'machines yours' yes
-	echo "$(shown '^1 of 3 nodes may fail now$'), $(($(date +%s%3N) - asked)) ms after the first question" >&2
+	answer 'both of them yours' yes
+	echo "$(shown "$healthy") Ready $(($(date +%s%3N) - asked)) ms after the first question" >&2
 }
 
 in_terminal() { # in_terminal MACHINE COMMAND: answers its question with yes
@@ -262,7 +263,7 @@ firewalls() {
 
 with_setup() {
 	follow 1 n1 n2 n3 baker
-	on n1 '! runuser -u nobody quorate setup' 2>&1 | grep -x 'quorate: this needs root. Run: sudo quorate setup'
+	on n1 '! runuser -u nobody quorate setup' 2>&1 | grep 'Run: sudo quorate setup$'
 	[ "$way" != firewalls ] || firewalls
 	[ "$way" != tezbake ] || on baker "cp -a /bake-buddy/node/data/.tezos-client /bake-buddy/signer/data/.tezos-signer
 		systemctl enable --quiet --now bb-default-signer-xtz-signer
@@ -343,7 +344,7 @@ upgrade() { # upgrade N: the node N
 	cp "$newer" "$dir/n$1/root/newer.deb"
 	on "n$1" 'apt-get install -y ./newer.deb && systemctl restart quorate' >"$dir/out" 2>&1 || { cat "$dir/out"; return 1; }
 	for _ in $(seq 300); do
-		on "n$1" 'quorate cluster status' >"$dir/out" 2>&1 && tail -n 1 "$dir/out" | grep -q '^1 of 3 nodes may fail now$' && return
+		on "n$1" 'quorate cluster status' >"$dir/out" 2>&1 && tail -n 1 "$dir/out" | grep -q "$healthy" && return
 		sleep 0.1
 	done
 	cat "$dir/out"
@@ -354,7 +355,7 @@ if [ -n "$newer" ]; then
 	touch "$dir/baking" "$dir/missed"
 	bake &
 	baker=$!
-	leader=$(on n1 'runuser -u quorate -- quorate cluster status' | sed -n 's/^leader: node \([0-9]\).*/\1/p')
+	leader=$(on n1 'runuser -u quorate -- quorate cluster status --json' | python3 -c 'import json, sys; print(json.load(sys.stdin)["leader"])')
 	upgrade $((leader % 3 + 1))
 	for _ in 2 3; do
 		next=$(tr -s '\n ' ' ' <"$dir/out" | grep -oP '[123](?= next,)') || { cat "$dir/out"; exit 1; }
@@ -369,7 +370,7 @@ if [ -n "$newer" ]; then
 	cp "$newer" "$dir/baker/root/newer.deb"
 	on baker 'systemctl start octez-node; apt-get install -y ./newer.deb >/dev/null 2>&1'
 	# It ends with 1, because this test asks instead of the baker, which is off.
-	on baker '! quorate connect $NODE --yes' >"$dir/out" 2>&1 && grep 'fine: the wallet of your baker gets a signature' "$dir/out" || { cat "$dir/out"; exit 1; }
+	on baker '! quorate connect $NODE --yes' >"$dir/out" 2>&1 && grep '^ok: .* test signature' "$dir/out" || { cat "$dir/out"; exit 1; }
 	on baker 'systemctl stop octez-node haproxy'
 	url=http://$(awk '$1 == "bind" { print $2; exit }' "$dir/baker/etc/quorate/haproxy.cfg")
 fi

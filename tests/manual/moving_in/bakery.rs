@@ -121,6 +121,23 @@ impl Bakery {
             .unwrap_or_else(|output| output)
     }
 
+    /// Asserts that `quorate check` fails because of a finding with this code and these details.
+    #[track_caller]
+    pub(super) fn check_fails_with(&self, code: &str, details: &[&str]) {
+        let output = self.try_paste("quorate check --json").unwrap_err();
+        // A slow check also prints progress lines.
+        let json = output.lines().find(|line| line.starts_with('{'));
+        let result: Value = serde_json::from_str(json.expect(&output)).unwrap();
+
+        let findings = result["reports"][0]["findings"].as_array().unwrap();
+        let is_reported = findings
+            .iter()
+            .filter(|finding| finding["code"] == code && finding["fails"] == true)
+            .map(Value::to_string)
+            .any(|finding| details.iter().all(|detail| finding.contains(detail)));
+        assert!(is_reported, "no {code} with {details:?} in {output}");
+    }
+
     /// Runs `quorate check` as on a baker host without a node, so that its exit code is about the baker.
     pub(super) fn check_baker(&self) -> Result<String, String> {
         self.try_paste("(cd /etc/quorate; mv node.toml hidden; trap 'mv hidden node.toml' EXIT; quorate check)")

@@ -9,6 +9,8 @@ use tezos::Curve;
 use super::bakery::Bakery;
 use super::{WALLET, key, local};
 
+const TEST_SIGNATURE_OK: &str = "ok: your baker's wallet received a test signature";
+
 /// Enrolls the key `baker` of a directory, for a new request key.
 pub(super) fn enroll(bakery: &Bakery, hash: &str, dir: &str) {
     bakery.paste(&format!(
@@ -57,25 +59,17 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
 
     bakery.refuses("quorate connect 127.0.0.2", "use `--yes`");
     bakery.paste("sha256sum --check sums");
-    bakery.refuses(
-        "quorate check",
-        "in another way, under the name \"alice's key\"",
-    );
+    bakery.check_fails_with("wallet_bypasses", &["alice's key"]);
     let said = bakery.paste("quorate connect http://127.0.0.2:6732/ --yes");
     let import = "runuser -u tezos -- /usr/bin/octez-client --base-dir /var/tezos/.tezos-client --endpoint http://127.0.0.1:8732 import";
-    let copy =
-        "is in /var/tezos/.tezos-client/before-quorate-1. It holds the secret key of your baker.";
-    let fine = [
-        "the wallet of your baker gets a signature",
-        "fine: each node within reach answers through the load balancer",
-    ];
     has(
         &said,
         &[
             import,
-            copy,
-            fine[0],
-            fine[1],
+            "backed up to /var/tezos/.tezos-client/before-quorate-1",
+            "It contains your baker's secret key",
+            TEST_SIGNATURE_OK,
+            "ok: every reachable node responds",
             "HAProxy at http://127.0.0.1:6733",
             "systemctl stop octez-baker.service",
         ],
@@ -103,17 +97,14 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     bakery.paste("systemctl stop quorate-follow && rm /etc/quorate/connection.json");
     bakery
         .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
-    bakery.refuses("quorate connect", "name a node that runs");
-    bakery.refuses(
-        "quorate connect 127.0.0.2",
-        "It will ask 127.0.0.2:6732 instead",
-    );
+    bakery.refuses("quorate connect", "specify a running node");
+    bakery.refuses("quorate connect 127.0.0.2", "127.0.0.2:6732 instead");
     let said = bakery.paste("quorate connect 127.0.0.2 --yes");
     assert!(!said.contains("systemctl"), "{said}");
     bakery
         .paste("grep -q 'retries 1' /etc/quorate/haproxy.cfg && ! grep n9 /etc/quorate/haproxy.cfg && quorate connect");
     bakery.paste("systemctl stop $BAKER quorate-haproxy");
-    bakery.refuses("quorate check", "nothing answers at http://127.0.0.1:6733");
+    bakery.check_fails_with("balancer_down", &["http://127.0.0.1:6733"]);
     bakery.refuses("quorate connect", "systemctl restart octez-baker.service");
 }
 
@@ -127,7 +118,7 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
     has(
         &bakery.paste("quorate connect --show"),
         &[
-            "of octez, with /var/lib/octez/baker-main",
+            "user octez, wallet /var/lib/octez/baker-main",
             "systemctl stop octez-baker@main.service",
         ],
     );
@@ -140,7 +131,7 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
         &[
             client,
             "systemctl restart octez-baker@main.service",
-            "fine: the wallet of your baker gets a signature",
+            TEST_SIGNATURE_OK,
         ],
     );
     assert_eq!(bakery.attest(1), "501 quorate");
@@ -175,10 +166,7 @@ async fn the_signer_of_tezbake_is_found_and_stopped() {
     // It would come back with the next boot.
     bakery.paste(&format!("systemctl stop {signer}"));
     enroll(&bakery, &hash, dir);
-    bakery.refuses(
-        "quorate check",
-        &format!("The signer {signer} starts with this machine, and has {hash}"),
-    );
+    bakery.check_fails_with("old_signer", &[signer, "at boot", &hash]);
     has(
         &bakery.paste("quorate connect 127.0.0.2 --yes"),
         &["-u bb -- /bake-buddy/node/bin/client --base-dir"],
@@ -215,7 +203,7 @@ async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
         "quorate connect --yes",
         &format!("is no longer {hash}, so no baker was started"),
     );
-    bakery.refuses("quorate check", "but asks for another key");
+    bakery.check_fails_with("wallet_key_mismatch", &[]);
     bakery.refuses(
         "quorate connect --request-key --base-dir ~/.tezos-client --yes; ls /hacked",
         "No such file",
@@ -240,14 +228,20 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
         Vec::from_iter(said.lines().filter(|it| it.trim().starts_with(start))).join("\n")
     };
     let said = bakery.try_paste(connect).unwrap_err();
-    has(&said, &["/var/tezos/second have the same request key"]);
+    has(
+        &said,
+        &[
+            "/var/tezos/second cannot be connected",
+            "same authorized key",
+        ],
+    );
 
     // A copy whose baker runs has the newest level too, but reaches no signer yet.
     bakery.paste("sed -i s/502/900/ /var/tezos/second/*marks; sed -i s/:6732/:6799/ /var/tezos/second/secret_keys");
     let bakes = "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
     bakery.refuses(
         &format!("curl -s 127.0.0.1:9000; {bakes} >/dev/null & trap \"kill $!\" EXIT; {connect}"),
-        "so one is a copy",
+        "same authorized key",
     );
 
     bakery.paste(&advice(&said, "runuser"));
@@ -263,7 +257,7 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
         &[
             "is not authorized for",
             "Add `--record-state`",
-            "If no other machine has its request key",
+            "If no other host",
         ],
     );
     has(
@@ -277,7 +271,7 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     has(&bakery.attest(1), &[" quorate"]);
     has(
         &bakery.paste("quorate cluster status"),
-        &["of 2 bakers ask"],
+        &["of 2 bakers active"],
     );
     bakery.refuses(
         &format!(
@@ -288,10 +282,35 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     );
     bakery.attest(60);
     bakery.attest(1);
-    bakery.refuses(
-        "cp /first/*_key* $WALLET; quorate check",
-        "The baker of this machine is 6",
-    );
+    bakery.paste("cp /first/*_key* $WALLET");
+    bakery.check_fails_with("baker_behind", &["this host is 6"]);
+}
+
+/// Returns the `octez-client` commands in the manual and in the product's source.
+fn quoted_client_commands() -> BTreeSet<String> {
+    // With `-z`, a match can follow a string literal that continues on the next line.
+    let output = Command::new("grep")
+        .args([
+            "-rhozP",
+            r#"(?m)(?:^|[`"])\Koctez-client (?:[^`"\\\n]|\\\n)+"#,
+        ])
+        .args([
+            "docs",
+            "README.md",
+            "cli/src",
+            "node/src",
+            "status/src",
+            "tezos/src",
+        ])
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
+        .output()
+        .unwrap();
+
+    str::from_utf8(&output.stdout)
+        .unwrap()
+        .split_terminator('\0')
+        .map(|command| command.split("\\\n").map(str::trim_start).collect())
+        .collect()
 }
 
 /// The blocks for a shell run in the other tests.
@@ -304,22 +323,7 @@ async fn octez_client_knows_each_command_in_our_texts() {
         bakery.wallet(dir, &[local("baker", &baker)]);
     }
     bakery.start("packages", &hash).await;
-    let mut grep = Command::new("grep");
-    grep.args([
-        "-rhoP",
-        r#"(?:^|[`"])\Koctez-client [^`"\\]*"#,
-        "docs",
-        "README.md",
-        "cli/src",
-        "node/src",
-        "status/src",
-        "tezos/src",
-    ]);
-    let found = grep
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
-        .output()
-        .unwrap();
-    let commands = BTreeSet::from_iter(str::from_utf8(&found.stdout).unwrap().lines());
+    let commands = quoted_client_commands();
     assert!(commands.len() >= 9, "{commands:?}");
     let proof = new
         .prove_possession(new.public_key().as_raw())
@@ -333,22 +337,26 @@ async fn octez_client_knows_each_command_in_our_texts() {
         ("ALIAS", "baker"),
         ("MY_BAKER", "baker"),
         ("NAME", "baker"),
-        ("{}", &hash),
+        ("{address}", &hash),
+        ("{manager}", &hash),
+        ("{name}", "consensus"),
         ("{role}", "consensus"),
-        ("{public_key}", &new.public_key().to_string()),
-        ("{proof}", &proof),
+        (
+            "unencrypted:{}",
+            &format!("unencrypted:{}", new.public_key()),
+        ),
+        ("-pop {}", &format!("-pop {proof}")),
     ];
     for command in commands {
         let rest = match command.rsplit(' ').next() {
             Some("message") => " test for baker",
             Some("0x03") => " for baker",
+            Some("text:unencrypted:{}") => &format!(" --consensus-key-pop {proof}"),
             _ => "",
         };
-        let command = values
-            .iter()
-            .fold(command.to_owned(), |command, (name, value)| {
-                command.replace(name, value)
-            });
+        let command = values.iter().fold(command, |command, (name, value)| {
+            command.replace(name, value)
+        });
         bakery.paste(&format!("echo words | {command}{rest}"));
     }
 }

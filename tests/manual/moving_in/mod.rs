@@ -2,6 +2,7 @@
 
 mod bakery;
 mod connect;
+mod other_bakers;
 mod units;
 
 use serde_json::json;
@@ -44,7 +45,7 @@ fn prepare(bakery: &Bakery, variables: &str) {
     assert_eq!(bakery.attest(1), "502 old");
     bakery.refuses(
         &step("### 3. Enroll").replace("sleep 60", ""),
-        "the baker may still run",
+        "the baker may still be running",
     );
     bakery.paste(step("### 2. Stop the baker"));
 }
@@ -53,7 +54,7 @@ fn prepare(bakery: &Bakery, variables: &str) {
 fn refuses_old_signer(bakery: &Bakery) {
     for old_url in ["$OLD_URL", "", "unix:/mistyped"] {
         let enroll = format!("(OLD_URL={old_url}\n{})", step("### 3. Enroll"));
-        bakery.refuses(&enroll, "still answers with");
+        bakery.refuses(&enroll, "still serving");
     }
     bakery.paste("echo 502 >/chain/level; touch $WALLET/*");
 }
@@ -65,7 +66,7 @@ fn finish(bakery: &Bakery) {
     // A baker with other keys is not started.
     if let Err(said) = bakery.try_paste(step("### 4. Connect")) {
         assert!(
-            said.contains("1. Your baker octez-baker.service is off"),
+            said.contains("1. [urgent] Your baker octez-baker.service is not running"),
             "{said}"
         );
         bakery.paste("grep payouts $WALLET/secret_keys && systemctl start octez-baker");
@@ -73,7 +74,7 @@ fn finish(bakery: &Bakery) {
     assert!(bakery.attest(-10).starts_with("502 lost: 409"));
     assert_eq!(bakery.attest(11), "513 quorate");
     let said = bakery.paste(step("### 5. Check"));
-    assert!(said.contains("your baker gets signatures"), "{said}");
+    assert!(said.contains("Quorate is signing"), "{said}");
     bakery.paste("! pgrep -a octez-signer && ! find /etc/systemd /home -path '*.wants/octez-signer*' | grep .");
 }
 
@@ -128,7 +129,7 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
     bakery.paste(step("### 1. Stop the baker and"));
     bakery.refuses(step("### 3. Export"), "still enabled");
     move_back(&bakery);
-    bakery.refuses("quorate key enable $KEY --yes", "still answers with");
+    bakery.refuses("quorate key enable $KEY --yes", "still serving");
     let exported = bakery.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
     assert_eq!(exported.matches("\"level\":513").count(), 2, "{exported}");
 }
@@ -260,7 +261,7 @@ fn activate(bakery: &Bakery, new: &[(&str, SecretKey); 2]) {
         Signature::parse(Curve::Bls12_381, proof).unwrap();
         assert_eq!(
             proof,
-            bakery.paste(&format!("quorate key prove-possession {hash}"))
+            bakery.paste(&format!("quorate key prove-possession {hash} 2>/dev/null"))
         );
     }
     let stranger = "octez-client import secret key a http://127.0.0.1:6732/$CONSENSUS && octez-client sign message test for a";
@@ -316,9 +317,9 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
 
     // A second baker's wallet looks like this if its operator skipped step 2.
     bakery.paste("cp $WALLET/before-quorate-2/* $WALLET && systemctl restart $BAKER");
-    bakery.refuses(
-        "quorate check",
-        &format!("lacks {}", new[0].1.public_key().hash()),
+    bakery.check_fails_with(
+        "wallet_lacks_key",
+        &[&new[0].1.public_key().hash().to_string()],
     );
     bakery.paste("quorate connect --yes");
     assert!(bakery.attest(1).ends_with(" quorate"));

@@ -59,7 +59,7 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
     assert_eq!(bakery.attest(1), "502 old");
 
     bakery.paste(&printed_commands(&output));
-    bakery.refuses("quorate check", "started before its wallet last changed");
+    bakery.check_fails_with("baker_needs_restart", &[]);
     bakery.paste("sed -i 2d /usr/local/bin/start && systemctl restart tezos");
     assert_eq!(bakery.attest(1), "503 quorate");
     has(
@@ -69,13 +69,8 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
 
     // Only the record links the stopped unit to its wallet.
     bakery.paste("systemctl disable --now tezos");
-    has(
-        &bakery.check(),
-        &[
-            "Your baker tezos.service is off",
-            "tezos.service won't start after a reboot",
-        ],
-    );
+    bakery.check_fails_with("baker_stopped", &["tezos.service"]);
+    bakery.check_fails_with("baker_disabled", &["tezos.service"]);
 }
 
 #[tokio::test]
@@ -181,10 +176,7 @@ async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
 
     // As with a compose file that imports the secret key at every start.
     bakery.paste("systemctl stop engine; cp /srv/volume/before-quorate-1/secret_keys /srv/volume");
-    bakery.refuses(
-        "quorate check",
-        &format!("/srv/volume signs with {hash} in another way"),
-    );
+    bakery.check_fails_with("wallet_bypasses", &["/srv/volume ", &hash]);
 }
 
 #[tokio::test]
@@ -213,7 +205,7 @@ async fn the_dal_binding_survives_a_restart_of_the_packaged_baker() {
 
     // The wrapper still counts as active, so `systemctl start` would do nothing.
     bakery.paste("systemctl stop octez-agnostic-baker");
-    bakery.refuses("quorate check", "systemctl restart octez-baker.service");
+    bakery.check_fails_with("baker_stopped", &["systemctl restart octez-baker.service"]);
     bakery.paste("systemctl restart octez-baker.service");
     assert_eq!(bakery.attest(1), "503 quorate");
 }
@@ -248,7 +240,7 @@ async fn a_package_upgrade_adopts_an_existing_load_balancer() {
     bakery.paste("grep sha256: /etc/quorate/connection.json");
     has(
         &bakery.check(),
-        &["fine: the load balancer is updated automatically"],
+        &["ok: the load balancer is updated automatically"],
     );
 }
 
