@@ -39,7 +39,7 @@ impl Page {
         self.variables.insert(name, value.into());
     }
 
-    /// Runs the only block that contains `command`, and returns its output.
+    /// Runs the only block that contains `command`, and returns its standard output.
     async fn run(&self, command: &str) -> String {
         let fits = |block: &&String| block.contains(command);
         let mut blocks = self.blocks.iter().skip(1).filter(fits);
@@ -56,10 +56,11 @@ impl Page {
             .output()
             .await
             .unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.success(), "{block}: {text}");
-        println!("{text}");
-        text
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{block}: {stdout}{stderr}");
+        println!("{stdout}{stderr}");
+        stdout
     }
 }
 
