@@ -47,7 +47,7 @@ fn a_drill_passes_and_check_says_when() {
             The drill starts after your baker's next attestation.
             n1 is paused. Press Ctrl-C to resume it early.
             n1 was paused for * seconds. The other nodes returned * signatures and attested levels ...
-            The slowest request took * ms inside the cluster. n1 has passed. Fault tolerance: 1 of 3 nodes.
+            The slowest request took * ms inside the cluster. n1 has passed. Fault tolerance: 1 node.
             ... No alert is set up, ...";
         site.run(1, "drill").ends(0, passed);
     });

@@ -33,7 +33,7 @@ fn the_same_line_replaces_a_node() {
         The new machine will receive your secret key and permanently replace n3.
         Is it yours? (yes/no): «yes»
         ... --heartbeat-url URL
-        Fault tolerance: 1 of 3 nodes.
+        Fault tolerance: 1 node.
         Your baker's load balancer needs to know 10.0.0.4. If you manage it yourself, update it.
         Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, run there:
             quorate connect 10.0.0.1";
@@ -57,7 +57,7 @@ fn the_same_line_replaces_a_node() {
     site.run(1, &invite.line()).ends(0, again);
     invite.ends(
         0,
-        "... (yes/no): «yes» ... --heartbeat-url URL Fault tolerance: 1 of 3 nodes.",
+        "... (yes/no): «yes» ... --heartbeat-url URL Fault tolerance: 1 node.",
     );
     assert!(site.path(1, "data/old-node-1/identity").exists() && site.signs(1, 8_012_372));
 }
@@ -205,7 +205,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let moved = "
         Change this node's address from 10.0.0.8 to 10.0.0.7? (yes/no): «yes»
         ... --heartbeat-url URL
-        Fault tolerance: 1 of 3 nodes.
+        Fault tolerance: 1 node.
         Your baker's load balancer needs to know 10.0.0.7. ...
         Status page: http://10.0.0.7:7201/";
     site.run(2, "setup --address 10.0.0.7").ends(0, moved);
@@ -235,10 +235,9 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
             .contains("this node lacks a key")
     );
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
-    site.run(3, "key send").play(question).ends(
-        0,
-        "«yes» ... --heartbeat-url URL Fault tolerance: 1 of 3 nodes.",
-    );
+    site.run(3, "key send")
+        .play(question)
+        .ends(0, "«yes» ... --heartbeat-url URL Fault tolerance: 1 node.");
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
 }
 

@@ -73,7 +73,7 @@ const READY: &str = "
     All 3 nodes are ready.
     Signing starts at level 8012371, in about 3 minutes.
     ... No alert is set up, ... --heartbeat-url URL
-    Fault tolerance: 1 of 3 nodes.
+    Fault tolerance: 1 node.
     Now connect your baker. On the baker host, run as root:
         quorate connect 10.0.0.1
     Status page: http://10.0.0.1:7201/";
@@ -211,7 +211,7 @@ fn only_the_question_with_the_mistake_comes_again() {
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
     site.run(4, &line).ends(
         1,
-        "quorate: 10.0.0.4 is unreachable on port 7101: ... from 10.0.0.1 to any port 7101",
+        "quorate: 10.0.0.4 is unreachable on port 7101: ... tcp from 10.0.0.1 to any port 7101",
     );
 
     join_both(&site, &parts.join(" ").to_lowercase());
@@ -392,7 +392,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     }
     setup.play(BOTH).ends(
         0,
-        "«yes» All 3 nodes ... --heartbeat-url URL Fault tolerance: 1 of 3 nodes. ...",
+        "«yes» All 3 nodes ... --heartbeat-url URL Fault tolerance: 1 node. ...",
     );
     assert_eq!(site.key_files(2), 0);
 

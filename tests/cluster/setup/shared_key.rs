@@ -109,7 +109,7 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     );
     site.run(1, &enroll).ends(
         0,
-        "... to continue: «yes» ... Every node can sign with these keys.",
+        "... continue: «yes» ... Every node can sign with these keys.",
     );
     assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
 
@@ -118,7 +118,7 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     site.run(1, &delete)
         .ends(1, "quorate: $BAKER is enabled; ...");
     site.run(1, &command("### 6. "))
-        .ends(0, "... to continue: «yes» ...");
+        .ends(0, "... continue: «yes» ...");
     assert!(
         site.script(3, "key check")
             .unwrap_err()
@@ -132,10 +132,8 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     };
     for machine in 1..=3 {
         assert_eq!(on_disk(machine).len(), 3, "two shares and the old key");
-        site.run(machine, &delete).ends(
-            0,
-            "This may be the only copy ... to continue: «yes» done: ...",
-        );
+        site.run(machine, &delete)
+            .ends(0, "This may be the only copy ... continue: «yes» done: ...");
         let left = on_disk(machine);
         assert!(
             left.len() == 2
