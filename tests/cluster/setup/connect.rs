@@ -56,6 +56,16 @@ fn connected(site: &Site) -> Balancer<'_> {
     balancer
 }
 
+fn start_other_cluster(site: &Site, machine: u8) {
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
+    site.write(machine, "key", "$OTHER_SECRET");
+    site.script(machine, &SCRIPT.replace("$BAKER", "$OTHER"))
+        .unwrap();
+}
+
 fn wait_until(site: &Site, condition: &str) {
     wait_for_blocking(condition, PATIENCE, || {
         site.sh(5, &format!("cat follow.log; {condition}"))
@@ -78,16 +88,16 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
     };
     connect("10.0.0.9").ends(
         1,
-        "quorate: 10.0.0.9 does not answer on port 7201. ... to any port 6732,7201",
+        "... cannot reach 10.0.0.9 on port 7201. ... to any port 6732,7201",
     );
     connect("10.0.0.10:8732").ends(
         1,
-        "quorate: 10.0.0.10:8732 is no node of this version of Quorate. ...",
+        "... 10.0.0.10:8732 is not a compatible Quorate node. ...",
     );
     assert!(!site.path(5, "haproxy.cfg").exists());
     connect("10.0.0.2:7101").ends(
         0,
-        "... within reach answers through the load balancer ... drill",
+        "... reachable node responds through the load balancer ... drill",
     );
     assert!(site.signs(10, 8_012_371));
 
@@ -96,17 +106,10 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
         .unwrap();
     site.kill(3);
     site.script(3, "setup --yes").unwrap();
-    site.until(
-        5,
-        "check",
-        "1. This machine cannot reach n3 (10.0.0.3) on port 7201.",
-    );
+    let position = site.wait_for_problem(5, "check", "port_blocked", "n3 (10.0.0.3) on port 7201");
+    assert_eq!(position, 0);
     site.kill(3);
-    site.until(
-        5,
-        "check",
-        "n3 (10.0.0.3) cannot be reached from here, nor by the other nodes",
-    );
+    site.wait_for_problem(5, "check", "node_unreachable", "n3 (10.0.0.3)");
 
     site.script(
         4,
@@ -116,7 +119,7 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
             .replace("quorate ", ""),
     )
     .unwrap();
-    site.until(5, "check", "The load balancer does not know n4");
+    site.wait_for_problem(5, "check", "balancer_outdated", "n4");
     connect("").ends(0, "...");
     site.kill(1);
     assert!(site.signs(10, 8_012_372));
@@ -141,7 +144,7 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
     thread::scope(|scope| {
         let replacing = scope.spawn(|| {
             for (old, inviter, new) in [(1, 2, 4), (2, 3, 6), (3, 4, 7)] {
-                site.until(inviter, "cluster status", "1 of 3 nodes may fail now");
+                site.wait_for_fault_tolerance(inviter, 1);
                 let line = site
                     .script(inviter, &format!("invite n{old} --yes"))
                     .unwrap();
@@ -161,7 +164,7 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
     site.until(
         5,
         "check --all",
-        "fine: a majority of the trusted nodes confirm the node list",
+        "ok: a majority of the trusted nodes confirm the node list",
     );
 
     site.kill(4);
@@ -170,7 +173,7 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
         &site,
         "grep 'keeping the current nodes: .*n4 is unreachable and n6 is unreachable' follow.log",
     );
-    site.refuses(5, "check", "The load balancer can't follow the cluster");
+    site.refuses(5, "check --json", "node_list_unconfirmed");
     assert_eq!(
         site.sh(5, "grep -c '^    server n[467] ' haproxy.cfg")
             .unwrap(),
@@ -191,7 +194,7 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
     site.kill(1);
     let recover = "recover --backup backup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --heartbeat-url later";
     site.run(2, recover)
-        .play("... (yes/no): «yes» ... Waiting for them.")
+        .play("... (yes/no): «yes» ... resume later")
         .press_ctrl_c();
     wait_until(&site, "grep 'n1 is unreachable' follow.log");
     site.refuses(5, "check", "quorate connect ADDRESS");
@@ -199,7 +202,7 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
     site.refuses(
         5,
         "connect 10.0.0.2 --base-dir wallet",
-        "It will ask 10.0.0.2:6732 instead",
+        "forward to 10.0.0.2:6732 instead",
     );
     site.script(5, "connect 10.0.0.2 --base-dir wallet --yes")
         .unwrap();
@@ -217,10 +220,18 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
     let site = Site::new();
     site.script(1, SCRIPT).unwrap();
     let _balancer = connected(&site);
-    site.refuses(5, "check", "Not connected yet");
+    site.refuses(5, "check --json", "baker_not_found");
     assert!(site.signs(10, 8_012_371));
+    // No baker process runs here, so the signature passes the check but confirms no baker.
     site.run(5, "check")
-        .ends(0, "... Connected: the cluster signed for your baker ...");
+        .ends(0, "... Not confirmed: the cluster signed for this host ...");
+
+    site.script(
+        1,
+        "key edit $BAKER --add-operation update_consensus_key --yes",
+    )
+    .unwrap();
+    site.wait_for_problem(5, "check", "can_register_keys", "$BAKER");
 
     site.write(
         1,
@@ -249,12 +260,7 @@ fn a_second_cluster_gets_its_own_load_balancer() {
     let site = Site::new();
     site.script(1, SCRIPT).unwrap();
     let _balancer = connected(&site);
-    site.chain(
-        "$OTHER/consensus_key",
-        &json!({ "active": { "pkh": "$OTHER" } }),
-    );
-    site.write(2, "key", "$OTHER_SECRET");
-    site.script(2, &SCRIPT.replace("$BAKER", "$OTHER")).unwrap();
+    start_other_cluster(&site, 2);
     write_wallet(&site, "other", "$OTHER", 6733);
 
     let connect = "connect 10.0.0.2 --base-dir other --yes";
@@ -269,11 +275,11 @@ fn a_second_cluster_gets_its_own_load_balancer() {
     site.until(
         5,
         "connect 2>&1",
-        "HAProxy at http://10.0.0.10:6733 asks n2",
+        "HAProxy at http://10.0.0.10:6733 forwards to n2",
     );
     assert!(site.signs(10, 8_012_371));
     site.run(5, "check")
-        .ends(1, "... http://10.0.0.10:6732 ... Connected: ... http://10.0.0.10:6733 ... Not connected yet: ...");
+        .ends(1, "... http://10.0.0.10:6732 ... confirmed: the cluster signed for this host ... http://10.0.0.10:6733 ... Not connected yet: ...");
 }
 
 #[test]
@@ -341,7 +347,7 @@ fn a_plain_connect_keeps_the_pinned_identities() {
     // Editing the record makes the node look like an impostor, and then like another cluster.
     for (before, expected) in [
         ("sha256:", "different identity key"),
-        ("cluster_id\": \"", "disconnect it with"),
+        ("cluster_id\": \"", "belongs to another cluster"),
     ] {
         site.sh(5, &format!("sed -i 's/{before}......../{before}00000000/' connection.json && cp connection.json pinned")).unwrap();
         let output = site
@@ -352,7 +358,7 @@ fn a_plain_connect_keeps_the_pinned_identities() {
     }
 
     site.script(5, CONNECT).unwrap();
-    site.until(5, "check --all", "fine: a majority of the trusted nodes");
+    site.until(5, "check --all", "ok: a majority of the trusted nodes");
 }
 
 #[test]
@@ -364,12 +370,7 @@ fn a_new_cluster_replaces_an_abandoned_trial() {
     site.kill(1);
     site.sh(5, "rm -r wallet").unwrap();
 
-    site.chain(
-        "$OTHER/consensus_key",
-        &json!({ "active": { "pkh": "$OTHER" } }),
-    );
-    site.write(2, "key", "$OTHER_SECRET");
-    site.script(2, &SCRIPT.replace("$BAKER", "$OTHER")).unwrap();
+    start_other_cluster(&site, 2);
     write_wallet(&site, "other", "$OTHER", 6732);
     site.script(5, "connect 10.0.0.2 --base-dir other --yes")
         .unwrap();
@@ -377,6 +378,95 @@ fn a_new_cluster_replaces_an_abandoned_trial() {
     site.write(5, "connection-2.json", "{");
     site.run(5, "connect 10.0.0.2 --base-dir other")
         .ends(0, "warning: ... is damaged: ...");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn a_load_balancer_that_may_still_be_needed_is_not_offered_to_another_cluster() {
+    let site = Site::of_three();
+    let _balancer = connected(&site);
+    start_other_cluster(&site, 4);
+    write_wallet(&site, "other", "$OTHER", 6733);
+
+    // The unwritable lock stops `connect` just before it would start a second load balancer on
+    // 127.0.0.1, which all tests share. A takeover would have asked for confirmation by then.
+    site.sh(5, "rm -r connect.lock wallet && mkdir connect.lock")
+        .unwrap();
+    let connect = "connect 10.0.0.4 --base-dir other";
+
+    site.kill(2);
+    site.kill(3);
+    site.wait_for_quorum_loss(1);
+    site.refuses(5, connect, "connect.lock");
+
+    site.kill(1);
+    site.write(5, "wallet/secret_keys", "unreadable");
+    site.refuses(5, connect, "connect.lock");
+
+    site.sh(5, "rm -r wallet").unwrap();
+    site.refuses(5, connect, "forward to 10.0.0.4:6732 instead");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn a_new_cluster_id_leads_to_reconnecting_rather_than_disconnecting() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+
+    // This is how a recovery on a surviving machine looks from the baker host.
+    site.sh(
+        5,
+        r#"sed -i -E 's/(cluster_id": ").{8}/\100000000/' connection.json"#,
+    )
+    .unwrap();
+    let reconnect = site.real("connect 10.0.0.1:7201");
+    for command in ["check", "status", "connect"] {
+        let output = site.script(5, command).unwrap_err();
+        assert!(output.contains(&reconnect), "{output}");
+        assert!(!output.contains("rm -f"), "{output}");
+    }
+
+    site.script(5, &reconnect).unwrap();
+    site.script(5, "status").unwrap();
+    assert!(site.signs(10, 8_012_371));
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn status_on_a_baker_host_shows_the_cluster_and_its_own_load_balancer() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+    assert!(site.signs(10, 8_012_371));
+
+    let balancer_down = "No signer is responding at http://10.0.0.10:6732";
+    let output = site.script(5, "status").unwrap();
+    for expected in ["http://10.0.0.10:6732, as reported by node n1", "$BAKER"] {
+        assert!(output.contains(&site.real(expected)), "{output}");
+    }
+    assert!(!output.contains(&site.real(balancer_down)), "{output}");
+
+    // The exit code only says whether there is a status to show.
+    site.sh(5, "kill $(cat haproxy.pid) && rm haproxy.pid")
+        .unwrap();
+    site.until(5, "status", balancer_down);
+    site.script(5, "status").unwrap();
+
+    site.kill(1);
+    site.run(5, "status").ends(
+        1,
+        "... not responding at n1 ... connect ADDRESS` ... disconnect it ...",
+    );
+}
+
+#[test]
+fn rotation_warns_about_a_weak_password_and_a_copy_on_the_nodes_disk() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    site.write(1, "words", "short");
+    site.run(1, "key rotate new --generate --password-file words --yes")
+        .ends(0, "... node's own disk, ... fewer than 12 characters ...");
 }
 
 #[test]
