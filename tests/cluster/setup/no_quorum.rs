@@ -210,5 +210,5 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
         .unwrap();
 
     site.script(1, "cluster forget --all --yes").unwrap();
-    site.run(1, "setup").ends(0, "All 3 nodes are ready, ...");
+    site.run(1, "setup").ends(0, "All 3 nodes are ready. ...");
 }
