@@ -36,7 +36,7 @@ pub struct Gap {
 
 impl Gap {
     /// Returns its length.
-    pub const fn us(self) -> u64 {
+    pub const fn duration_us(self) -> u64 {
         self.to_us.saturating_sub(self.from_us)
     }
 }
@@ -64,42 +64,42 @@ pub struct FaultImpact {
 
 impl Figures {
     /// Computes the figures of a history.
-    pub fn of(lines: &[Line]) -> Self {
-        let mut count = Count::default();
+    pub fn from_history(lines: &[Line]) -> Self {
+        let mut collector = Collector::default();
         for line in lines {
-            count.see(line);
+            collector.on_line(line);
         }
-        count.finish(lines.last().map_or(0, |line| line.at_us))
+        collector.finish(lines.last().map_or(0, |line| line.at_us))
     }
 }
 
 #[derive(Default)]
-struct Count {
+struct Collector {
     figures: Figures,
     /// The start of each request without an answer.
-    open: BTreeMap<u64, u64>,
+    pending_requests: BTreeMap<u64, u64>,
     /// The start of the current gap.
     gap_from_us: Option<u64>,
     /// The index of each fault in the figures.
-    indexes: BTreeMap<u64, usize>,
+    fault_indexes: BTreeMap<u64, usize>,
     /// The indexes of the faults whose times are not complete.
     open_faults: Vec<usize>,
 }
 
-impl Count {
-    fn see(&mut self, line: &Line) {
+impl Collector {
+    fn on_line(&mut self, line: &Line) {
         let at_us = line.at_us;
         match &line.event {
             Event::Asked { request, .. } => {
                 self.figures.asked = self.figures.asked.saturating_add(1);
-                self.open.insert(*request, at_us);
+                self.pending_requests.insert(*request, at_us);
                 self.gap_from_us.get_or_insert(at_us);
             }
             Event::Answered {
                 request, status, ..
             } => {
-                let asked_us = self.open.remove(request);
-                self.answered(*status, asked_us.unwrap_or(at_us), at_us);
+                let sent_us = self.pending_requests.remove(request);
+                self.on_response(*status, sent_us.unwrap_or(at_us), at_us);
             }
             Event::Fault {
                 fault,
@@ -108,7 +108,7 @@ impl Count {
                 proof,
             } => {
                 let index = self.figures.faults.len();
-                self.indexes.insert(*fault, index);
+                self.fault_indexes.insert(*fault, index);
                 self.open_faults.push(index);
                 self.figures.faults.push(FaultImpact {
                     fault: *fault,
@@ -122,7 +122,7 @@ impl Count {
                 });
             }
             Event::FaultEnded { fault } => {
-                let index = self.indexes.get(fault).copied();
+                let index = self.fault_indexes.get(fault).copied();
                 if let Some(impact) = index.and_then(|at| self.figures.faults.get_mut(at)) {
                     impact.to_us = Some(at_us);
                 }
@@ -157,11 +157,11 @@ impl Count {
         }
     }
 
-    fn answered(&mut self, status: u16, asked_us: u64, at_us: u64) {
+    fn on_response(&mut self, status: u16, sent_us: u64, at_us: u64) {
         match status {
             200 => {
                 self.figures.signed = self.figures.signed.saturating_add(1);
-                self.signed(asked_us, at_us);
+                self.on_signature(sent_us, at_us);
             }
             400..500 => self.figures.refused = self.figures.refused.saturating_add(1),
             _ => self.figures.failed = self.figures.failed.saturating_add(1),
@@ -169,18 +169,18 @@ impl Count {
     }
 
     /// Ends the gap, and completes the times of faults that started or ended before the request.
-    fn signed(&mut self, asked_us: u64, at_us: u64) {
+    fn on_signature(&mut self, sent_us: u64, at_us: u64) {
         self.close_gap(at_us);
-        self.gap_from_us = (!self.open.is_empty()).then_some(at_us);
+        self.gap_from_us = (!self.pending_requests.is_empty()).then_some(at_us);
         let faults = &mut self.figures.faults;
         self.open_faults.retain(|index| {
             let Some(impact) = faults.get_mut(*index) else {
                 return false;
             };
-            if asked_us >= impact.from_us && impact.until_signed_us.is_none() {
+            if sent_us >= impact.from_us && impact.until_signed_us.is_none() {
                 impact.until_signed_us = Some(at_us.saturating_sub(impact.from_us));
             }
-            if let Some(to_us) = impact.to_us.filter(|to_us| asked_us >= *to_us) {
+            if let Some(to_us) = impact.to_us.filter(|to_us| sent_us >= *to_us) {
                 impact.after_end_us = Some(at_us.saturating_sub(to_us));
             }
             impact.after_end_us.is_none()
@@ -195,14 +195,14 @@ impl Count {
             from_us,
             to_us: at_us,
         };
-        if gap.us() > self.figures.longest_gap.us() {
+        if gap.duration_us() > self.figures.longest_gap.duration_us() {
             self.figures.longest_gap = gap;
         }
     }
 
     fn finish(mut self, end_us: u64) -> Figures {
         self.close_gap(end_us);
-        self.figures.unanswered = u64::try_from(self.open.len()).unwrap_or(u64::MAX);
+        self.figures.unanswered = u64::try_from(self.pending_requests.len()).unwrap_or(u64::MAX);
         self.figures
     }
 }

@@ -46,7 +46,7 @@ pub fn read(input: impl BufRead) -> Result<Vec<Line>, ReadError> {
         if text.trim().is_empty() {
             continue;
         }
-        let event = strict::line(&text);
+        let event = strict::parse_line(&text);
         lines.push(event.map_err(|source| ReadError::Event { line, source })?);
     }
     Ok(lines)

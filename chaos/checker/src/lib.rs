@@ -16,11 +16,8 @@
 )]
 
 mod base58;
-#[cfg(test)]
-mod cases;
 mod figures;
 mod file;
-mod findings;
 pub mod history;
 mod invariant;
 mod memberships;
@@ -29,15 +26,18 @@ mod parsed;
 mod result;
 mod signature;
 mod strict;
+#[cfg(test)]
+mod test_vectors;
+mod violations;
 
 pub use figures::{FaultImpact, Figures, Gap};
 pub use file::{ReadError, read, read_file};
 pub use result::{CheckResult, Invariant, Violation};
 
-use findings::Findings;
 use history::{Event, Line};
 use invariant::Scope;
 use parsed::ParsedHistory;
+use violations::Violations;
 
 /// Checks a whole history. Takes nearly linear time.
 ///
@@ -48,7 +48,7 @@ use parsed::ParsedHistory;
 /// promises. Together, they may sign only one message for each key, chain, kind, level and round.
 #[must_use]
 pub fn check(lines: &[Line]) -> CheckResult {
-    let mut found = Findings::default();
+    let mut found = Violations::default();
     let is_same = |_: &Line, next: &Line| !matches!(next.event, Event::Run { .. });
     let clusters: Vec<&[Line]> = lines.chunk_by(is_same).collect();
     if lines
@@ -67,21 +67,21 @@ pub fn check(lines: &[Line]) -> CheckResult {
         check_lines(lines, 1, Scope::OnlyCluster, &mut found);
     }
     CheckResult {
-        violations: found.in_order(),
-        figures: Figures::of(lines),
+        violations: found.into_sorted(),
+        figures: Figures::from_history(lines),
     }
 }
 
 /// Checks lines, the first of which has the number `first`.
-fn check_lines(lines: &[Line], first: usize, scope: Scope, found: &mut Findings) {
-    let history = ParsedHistory::read(lines, first);
+fn check_lines(lines: &[Line], first: usize, scope: Scope, found: &mut Violations) {
+    let history = ParsedHistory::parse(lines, first);
     let mut checks = invariant::checks(scope);
     for parsed in &history.lines {
         for check in &mut checks {
-            check.see(parsed, &history, found);
+            check.on_line(parsed, &history, found);
         }
     }
     for check in &mut checks {
-        check.end(&history, found);
+        check.finish(&history, found);
     }
 }

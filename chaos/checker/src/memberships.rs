@@ -31,13 +31,13 @@ impl Membership<'_> {
 }
 
 /// Returns whether `count` of `voters` are a majority.
-pub(crate) const fn is_majority(count: usize, voters: &[u64]) -> bool {
+pub(crate) const fn is_quorum(count: usize, voters: &[u64]) -> bool {
     count > voters.len() / 2
 }
 
 impl<'h> Memberships<'h> {
     /// Reads the memberships that the nodes report. A history may have none.
-    pub(crate) fn read(first: &'h [u64], lines: &'h [Line]) -> Self {
+    pub(crate) fn from_history(first: &'h [u64], lines: &'h [Line]) -> Self {
         Self {
             first,
             committed: lines.iter().filter_map(membership).collect(),
@@ -60,7 +60,7 @@ impl<'h> Memberships<'h> {
     }
 
     /// Returns the last voters.
-    pub(crate) fn last_voters(&self) -> &'h [u64] {
+    pub(crate) fn final_voters(&self) -> &'h [u64] {
         self.voters_at(u64::MAX)
     }
 
@@ -69,7 +69,7 @@ impl<'h> Memberships<'h> {
     pub(crate) fn electors(&self, term: u64) -> Option<&'h [u64]> {
         match self.first_entries.get(&term) {
             Some(index) => Some(self.voters_at(index.saturating_sub(1))),
-            None => (self.last_voters() == self.first).then_some(self.first),
+            None => (self.final_voters() == self.first).then_some(self.first),
         }
     }
 }

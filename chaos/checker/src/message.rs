@@ -32,21 +32,21 @@ pub(crate) enum Content {
     /// An operation or a proof of possession.
     Other,
     /// An invalid consensus message.
-    Unreadable(&'static str),
+    Malformed(&'static str),
 }
 
 impl Content {
     /// Decodes a message. `key` is the prefix or the hash of the key that signs it.
-    pub(crate) fn read(bytes: &[u8], key: &str) -> Self {
+    pub(crate) fn decode(bytes: &[u8], key: &str) -> Self {
         let Some((magic, rest)) = bytes.split_first() else {
-            return Self::Unreadable("it is empty");
+            return Self::Malformed("it is empty");
         };
         let mut reader = Reader(rest);
         let kind = match magic {
             0x11 => Kind::Block,
             0x12 => Kind::Preattestation,
             0x13 => Kind::Attestation,
-            0x01 | 0x02 => return Self::Unreadable("it is older than Tenderbake"),
+            0x01 | 0x02 => return Self::Malformed("it is older than Tenderbake"),
             _ => return Self::Other,
         };
         let read = reader.chain().and_then(|chain| {
@@ -64,8 +64,8 @@ impl Content {
                 chain,
                 level_round,
             },
-            Ok(_) => Self::Unreadable("it has additional bytes"),
-            Err(why) => Self::Unreadable(why),
+            Ok(_) => Self::Malformed("it has additional bytes"),
+            Err(why) => Self::Malformed(why),
         }
     }
 }
@@ -76,24 +76,24 @@ const ATTESTATION_WITH_DAL: u8 = 23;
 const BLS_PREATTESTATION: u8 = 40;
 const BLS_ATTESTATION: u8 = 41;
 
-type Read<T> = Result<T, &'static str>;
+type DecodeResult<T> = Result<T, &'static str>;
 
 /// The rest of a message.
 struct Reader<'bytes>(&'bytes [u8]);
 
 impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Read<[u8; N]> {
+    fn take<const N: usize>(&mut self) -> DecodeResult<[u8; N]> {
         let (head, rest) = self.0.split_first_chunk::<N>().ok_or("it is too short")?;
         self.0 = rest;
         Ok(*head)
     }
 
-    fn byte(&mut self) -> Read<u8> {
+    fn byte(&mut self) -> DecodeResult<u8> {
         self.take::<1>().map(|[byte]| byte)
     }
 
     /// Reads a level or round: a signed number that is not negative.
-    fn non_negative(&mut self) -> Read<i64> {
+    fn non_negative(&mut self) -> DecodeResult<i64> {
         let number = i32::from_be_bytes(self.take()?);
         if number < 0 {
             return Err("a level or round is negative");
@@ -101,13 +101,13 @@ impl Reader<'_> {
         Ok(number.into())
     }
 
-    fn chain(&mut self) -> Read<String> {
-        self.take().map(base58::chain)
+    fn chain(&mut self) -> DecodeResult<String> {
+        self.take().map(base58::encode_chain_id)
     }
 
     /// Reads level, protocol, predecessor, timestamp, passes, operations hash, fitness, context,
     /// payload hash, payload round, proof of work, an optional seed nonce hash, and votes.
-    fn block(&mut self) -> Read<LevelRound> {
+    fn block(&mut self) -> DecodeResult<LevelRound> {
         let level = self.non_negative()?;
         self.byte()?;
         self.take::<32>()?;
@@ -134,13 +134,13 @@ impl Reader<'_> {
 
     /// Reads version, level, locked round, predecessor round and round, each with its length. This
     /// round is the round of the block. The payload may be from an earlier round.
-    fn fitness(&mut self, level: i64) -> Read<i64> {
+    fn fitness(&mut self, level: i64) -> DecodeResult<i64> {
         let length = u32::from_be_bytes(self.take()?);
-        self.item(1)?;
+        self.expect_length(1)?;
         if self.byte()? != 2 {
             return Err("its fitness is older than Tenderbake");
         }
-        self.item(4)?;
+        self.expect_length(4)?;
         if self.non_negative()? != level {
             return Err("its fitness has another level");
         }
@@ -149,12 +149,12 @@ impl Reader<'_> {
             (4, 37) => Some(self.non_negative()?),
             _ => return Err("the length of its fitness is wrong"),
         };
-        self.item(4)?;
+        self.expect_length(4)?;
         // The predecessor's round is encoded as -1 - round.
         if i32::from_be_bytes(self.take()?) >= 0 {
             return Err("the round of its predecessor is invalid");
         }
-        self.item(4)?;
+        self.expect_length(4)?;
         let round = self.non_negative()?;
         if locked.is_some_and(|locked| locked >= round) {
             return Err("its locked round is not below its round");
@@ -162,7 +162,7 @@ impl Reader<'_> {
         Ok(round)
     }
 
-    fn item(&mut self, length: u32) -> Read<()> {
+    fn expect_length(&mut self, length: u32) -> DecodeResult<()> {
         if u32::from_be_bytes(self.take()?) == length {
             Ok(())
         } else {
@@ -171,7 +171,7 @@ impl Reader<'_> {
     }
 
     /// Reads branch, tag, committee slot (not for tz4), level, round, payload hash and DAL.
-    fn vote(&mut self, kind: Kind, is_bls: bool) -> Read<LevelRound> {
+    fn vote(&mut self, kind: Kind, is_bls: bool) -> DecodeResult<LevelRound> {
         self.take::<32>()?;
         let tag = self.byte()?;
         match (kind, is_bls, tag) {
@@ -197,7 +197,7 @@ impl Reader<'_> {
     }
 
     /// Reads a number of variable length. The top bit of each byte shows whether another follows.
-    fn zarith(&mut self) -> Read<()> {
+    fn zarith(&mut self) -> DecodeResult<()> {
         let mut first = true;
         loop {
             let byte = self.byte()?;
@@ -218,7 +218,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::cases;
+    use crate::test_vectors;
 
     #[derive(Deserialize)]
     struct Case {
@@ -240,7 +240,7 @@ mod tests {
     }
 
     fn messages() -> Vec<(Vec<u8>, Case)> {
-        let all: Vec<Case> = cases::of("consensus");
+        let all: Vec<Case> = test_vectors::load("consensus");
         assert!(all.len() > 10);
         let read = |case: Case| (hex::decode(&case.message_hex).unwrap(), case);
         all.into_iter().map(read).collect()
@@ -258,7 +258,7 @@ mod tests {
                 },
             };
             assert_eq!(
-                Content::read(&bytes, case.key()),
+                Content::decode(&bytes, case.key()),
                 expected,
                 "{}",
                 case.message_hex
@@ -270,13 +270,13 @@ mod tests {
     fn a_message_of_the_wrong_length_is_invalid() {
         for (bytes, case) in messages() {
             for length in 0..bytes.len() {
-                let cut = Content::read(&bytes[..length], case.key());
-                assert!(matches!(cut, Content::Unreadable(_)), "{length}: {cut:?}");
+                let cut = Content::decode(&bytes[..length], case.key());
+                assert!(matches!(cut, Content::Malformed(_)), "{length}: {cut:?}");
             }
             let mut long = bytes.clone();
             long.push(1);
-            let long = Content::read(&long, case.key());
-            assert_eq!(long, Content::Unreadable("it has additional bytes"));
+            let long = Content::decode(&long, case.key());
+            assert_eq!(long, Content::Malformed("it has additional bytes"));
         }
     }
 
@@ -284,10 +284,10 @@ mod tests {
     fn an_attestation_for_another_type_of_key_is_invalid() {
         for (bytes, case) in messages() {
             let other = if case.key() == "tz4" { "tz1" } else { "tz4" };
-            match Content::read(&bytes, other) {
+            match Content::decode(&bytes, other) {
                 // Blocks have the same format for all keys.
                 Content::Consensus { kind, .. } => assert_eq!(kind, Kind::Block),
-                Content::Unreadable(why) => assert!(why.contains("tag"), "{why}"),
+                Content::Malformed(why) => assert!(why.contains("tag"), "{why}"),
                 Content::Other => panic!("a consensus message"),
             }
         }
@@ -295,10 +295,10 @@ mod tests {
 
     #[test]
     fn an_operation_is_other_and_an_old_message_is_invalid() {
-        assert_eq!(Content::read(&[0x03, 0x12, 0x34], "tz1"), Content::Other);
+        assert_eq!(Content::decode(&[0x03, 0x12, 0x34], "tz1"), Content::Other);
         for old in [0x01, 0x02] {
-            let read = Content::read(&[old, 0, 0, 0, 0], "tz1");
-            assert_eq!(read, Content::Unreadable("it is older than Tenderbake"));
+            let read = Content::decode(&[old, 0, 0, 0, 0], "tz1");
+            assert_eq!(read, Content::Malformed("it is older than Tenderbake"));
         }
     }
 }

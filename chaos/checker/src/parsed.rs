@@ -21,7 +21,7 @@ pub(crate) struct WatermarkKey<'c> {
 
 impl<'c> WatermarkKey<'c> {
     /// Returns what a high watermark is for, and its level and round.
-    pub(crate) fn of(watermark: &'c HighWatermark) -> (Self, LevelRound) {
+    pub(crate) fn split(watermark: &'c HighWatermark) -> (Self, LevelRound) {
         let watermark_key = Self {
             key: &watermark.key,
             chain: &watermark.chain,
@@ -50,7 +50,7 @@ pub(crate) struct Message<'h> {
     pub(crate) digest: String,
     pub(crate) content: Content,
     /// The line of the first request for it.
-    pub(crate) first_asked: Option<usize>,
+    pub(crate) first_request_line: Option<usize>,
 }
 
 impl Message<'_> {
@@ -69,13 +69,13 @@ impl Message<'_> {
                 };
                 Some((watermark_key, *level_round))
             }
-            Content::Other | Content::Unreadable(_) => None,
+            Content::Other | Content::Malformed(_) => None,
         }
     }
 
     /// Returns whether the first request for it came after `line`.
-    pub(crate) fn is_asked_only_after(&self, line: usize) -> bool {
-        self.first_asked.is_some_and(|first| first > line)
+    pub(crate) fn is_first_requested_after(&self, line: usize) -> bool {
+        self.first_request_line.is_some_and(|first| first > line)
     }
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct ParsedLine<'h> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Stage {
     /// A signer made it.
-    Made,
+    Signed,
     /// A node released it.
     Released,
     /// A baker received it.
@@ -140,12 +140,12 @@ pub(crate) struct ParsedHistory<'h> {
     deterministic: BTreeSet<&'h str>,
     recorded: BTreeSet<&'h str>,
     /// Whether the disks report durable votes.
-    pub(crate) disks_tell_votes: bool,
+    pub(crate) disks_report_votes: bool,
 }
 
 impl<'h> ParsedHistory<'h> {
     /// Parses the history of a cluster, which starts at the line with the number `first`.
-    pub(crate) fn read(lines: &'h [Line], first: usize) -> Self {
+    pub(crate) fn parse(lines: &'h [Line], first: usize) -> Self {
         let mut parser = Parser::default();
         let parsed = lines
             .iter()
@@ -162,7 +162,7 @@ impl<'h> ParsedHistory<'h> {
         Self {
             lines: parsed,
             nodes,
-            memberships: Memberships::read(nodes, lines),
+            memberships: Memberships::from_history(nodes, lines),
             started: lines.iter().filter_map(started).collect(),
             keys,
             messages: parser.messages,
@@ -170,7 +170,7 @@ impl<'h> ParsedHistory<'h> {
             public_keys: public_keys.collect(),
             deterministic: with_mode(SignatureMode::Deterministic),
             recorded: with_mode(SignatureMode::Recorded),
-            disks_tell_votes: lines.iter().any(is_vote_durable),
+            disks_report_votes: lines.iter().any(is_vote_durable),
         }
     }
 
@@ -187,7 +187,7 @@ impl<'h> ParsedHistory<'h> {
     /// Returns the signed message of a line.
     pub(crate) fn signed_message(&self, parsed: &ParsedLine<'_>) -> Option<SignedMessage<'_>> {
         let stage = match parsed.event {
-            Event::Signed { .. } => Stage::Made,
+            Event::Signed { .. } => Stage::Signed,
             Event::Released { .. } => Stage::Released,
             Event::Answered { status: 200, .. } => Stage::Answered,
             _ => return None,
@@ -233,11 +233,11 @@ const fn is_vote_durable(line: &Line) -> bool {
 }
 
 fn enrolled(line: &Line) -> Option<&Key> {
-    enrolled_by(&line.event)
+    enrolled_key(&line.event)
 }
 
 /// Returns the key that an operator enrolls or changes.
-pub(crate) const fn enrolled_by(event: &Event) -> Option<&Key> {
+pub(crate) const fn enrolled_key(event: &Event) -> Option<&Key> {
     match event {
         Event::OperatorAsked {
             action: Action::Enroll(key),
@@ -276,7 +276,7 @@ impl<'h> Parser<'h> {
             } => {
                 parsed.message = self.message(key, bytes);
                 if let Some(message) = parsed.message.and_then(|id| self.messages.get_mut(id.0)) {
-                    message.first_asked.get_or_insert(number);
+                    message.first_request_line.get_or_insert(number);
                 }
                 self.requests
                     .entry(*request)
@@ -326,16 +326,16 @@ impl<'h> Parser<'h> {
         self.messages.push(Message {
             key,
             digest: hex::encode(Blake2b::<U32>::digest(&watermark_key.1)),
-            content: Content::read(&watermark_key.1, key),
+            content: Content::decode(&watermark_key.1, key),
             bytes: watermark_key.1.clone(),
-            first_asked: None,
+            first_request_line: None,
         });
         self.ids.insert(watermark_key, id);
         Some(id)
     }
 
     fn signature(&mut self, text: &str) -> SignatureId {
-        let signature = signature::read(text);
+        let signature = signature::decode(text);
         if let Some(id) = self.signature_ids.get(&signature) {
             return *id;
         }

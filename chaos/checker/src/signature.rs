@@ -13,7 +13,7 @@ use crate::base58::{
 };
 
 /// The domain of BLS signatures (Octez, `bls12_381_signature.ml`).
-const POP: &[u8] = b"BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";
+const BLS_DOMAIN: &[u8] = b"BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Curve {
@@ -29,15 +29,15 @@ pub(crate) enum Signature {
     /// Its bytes. They are the same in all encodings.
     Bytes(Vec<u8>),
     /// A text that is not a signature.
-    Unreadable(String),
+    Malformed(String),
 }
 
 /// Decodes a signature in any format that octez accepts.
-pub(crate) fn read(text: &str) -> Signature {
-    let forms = [EDSIG, SPSIG, P2SIG, BLSIG, SIG].map(|form| (form, ()));
-    match base58::read(text, &forms) {
+pub(crate) fn decode(text: &str) -> Signature {
+    let formats = [EDSIG, SPSIG, P2SIG, BLSIG, SIG].map(|format| (format, ()));
+    match base58::decode(text, &formats) {
         Some((bytes, ())) => Signature::Bytes(bytes),
-        None => Signature::Unreadable(text.to_owned()),
+        None => Signature::Malformed(text.to_owned()),
     }
 }
 
@@ -50,26 +50,26 @@ pub(crate) struct PublicKey {
 
 impl PublicKey {
     /// Decodes `edpk...`, `sppk...`, `p2pk...` or `BLpk...`.
-    pub(crate) fn read(text: &str) -> Option<Self> {
-        let forms = [
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let formats = [
             (EDPK, Curve::Ed25519),
             (SPPK, Curve::Secp256k1),
             (P2PK, Curve::P256),
             (BLPK, Curve::Bls12_381),
         ];
-        base58::read(text, &forms).map(|(bytes, curve)| Self { curve, bytes })
+        base58::decode(text, &formats).map(|(bytes, curve)| Self { curve, bytes })
     }
 
     /// Returns whether a key hash belongs to this key.
     pub(crate) fn hashes_to(&self, text: &str) -> bool {
-        let forms = [
+        let formats = [
             (TZ1, Curve::Ed25519),
             (TZ2, Curve::Secp256k1),
             (TZ3, Curve::P256),
             (TZ4, Curve::Bls12_381),
         ];
         let hash = Blake2b::<U20>::digest(&self.bytes);
-        base58::read(text, &forms)
+        base58::decode(text, &formats)
             .is_some_and(|(bytes, curve)| curve == self.curve && bytes == hash[..])
     }
 
@@ -82,30 +82,30 @@ impl PublicKey {
                     .verify(&digest, signature)
                     .is_ok()
             }
-            Curve::Secp256k1 => secp256k1(&self.bytes, &digest, signature).unwrap_or(false),
-            Curve::P256 => p256(&self.bytes, &digest, signature).unwrap_or(false),
-            Curve::Bls12_381 => bls(&self.bytes, message, signature).unwrap_or(false),
+            Curve::Secp256k1 => verify_secp256k1(&self.bytes, &digest, signature).unwrap_or(false),
+            Curve::P256 => verify_p256(&self.bytes, &digest, signature).unwrap_or(false),
+            Curve::Bls12_381 => verify_bls(&self.bytes, message, signature).unwrap_or(false),
         }
     }
 }
 
-fn secp256k1(key: &[u8], digest: &[u8], signature: &[u8]) -> Option<bool> {
+fn verify_secp256k1(key: &[u8], digest: &[u8], signature: &[u8]) -> Option<bool> {
     let key = k256::ecdsa::VerifyingKey::from_sec1_bytes(key).ok()?;
     let signature = k256::ecdsa::Signature::from_slice(signature).ok()?;
     let low = signature.normalize_s() == signature;
     Some(low && key.verify_prehash(digest, &signature).is_ok())
 }
 
-fn p256(key: &[u8], digest: &[u8], signature: &[u8]) -> Option<bool> {
+fn verify_p256(key: &[u8], digest: &[u8], signature: &[u8]) -> Option<bool> {
     let key = p256::ecdsa::VerifyingKey::from_sec1_bytes(key).ok()?;
     let signature = p256::ecdsa::Signature::from_slice(signature).ok()?;
     Some(key.verify_prehash(digest, &signature).is_ok())
 }
 
-fn bls(key: &[u8], message: &[u8], signature: &[u8]) -> Option<bool> {
+fn verify_bls(key: &[u8], message: &[u8], signature: &[u8]) -> Option<bool> {
     let key = blst::min_pk::PublicKey::from_bytes(key).ok()?;
     let signature = blst::min_pk::Signature::from_bytes(signature).ok()?;
-    let result = signature.verify(true, message, POP, &[], &key, true);
+    let result = signature.verify(true, message, BLS_DOMAIN, &[], &key, true);
     Some(result == blst::BLST_ERROR::BLST_SUCCESS)
 }
 
@@ -114,7 +114,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::cases;
+    use crate::test_vectors;
 
     #[derive(Deserialize)]
     struct Signed {
@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn signatures_of_every_curve_are_verified() {
         let mut curves = std::collections::BTreeSet::new();
-        for case in cases::of::<Signed>("signatures") {
-            let key = PublicKey::read(&case.public_key).unwrap();
+        for case in test_vectors::load::<Signed>("signatures") {
+            let key = PublicKey::decode(&case.public_key).unwrap();
             assert!(
                 key.hashes_to(&case.public_key_hash),
                 "{}",
@@ -149,7 +149,7 @@ mod tests {
             );
             assert!(!key.hashes_to("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSy"));
             let message = bytes(&case.message_hex);
-            let Signature::Bytes(mut signature) = read(&case.signature) else {
+            let Signature::Bytes(mut signature) = decode(&case.signature) else {
                 panic!("{} is a signature", case.signature);
             };
             assert!(key.verifies(&message, &signature), "{}", case.signature);
@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn a_high_s_is_valid_where_the_protocol_accepts_it() {
-        for twins in cases::of::<Twins>("twins") {
-            let key = PublicKey::read(&twins.public_key).unwrap();
+        for twins in test_vectors::load::<Twins>("twins") {
+            let key = PublicKey::decode(&twins.public_key).unwrap();
             let message = bytes(&twins.message_hex);
             assert!(key.verifies(&message, &bytes(&twins.low)));
             assert_eq!(
@@ -181,7 +181,7 @@ mod tests {
     fn both_encodings_of_a_signature_are_equal() {
         // The signature of block 66491 of Parisnet.
         let generic = "siguhDHAEDqBhyVgWxuDHFff2cT5esvHAuoiDtg8AHmPxAKUGNX2jjekFQJNVEaqyVbHYJME143EkDafUuoU4TRZBNzdnMVf";
-        let Signature::Bytes(raw) = read(generic) else {
+        let Signature::Bytes(raw) = decode(generic) else {
             panic!("it is a signature");
         };
         let mut body = vec![0x36, 0xf0, 0x2c, 0x34];
@@ -190,7 +190,7 @@ mod tests {
         let twice = ring::digest::digest(&ring::digest::SHA256, once.as_ref());
         body.extend(&twice.as_ref()[..4]);
         assert_eq!(
-            read(&bs58::encode(body).into_string()),
+            decode(&bs58::encode(body).into_string()),
             Signature::Bytes(raw)
         );
     }

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Entry, Event, HighWatermark};
 use crate::parsed::{ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Agreement<'c> {
@@ -17,11 +17,11 @@ pub(super) struct Agreement<'c> {
 }
 
 impl<'c> Check<'c> for Agreement<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         _history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::Durable {
@@ -58,7 +58,7 @@ impl<'c> Agreement<'c> {
         entry: Entry,
         watermark: &'c HighWatermark,
         parsed: &ParsedLine<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let index = entry.index;
         let (term, line) = self
@@ -73,7 +73,7 @@ impl<'c> Agreement<'c> {
             found.add(Invariant::I12, parsed, &[*line], text);
             return;
         }
-        let (watermark_key, _) = WatermarkKey::of(watermark);
+        let (watermark_key, _) = WatermarkKey::split(watermark);
         let first = self.watermarks.entry((index, watermark_key));
         let (first, line) = first.or_insert((watermark, parsed.line));
         if *first != watermark {

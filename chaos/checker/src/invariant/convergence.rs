@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Event, HighWatermark};
 use crate::message::LevelRound;
 use crate::parsed::{ParsedHistory, ParsedLine, Stage, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Convergence<'c> {
@@ -32,11 +32,11 @@ struct Lacking {
 }
 
 impl<'c> Check<'c> for Convergence<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        _found: &mut Findings,
+        _found: &mut Violations,
     ) {
         match parsed.event {
             Event::Healed { nodes, .. } => {
@@ -52,7 +52,7 @@ impl<'c> Check<'c> for Convergence<'c> {
         }
     }
 
-    fn end(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Violations) {
         for lacks in self
             .lacking
             .take()
@@ -69,7 +69,7 @@ impl<'c> Convergence<'c> {
     fn released(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>) {
         let Some(signed) = history
             .signed_message(parsed)
-            .filter(|signed| signed.stage != Stage::Made)
+            .filter(|signed| signed.stage != Stage::Signed)
         else {
             return;
         };
@@ -96,7 +96,7 @@ impl<'c> Convergence<'c> {
         let reported: BTreeMap<_, _> = watermarks
             .iter()
             .map(|watermark| {
-                let (watermark_key, level_round) = WatermarkKey::of(watermark);
+                let (watermark_key, level_round) = WatermarkKey::split(watermark);
                 (watermark_key, (level_round, &*watermark.digest))
             })
             .collect();

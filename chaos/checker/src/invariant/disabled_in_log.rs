@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Action, Entry, Event, Key};
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct DisabledInLog<'c> {
@@ -27,11 +27,11 @@ struct Disabled<'c> {
 }
 
 impl<'c> Check<'c> for DisabledInLog<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         _history: &'c ParsedHistory<'c>,
-        _found: &mut Findings,
+        _found: &mut Violations,
     ) {
         match parsed.event {
             Event::OperatorAsked { command, action } => {
@@ -66,7 +66,7 @@ impl<'c> Check<'c> for DisabledInLog<'c> {
         }
     }
 
-    fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
         for (line, key, entry) in &self.released {
             let disabled = self.disabled.iter().find(|disabled| {
                 disabled.key == *key

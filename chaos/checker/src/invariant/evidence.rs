@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Event, Key, OperatorReply};
-use crate::parsed::{MessageId, ParsedHistory, ParsedLine, enrolled_by};
+use crate::parsed::{MessageId, ParsedHistory, ParsedLine, enrolled_key};
 use crate::result::Invariant;
 use crate::signature::{PublicKey, Signature};
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Evidence {
@@ -28,11 +28,11 @@ struct Sent {
 }
 
 impl<'c> Check<'c> for Evidence {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let mut say = |text: String| found.add(Invariant::Evidence, parsed, &[], text);
         if parsed.at_us < self.at_us {
@@ -51,7 +51,7 @@ impl<'c> Check<'c> for Evidence {
                 say(format!("node {node} is not in this run"));
             }
         }
-        if let Some(key) = enrolled_by(parsed.event) {
+        if let Some(key) = enrolled_key(parsed.event) {
             check_key(key, &mut say);
         }
         self.traffic(parsed, history, &mut say);
@@ -59,7 +59,7 @@ impl<'c> Check<'c> for Evidence {
         self.course(parsed, &mut say);
     }
 
-    fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
         let last = history
             .lines
             .last()
@@ -140,7 +140,7 @@ impl Evidence {
             },
             _ => {}
         }
-        if let Some(Signature::Unreadable(text)) =
+        if let Some(Signature::Malformed(text)) =
             parsed.signature.and_then(|id| history.signature(id))
         {
             say(format!("`{text}` is not a signature"));
@@ -219,7 +219,7 @@ impl Evidence {
 
 /// Checks that signatures can be verified with the key.
 fn check_key(key: &Key, say: &mut impl FnMut(String)) {
-    match PublicKey::read(&key.public_key) {
+    match PublicKey::decode(&key.public_key) {
         None => say(format!("`{}` is not a public key", key.public_key)),
         Some(public) if !public.hashes_to(&key.key) => {
             say(format!(

@@ -1,11 +1,12 @@
 //! The checks of the invariants.
 
 mod agreement;
-mod bakers;
+mod completeness;
 mod convergence;
 mod disabled_in_log;
-mod durable;
+mod durability;
 mod evidence;
+mod liveness;
 mod members;
 mod new_voters;
 mod one_message;
@@ -13,13 +14,12 @@ mod one_signature;
 mod operators;
 mod order;
 mod own_signatures;
-mod parts;
+mod partial_signatures;
 mod policy;
 mod processes;
-mod reason;
-mod recovery;
+mod redundant_bakers;
+mod refusals;
 mod removed;
-mod reported;
 mod requested;
 mod state_hashes;
 mod terms;
@@ -27,21 +27,21 @@ mod verified;
 mod vote_terms;
 mod watermarks;
 
-use crate::findings::Findings;
 use crate::parsed::{ParsedHistory, ParsedLine};
+use crate::violations::Violations;
 
 /// The check of an invariant.
 pub(crate) trait Check<'c> {
     /// Checks the next line.
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     );
 
     /// Checks the whole history at the end.
-    fn end(&mut self, _history: &'c ParsedHistory<'c>, _found: &mut Findings) {}
+    fn finish(&mut self, _history: &'c ParsedHistory<'c>, _found: &mut Violations) {}
 }
 
 /// What a part of a history covers.
@@ -60,7 +60,7 @@ pub(crate) enum Scope {
 /// Returns the checks for a part of a history.
 pub(crate) fn checks<'c>(scope: Scope) -> Vec<Box<dyn Check<'c> + 'c>> {
     if scope == Scope::Traitor {
-        return vec![Box::<parts::Parts<'c>>::default()];
+        return vec![Box::<partial_signatures::PartialSignatures<'c>>::default()];
     }
     let mut checks: Vec<Box<dyn Check<'c> + 'c>> = Vec::new();
     if scope != Scope::OneCluster {
@@ -68,19 +68,19 @@ pub(crate) fn checks<'c>(scope: Scope) -> Vec<Box<dyn Check<'c> + 'c>> {
         checks.push(Box::<one_signature::OneSignature>::default());
     }
     if scope != Scope::AllClusters {
-        checks.extend(of_one_cluster());
+        checks.extend(per_cluster_checks());
     }
     checks
 }
 
-fn of_one_cluster<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
+fn per_cluster_checks<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
     vec![
         Box::<evidence::Evidence>::default(),
         Box::<processes::Processes>::default(),
         Box::<watermarks::Watermarks<'c>>::default(),
-        Box::<durable::Durable<'c>>::default(),
+        Box::<durability::Durability<'c>>::default(),
         Box::<convergence::Convergence<'c>>::default(),
-        Box::<recovery::Recovery<'c>>::default(),
+        Box::<liveness::Liveness<'c>>::default(),
         Box::<terms::Terms>::default(),
         Box::<vote_terms::VoteTerms>::default(),
         Box::<order::Order<'c>>::default(),
@@ -90,14 +90,14 @@ fn of_one_cluster<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
         Box::<policy::Policies<'c>>::default(),
         Box::<agreement::Agreement<'c>>::default(),
         Box::<requested::Requested>::default(),
-        Box::<reported::Reported>::default(),
-        Box::<bakers::Bakers<'c>>::default(),
-        Box::<reason::Reasons<'c>>::default(),
+        Box::<completeness::Completeness>::default(),
+        Box::<redundant_bakers::RedundantBakers<'c>>::default(),
+        Box::<refusals::Refusals<'c>>::default(),
         Box::<members::Members<'c>>::default(),
         Box::<new_voters::NewVoters>::default(),
         Box::<removed::Removed>::default(),
         Box::<state_hashes::StateHashes<'c>>::default(),
         Box::<own_signatures::OwnSignatures<'c>>::default(),
-        Box::<parts::Parts<'c>>::default(),
+        Box::<partial_signatures::PartialSignatures<'c>>::default(),
     ]
 }

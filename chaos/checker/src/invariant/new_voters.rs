@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 /// The leader checks this before it proposes the membership, which takes a moment to be stored.
 const BEFORE_US: u64 = 1_000_000;
@@ -24,11 +24,11 @@ pub(super) struct NewVoters {
 }
 
 impl<'c> Check<'c> for NewVoters {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let until_us = parsed.at_us.saturating_sub(BEFORE_US);
         while let Some((_, index)) = self.applied.pop_front_if(|(at_us, _)| *at_us <= until_us) {
@@ -63,7 +63,7 @@ impl NewVoters {
         index: u64,
         parsed: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let before = history.memberships.voters_at(index.saturating_sub(1));
         let voters = history.memberships.voters_at(index).iter();

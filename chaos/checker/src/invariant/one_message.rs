@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::message::LevelRound;
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct OneMessage<'c> {
@@ -22,11 +22,11 @@ struct First {
 }
 
 impl<'c> Check<'c> for OneMessage<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let Some(signed) = history.signed_message(parsed) else {
             return;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignatureId, Stage};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct OneSignature {
@@ -23,15 +23,15 @@ struct First {
 }
 
 impl<'c> Check<'c> for OneSignature {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let Some(signed) = history
             .signed_message(parsed)
-            .filter(|signed| signed.stage != Stage::Made)
+            .filter(|signed| signed.stage != Stage::Signed)
         else {
             return;
         };

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::message::LevelRound;
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignedMessage, Stage, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Order<'c> {
@@ -26,11 +26,11 @@ struct Released {
 }
 
 impl<'c> Check<'c> for Order<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         if let Event::Asked { .. } = parsed.event {
             let message = history.message(parsed);
@@ -42,7 +42,7 @@ impl<'c> Check<'c> for Order<'c> {
             }
         }
         match history.signed_message(parsed) {
-            Some(signed) if signed.stage != Stage::Made => self.released(parsed, signed, found),
+            Some(signed) if signed.stage != Stage::Signed => self.released(parsed, signed, found),
             Some(_) | None => {}
         }
     }
@@ -53,7 +53,7 @@ impl<'c> Order<'c> {
         &mut self,
         parsed: &ParsedLine<'_>,
         signed: SignedMessage<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let Some((watermark_key, level_round)) = signed.message.consensus() else {
             return;
@@ -61,7 +61,7 @@ impl<'c> Order<'c> {
         // The history does not show which request this answers, so assume the first one.
         let asked = match signed.stage {
             Stage::Answered => parsed.asked,
-            Stage::Made | Stage::Released => signed.message.first_asked,
+            Stage::Signed | Stage::Released => signed.message.first_request_line,
         };
         let before = asked.and_then(|asked| Some((asked, self.when_asked.get(&asked)?)));
         if let Some((asked, before)) = before.filter(|(_, before)| level_round < before.level_round)

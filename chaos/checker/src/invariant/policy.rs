@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Action, Event, Key, OperatorReply};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 /// Stands for every chain in a policy.
 const ANY: &str = "*";
@@ -36,11 +36,11 @@ struct FirstLevels<'c> {
 }
 
 impl<'c> Check<'c> for Policies<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::Run { keys, .. } => {
@@ -124,7 +124,7 @@ impl<'c> Policies<'c> {
         };
         let in_force = policy.first_levels.iter().filter(|first_levels| {
             let until = first_levels.until.unwrap_or(usize::MAX);
-            !message.is_asked_only_after(until)
+            !message.is_first_requested_after(until)
         });
         let first_levels =
             in_force.filter_map(|first_levels| first_level(first_levels.key, watermark_key.chain));
@@ -144,7 +144,7 @@ impl<'c> Policies<'c> {
         let mut closed = policy.closed.get(&watermark_key).into_iter().flatten();
         closed
             .find(|(closed, from)| {
-                level_round <= *closed && (*from == 0 || message.is_asked_only_after(*from))
+                level_round <= *closed && (*from == 0 || message.is_first_requested_after(*from))
             })
             .map(|(closed, _)| {
                 format!("{watermark_key} is signed at {level_round}, but is closed up to {closed}")
@@ -155,7 +155,7 @@ impl<'c> Policies<'c> {
 impl<'c> Policy<'c> {
     fn close(&mut self, key: &'c Key, from: usize) {
         for watermark in &key.closed {
-            let (watermark_key, level_round) = WatermarkKey::of(watermark);
+            let (watermark_key, level_round) = WatermarkKey::split(watermark);
             self.closed
                 .entry(watermark_key)
                 .or_default()

@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Processes {
     /// The nodes with a replaced or copied disk.
-    doubled: Option<BTreeSet<u64>>,
+    duplicated_nodes: Option<BTreeSet<u64>>,
     nodes: BTreeMap<u64, ProcessState>,
 }
 
@@ -30,11 +30,11 @@ struct ProcessState {
 }
 
 impl<'c> Check<'c> for Processes {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let (node, what) = match parsed.event {
             Event::Boot { node, .. } | Event::Ended { node, .. } => (*node, ""),
@@ -45,8 +45,8 @@ impl<'c> Check<'c> for Processes {
             _ => return,
         };
         if self
-            .doubled
-            .get_or_insert_with(|| doubled(history))
+            .duplicated_nodes
+            .get_or_insert_with(|| duplicated_nodes(history))
             .contains(&node)
         {
             return;
@@ -81,7 +81,7 @@ impl<'c> Check<'c> for Processes {
 }
 
 /// Returns the nodes whose disk a fault replaced, copied or swapped.
-pub(super) fn doubled(history: &ParsedHistory<'_>) -> BTreeSet<u64> {
+pub(super) fn duplicated_nodes(history: &ParsedHistory<'_>) -> BTreeSet<u64> {
     let of_event = |event: &Event| match event {
         Event::OtherDisk { node } => vec![*node],
         Event::Fault { name, nodes, .. }

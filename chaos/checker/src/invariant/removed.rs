@@ -1,20 +1,20 @@
 //! I18: a removed node releases no signature for an entry after its removal.
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Removed;
 
 impl<'c> Check<'c> for Removed {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let Event::Released {
             node,

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::message::Content;
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, Stage};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Requested {
@@ -20,11 +20,11 @@ pub(super) struct Requested {
 }
 
 impl<'c> Check<'c> for Requested {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::BecameLeader { node, term } => {
@@ -46,16 +46,16 @@ impl<'c> Check<'c> for Requested {
             return;
         };
         let text = match (&signed.message.content, signed.stage) {
-            (Content::Unreadable(why), _) => {
+            (Content::Malformed(why), _) => {
                 format!(
                     "{} signed an invalid consensus message: {why}",
                     signed.message.key
                 )
             }
-            (Content::Consensus { .. } | Content::Other, Stage::Made | Stage::Released)
+            (Content::Consensus { .. } | Content::Other, Stage::Signed | Stage::Released)
                 if signed
                     .message
-                    .first_asked
+                    .first_request_line
                     .is_none_or(|asked| asked > parsed.line) =>
             {
                 let key = signed.message.key;
@@ -68,7 +68,7 @@ impl<'c> Check<'c> for Requested {
         }
     }
 
-    fn end(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Violations) {
         for ((term, node), at) in &self.released {
             let leads = self
                 .leaders

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct StateHashes<'c> {
@@ -15,11 +15,11 @@ pub(super) struct StateHashes<'c> {
 }
 
 impl<'c> Check<'c> for StateHashes<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         _history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let Event::StateHash { node, index, hash } = parsed.event else {
             return;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
-use crate::memberships::is_majority;
+use crate::memberships::is_quorum;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Terms {
@@ -32,11 +32,11 @@ struct Leader {
 }
 
 impl<'c> Check<'c> for Terms {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::Boot { node, .. } => {
@@ -70,7 +70,7 @@ impl Terms {
         vote: (u64, u64, u64),
         parsed: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let (node, term, candidate) = vote;
         let voters = self.voters.entry((term, candidate)).or_default();
@@ -82,7 +82,7 @@ impl Terms {
                 "node {node} votes for node {candidate} in term {term}, but voted for node {first} before"
             );
             found.add(Invariant::I6, parsed, &[line], text);
-        } else if history.disks_tell_votes && !self.durable.contains(&vote) {
+        } else if history.disks_report_votes && !self.durable.contains(&vote) {
             let text = format!(
                 "node {node} votes for node {candidate} in term {term} before the vote is durable"
             );
@@ -96,7 +96,7 @@ impl Terms {
         term: u64,
         parsed: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let start = self.starts.get(&node).copied().unwrap_or(0);
         match self.leaders.get(&term) {
@@ -127,7 +127,7 @@ impl Terms {
             .flatten()
             .filter(|voter| electors.contains(voter))
             .count();
-        if !is_majority(votes, electors) {
+        if !is_quorum(votes, electors) {
             let text = format!(
                 "node {node} leads term {term} with the votes of only {votes} of {} nodes",
                 electors.len()

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignatureId, Stage};
 use crate::result::Invariant;
 use crate::signature::{PublicKey, Signature};
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Verified<'c> {
@@ -18,15 +18,15 @@ pub(super) struct Verified<'c> {
 }
 
 impl<'c> Check<'c> for Verified<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let Some(signed) = history
             .signed_message(parsed)
-            .filter(|signed| signed.stage != Stage::Made)
+            .filter(|signed| signed.stage != Stage::Signed)
         else {
             return;
         };
@@ -40,7 +40,7 @@ impl<'c> Check<'c> for Verified<'c> {
         let public = self
             .keys
             .entry(key)
-            .or_insert_with(|| PublicKey::read(public));
+            .or_insert_with(|| PublicKey::decode(public));
         // `evidence.rs` reports invalid keys and texts that are not signatures.
         let (Some(public), Some(Signature::Bytes(signature))) = (public, history.signature(id))
         else {

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use super::processes::doubled;
-use crate::findings::Findings;
+use super::processes::duplicated_nodes;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 /// The maximum time between a vote and its report.
 const LEAVES_WITHIN_US: u64 = 5_000_000;
@@ -18,7 +18,7 @@ const LEAVES_WITHIN_US: u64 = 5_000_000;
 #[derive(Default)]
 pub(super) struct VoteTerms {
     /// The nodes with a replaced or copied disk.
-    doubled: Option<BTreeSet<u64>>,
+    duplicated_nodes: Option<BTreeSet<u64>>,
     durable: BTreeMap<u64, Highest>,
     given: BTreeMap<u64, Highest>,
 }
@@ -32,11 +32,11 @@ struct Highest {
 }
 
 impl<'c> Check<'c> for VoteTerms {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let (Event::Vote {
             node,
@@ -51,8 +51,10 @@ impl<'c> Check<'c> for VoteTerms {
         else {
             return;
         };
-        let doubled = self.doubled.get_or_insert_with(|| doubled(history));
-        if doubled.contains(node) {
+        let duplicated_nodes = self
+            .duplicated_nodes
+            .get_or_insert_with(|| duplicated_nodes(history));
+        if duplicated_nodes.contains(node) {
             return;
         }
         let this = Highest {

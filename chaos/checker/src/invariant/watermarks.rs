@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Event, HighWatermark};
 use crate::message::LevelRound;
 use crate::parsed::{ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Watermarks<'c> {
@@ -34,7 +34,7 @@ struct Seen<'c> {
 
 impl<'c> Seen<'c> {
     fn of(watermark: &'c HighWatermark, line: usize) -> (WatermarkKey<'c>, Self) {
-        let (watermark_key, level_round) = WatermarkKey::of(watermark);
+        let (watermark_key, level_round) = WatermarkKey::split(watermark);
         let digest = &watermark.digest;
         (
             watermark_key,
@@ -55,11 +55,11 @@ impl<'c> Seen<'c> {
 }
 
 impl<'c> Check<'c> for Watermarks<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         _history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::Boot { node, .. } => {
@@ -122,7 +122,7 @@ impl<'c> Node<'c> {
         node: u64,
         watermarks: &'c [HighWatermark],
         parsed: &ParsedLine<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let reported: BTreeMap<_, _> = watermarks
             .iter()

@@ -52,7 +52,7 @@ impl Baker {
     }
 
     /// Returns the enrollment, with the first level on mainnet.
-    pub(crate) fn enrolled(&self, first_level: i64, closed: Vec<HighWatermark>) -> Key {
+    pub(crate) fn enrollment(&self, first_level: i64, closed: Vec<HighWatermark>) -> Key {
         Key {
             key: self.address.clone(),
             public_key: self.public_key.clone(),
@@ -137,7 +137,7 @@ impl Message {
         message
     }
 
-    pub(crate) fn digits(&self) -> String {
+    pub(crate) fn to_hex(&self) -> String {
         hex::encode(&self.bytes)
     }
 

@@ -4,36 +4,36 @@ use checker::history::{Action, Event, Line, OperatorReply};
 use checker::{Invariant, check};
 
 use crate::baker::{Baker, Message};
-use crate::world::{NODES, World, rejected};
+use crate::builder::{HistoryBuilder, NODES, assert_violation};
 
 /// Ends a history, which must have exactly this problem.
 #[track_caller]
-fn unsound<T>(write: impl FnOnce(&mut World) -> T, text: &str) {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    write(&mut world);
-    rejected(&world.end(), Invariant::Evidence, text);
+fn unsound<T>(write: impl FnOnce(&mut HistoryBuilder) -> T, text: &str) {
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    write(&mut history);
+    assert_violation(&history.heal_and_check(), Invariant::Evidence, text);
 }
 
 #[test]
 fn a_history_without_signatures_proves_nothing() {
-    rejected(&check(&[]), Invariant::Evidence, "nothing was signed");
-    let mut world = World::new();
-    world.healed();
-    let request = world.ask(&Message::attestation(5, 1));
-    world.answered(request, 502, None);
-    world.states();
-    let result = world.result();
+    assert_violation(&check(&[]), Invariant::Evidence, "nothing was signed");
+    let mut history = HistoryBuilder::new();
+    history.healed();
+    let request = history.request(&Message::attestation(5, 1));
+    history.answered(request, 502, None);
+    history.report_states();
+    let result = history.check();
     assert_eq!(result.broken(), [Invariant::Evidence]);
     assert!(!result.is_ok());
 }
 
 #[test]
 fn the_first_line_is_the_start_of_a_run() {
-    let mut world = World::new();
-    world.heal();
-    world.lines.remove(0);
-    let found = check(&world.lines);
+    let mut history = HistoryBuilder::new();
+    history.heal();
+    history.lines.remove(0);
+    let found = check(&history.lines);
     assert!(
         found.violations[0]
             .text
@@ -43,38 +43,38 @@ fn the_first_line_is_the_start_of_a_run() {
 
 #[test]
 fn the_time_never_goes_back() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.heal();
-    let last = world.lines.len() - 1;
-    world.lines[last].at_us = 5;
-    rejected(&world.result(), Invariant::Evidence, "time goes back");
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.heal();
+    let last = history.lines.len() - 1;
+    history.lines[last].at_us = 5;
+    assert_violation(&history.check(), Invariant::Evidence, "time goes back");
 }
 
 #[test]
 fn only_nodes_of_the_run_have_events() {
-    unsound(|world| world.vote(9, 5, 1), "node 9 is not in this run");
+    unsound(|history| history.vote(9, 5, 1), "node 9 is not in this run");
 }
 
 #[test]
 fn every_request_has_at_most_one_answer() {
     let signature = Baker::tz1(1).sign(&Message::attestation(5, 1));
     unsound(
-        |world| world.answered(77, 502, None),
+        |history| history.answered(77, 502, None),
         "request 77 was answered but not sent",
     );
     unsound(
-        |world| world.answered(1, 200, Some(&signature)),
+        |history| history.answered(1, 200, Some(&signature)),
         "request 1 was answered twice",
     );
     unsound(
-        |world| {
-            let asked = world
+        |history| {
+            let asked = history
                 .lines
                 .iter()
                 .find(|line| matches!(line.event, Event::Asked { .. }));
             let event = asked.unwrap().event.clone();
-            world.say(event);
+            history.push(event);
         },
         "request 1 was sent twice",
     );
@@ -84,16 +84,16 @@ fn every_request_has_at_most_one_answer() {
 fn only_status_200_has_a_signature() {
     let signature = Baker::tz1(1).sign(&Message::attestation(5, 1));
     unsound(
-        |world| {
-            let request = world.ask(&Message::attestation(6, 1));
-            world.answered(request, 200, None);
+        |history| {
+            let request = history.request(&Message::attestation(6, 1));
+            history.answered(request, 200, None);
         },
         "has status 200 but no signature",
     );
     unsound(
-        |world| {
-            let request = world.ask(&Message::attestation(5, 1));
-            world.answered(request, 502, Some(&signature));
+        |history| {
+            let request = history.request(&Message::attestation(5, 1));
+            history.answered(request, 502, Some(&signature));
         },
         "has a signature but status 502",
     );
@@ -102,10 +102,10 @@ fn only_status_200_has_a_signature() {
 #[test]
 fn an_invalid_signature_text_is_reported() {
     unsound(
-        |world| {
+        |history| {
             let message = Message::attestation(6, 1);
-            world.ask(&message);
-            world.made(1, &message, "edsig");
+            history.request(&message);
+            history.produced(1, &message, "edsig");
         },
         "`edsig` is not a signature",
     );
@@ -116,20 +116,20 @@ fn every_answer_needs_a_release_and_a_signature() {
     let message = Message::attestation(6, 1);
     let signature = Baker::tz1(1).sign(&message);
     unsound(
-        |world| {
-            let request = world.ask(&message);
-            world.grant(&message);
-            world.made(1, &message, &signature);
-            world.answered(request, 200, Some(&signature));
+        |history| {
+            let request = history.request(&message);
+            history.grant(&message);
+            history.produced(1, &message, &signature);
+            history.answered(request, 200, Some(&signature));
         },
         "no node released",
     );
     unsound(
-        |world| {
-            let request = world.ask(&message);
-            let entry = world.grant(&message);
-            world.released(1, Some(entry), &message, &signature);
-            world.answered(request, 200, Some(&signature));
+        |history| {
+            let request = history.request(&message);
+            let entry = history.grant(&message);
+            history.released(1, Some(entry), &message, &signature);
+            history.answered(request, 200, Some(&signature));
         },
         "no signer made",
     );
@@ -143,7 +143,7 @@ fn commands_and_faults_start_before_they_end() {
         level: 3,
     };
     unsound(
-        |world| world.replied(9, OperatorReply::Committed),
+        |history| history.replied(9, OperatorReply::Committed),
         "command 9 got a reply but was not sent",
     );
     for reply in [
@@ -152,16 +152,16 @@ fn commands_and_faults_start_before_they_end() {
         OperatorReply::Unknown,
     ] {
         unsound(
-            |world| {
-                let command = world.command(raise.clone());
-                world.replied(command, OperatorReply::Drained);
-                world.replied(command, reply);
+            |history| {
+                let command = history.command(raise.clone());
+                history.replied(command, OperatorReply::Drained);
+                history.replied(command, reply);
             },
             "after Drained",
         );
     }
     unsound(
-        |world| world.say(Event::FaultEnded { fault: 3 }),
+        |history| history.push(Event::FaultEnded { fault: 3 }),
         "fault 3 ended but did not start",
     );
     let fault = |proof: &str| Event::Fault {
@@ -171,29 +171,29 @@ fn commands_and_faults_start_before_they_end() {
         proof: proof.to_owned(),
     };
     unsound(
-        |world| {
-            world.say(fault("seen"));
-            world.say(fault("seen"));
+        |history| {
+            history.push(fault("seen"));
+            history.push(fault("seen"));
         },
         "fault 3 started twice",
     );
     unsound(
-        |world| world.say(fault(" ")),
+        |history| history.push(fault(" ")),
         "nothing proves that fault 3 had an effect",
     );
 }
 
 #[test]
 fn every_healed_node_reports_its_state() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    rejected(&world.result(), Invariant::Evidence, "not healed");
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    assert_violation(&history.check(), Invariant::Evidence, "not healed");
 
-    let mut world = World::new();
-    world.heal();
-    world.lines.pop();
-    rejected(
-        &world.result(),
+    let mut history = HistoryBuilder::new();
+    history.heal();
+    history.lines.pop();
+    assert_violation(
+        &history.check(),
         Invariant::Evidence,
         "node 3 was healed but did not report",
     );
@@ -201,26 +201,26 @@ fn every_healed_node_reports_its_state() {
 
 #[test]
 fn a_new_level_is_requested_after_healing() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.healed();
-    world.states();
-    rejected(
-        &world.result(),
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.healed();
+    history.report_states();
+    assert_violation(
+        &history.check(),
         Invariant::Evidence,
         "no new level was requested",
     );
-    world.wait_us(2_000_000);
-    world.states();
-    rejected(&world.result(), Invariant::Evidence, "within the bound");
+    history.wait_us(2_000_000);
+    history.report_states();
+    assert_violation(&history.check(), Invariant::Evidence, "within the bound");
 
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.healed();
-    world.ask(&Message::attestation(6, 1));
-    world.states();
-    rejected(
-        &world.result(),
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.healed();
+    history.request(&Message::attestation(6, 1));
+    history.report_states();
+    assert_violation(
+        &history.check(),
         Invariant::Evidence,
         "ends before the bound",
     );
@@ -229,19 +229,19 @@ fn a_new_level_is_requested_after_healing() {
 #[test]
 fn every_key_needs_its_public_key() {
     let (one, other) = (Baker::tz1(1), Baker::tz1(2));
-    let mut key = one.enrolled(0, Vec::new());
+    let mut key = one.enrollment(0, Vec::new());
     key.public_key = "edpk".to_owned();
-    let world = World::with(Baker::tz1(1), vec![key.clone()]);
-    rejected(
-        &world.end(),
+    let history = HistoryBuilder::with_keys(Baker::tz1(1), vec![key.clone()]);
+    assert_violation(
+        &history.heal_and_check(),
         Invariant::Evidence,
         "`edpk` is not a public key",
     );
 
     key.public_key = other.public_key;
-    let mut world = World::with(Baker::tz1(1), vec![key]);
-    world.healed();
-    let found = world.result();
+    let mut history = HistoryBuilder::with_keys(Baker::tz1(1), vec![key]);
+    history.healed();
+    let found = history.check();
     assert!(
         found.violations[0]
             .text
@@ -251,11 +251,11 @@ fn every_key_needs_its_public_key() {
 
 #[test]
 fn at_most_100_violations_are_reported() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     for term in 2..500 {
-        world.leads(2, term);
+        history.became_leader(2, term);
     }
-    let result = world.end();
+    let result = history.heal_and_check();
     assert_eq!(result.broken(), [Invariant::I6]);
     assert_eq!(result.violations.len(), 100);
     let Line { event, .. } = &world_first(&result.violations[0].lines);
@@ -264,7 +264,7 @@ fn at_most_100_violations_are_reported() {
 
 /// Returns a line of such a history.
 fn world_first(lines: &[usize]) -> Line {
-    let mut world = World::new();
-    world.leads(2, 2);
-    world.lines[lines[0] - 1].clone()
+    let mut history = HistoryBuilder::new();
+    history.became_leader(2, 2);
+    history.lines[lines[0] - 1].clone()
 }

@@ -4,18 +4,18 @@ use checker::history::Event;
 use checker::{Figures, Gap};
 
 use crate::baker::Message;
-use crate::world::World;
+use crate::builder::HistoryBuilder;
 
 #[test]
 fn requests_are_counted_by_result() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
     for status in [409, 400, 502, 0, 500] {
-        let request = world.ask(&Message::attestation(5, 2));
-        world.answered(request, status, None);
+        let request = history.request(&Message::attestation(5, 2));
+        history.answered(request, status, None);
     }
-    world.ask(&Message::attestation(6, 1));
-    let figures = Figures::of(&world.lines);
+    history.request(&Message::attestation(6, 1));
+    let figures = Figures::from_history(&history.lines);
     let counts = [
         figures.asked,
         figures.signed,
@@ -28,62 +28,62 @@ fn requests_are_counted_by_result() {
 
 #[test]
 fn a_gap_starts_with_a_request() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.wait_us(9_000_000);
-    let failed = world.ask(&Message::attestation(6, 1));
-    let from_us = world.lines.last().unwrap().at_us;
-    world.wait_us(300_000);
-    world.answered(failed, 502, None);
-    world.wait_us(200_000);
-    world.sign(&Message::attestation(6, 1));
-    let to_us = world.lines.last().unwrap().at_us;
-    world.sign(&Message::attestation(7, 1));
-    let gap = Figures::of(&world.lines).longest_gap;
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.wait_us(9_000_000);
+    let failed = history.request(&Message::attestation(6, 1));
+    let from_us = history.lines.last().unwrap().at_us;
+    history.wait_us(300_000);
+    history.answered(failed, 502, None);
+    history.wait_us(200_000);
+    history.sign(&Message::attestation(6, 1));
+    let to_us = history.lines.last().unwrap().at_us;
+    history.sign(&Message::attestation(7, 1));
+    let gap = Figures::from_history(&history.lines).longest_gap;
     assert_eq!(gap, Gap { from_us, to_us });
-    assert_eq!(gap.us(), to_us - from_us);
+    assert_eq!(gap.duration_us(), to_us - from_us);
 }
 
 #[test]
 fn a_gap_without_end_lasts_until_the_last_line() {
-    let mut world = World::new();
-    let open = world.ask(&Message::attestation(6, 1));
-    world.sign(&Message::attestation(5, 1));
-    let from_us = world.lines.last().unwrap().at_us;
-    world.wait_us(700_000);
-    world.answered(open, 502, None);
-    let to_us = world.lines.last().unwrap().at_us;
+    let mut history = HistoryBuilder::new();
+    let open = history.request(&Message::attestation(6, 1));
+    history.sign(&Message::attestation(5, 1));
+    let from_us = history.lines.last().unwrap().at_us;
+    history.wait_us(700_000);
+    history.answered(open, 502, None);
+    let to_us = history.lines.last().unwrap().at_us;
     assert_eq!(
-        Figures::of(&world.lines).longest_gap,
+        Figures::from_history(&history.lines).longest_gap,
         Gap { from_us, to_us }
     );
 }
 
 #[test]
 fn a_fault_has_an_impact_until_a_new_request_is_signed() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let before = Message::attestation(5, 1);
-    let request = world.ask(&before);
-    world.say(Event::Fault {
+    let request = history.request(&before);
+    history.push(Event::Fault {
         fault: 1,
         name: "kill".to_owned(),
         nodes: vec![1],
         proof: "signal 9".to_owned(),
     });
-    let from_us = world.lines.last().unwrap().at_us;
+    let from_us = history.lines.last().unwrap().at_us;
     // Sent before the fault, so it does not count.
-    world.serve(request, &before);
-    world.wait_us(400_000);
-    world.sign(&Message::attestation(6, 1));
-    let signed_us = world.lines.last().unwrap().at_us;
-    world.say(Event::FaultEnded { fault: 1 });
-    let to_us = world.lines.last().unwrap().at_us;
-    let impact = Figures::of(&world.lines).faults.remove(0);
+    history.serve(request, &before);
+    history.wait_us(400_000);
+    history.sign(&Message::attestation(6, 1));
+    let signed_us = history.lines.last().unwrap().at_us;
+    history.push(Event::FaultEnded { fault: 1 });
+    let to_us = history.lines.last().unwrap().at_us;
+    let impact = Figures::from_history(&history.lines).faults.remove(0);
     assert_eq!(impact.until_signed_us, Some(signed_us - from_us));
     assert_eq!((impact.to_us, impact.after_end_us), (Some(to_us), None));
-    world.sign(&Message::attestation(7, 1));
-    let after_us = world.lines.last().unwrap().at_us;
-    let impact = Figures::of(&world.lines).faults.remove(0);
+    history.sign(&Message::attestation(7, 1));
+    let after_us = history.lines.last().unwrap().at_us;
+    let impact = Figures::from_history(&history.lines).faults.remove(0);
     assert_eq!(impact.until_signed_us, Some(signed_us - from_us));
     assert_eq!(impact.after_end_us, Some(after_us - to_us));
     assert_eq!((impact.name.as_str(), impact.nodes), ("kill", vec![1]));

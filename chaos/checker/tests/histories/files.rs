@@ -7,19 +7,19 @@ use checker::history::{Action, Entry, Event, Line, OperatorReply};
 use checker::{ReadError, read, read_file};
 
 use crate::baker::{Baker, Message};
-use crate::world::World;
+use crate::builder::HistoryBuilder;
 
 /// Returns a history with every event.
 fn every_event() -> Vec<Line> {
-    let mut world = World::of(Baker::tz3(1));
+    let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     let (node, entry) = (2, Entry { term: 1, index: 5 });
-    world.heal();
+    history.heal();
     let baker = Baker::tz1(2);
     let closed = vec![Message::attestation(3, 1).closed(&baker)];
     let key = baker.address.clone();
     let bytes = "0312".to_owned();
     let actions = [
-        Action::Enroll(baker.enrolled(3, closed)),
+        Action::Enroll(baker.enrollment(3, closed)),
         Action::Disable { key: key.clone() },
         Action::Enable { key: key.clone() },
         Action::Raise {
@@ -35,8 +35,8 @@ fn every_event() -> Vec<Line> {
         OperatorReply::Unknown,
     ];
     for (action, reply) in actions.into_iter().zip(replies) {
-        let command = world.command(action);
-        world.replied(command, reply);
+        let command = history.command(action);
+        history.replied(command, reply);
     }
     let (term, candidate) = (3, 1);
     let reason = "below_watermark".to_owned();
@@ -71,9 +71,9 @@ fn every_event() -> Vec<Line> {
         Event::FaultEnded { fault: 1 },
         Event::Decided { command: 1, entry },
     ] {
-        world.say(event);
+        history.push(event);
     }
-    world.lines
+    history.lines
 }
 
 #[test]

@@ -9,22 +9,22 @@
 )]
 
 mod baker;
+mod builder;
 mod disks;
 mod entries;
 mod evidence;
 mod figures;
 mod files;
-mod good;
+mod generated;
 mod healing;
 mod members;
 mod operators;
-mod parts;
+mod partial_signatures;
 mod policies;
 mod processes;
 mod recovered;
+mod redundant_bakers;
 mod requests;
-mod shuffled;
 mod signatures;
 mod terms;
-mod two_bakers;
-mod world;
+mod valid;

@@ -4,38 +4,38 @@ use checker::history::{Action, Event, OperatorReply};
 use checker::{CheckResult, Invariant};
 
 use crate::baker::{Baker, MAINNET, Message};
-use crate::world::{World, accepted, rejected};
+use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation};
 
-fn disable(world: &mut World) -> u64 {
-    let key = world.baker.address.clone();
-    world.command(Action::Disable { key })
+fn disable(history: &mut HistoryBuilder) -> u64 {
+    let key = history.baker.address.clone();
+    history.command(Action::Disable { key })
 }
 
-fn enable(world: &mut World) -> u64 {
-    let key = world.baker.address.clone();
-    world.command(Action::Enable { key })
+fn enable(history: &mut HistoryBuilder) -> u64 {
+    let key = history.baker.address.clone();
+    history.command(Action::Enable { key })
 }
 
-fn raise(world: &mut World, level: i64) -> u64 {
-    let (key, chain) = (world.baker.address.clone(), MAINNET.to_owned());
-    world.command(Action::Raise { key, chain, level })
+fn raise(history: &mut HistoryBuilder, level: i64) -> u64 {
+    let (key, chain) = (history.baker.address.clone(), MAINNET.to_owned());
+    history.command(Action::Raise { key, chain, level })
 }
 
 /// Enables the key again, because healing needs it.
-fn end(mut world: World) -> CheckResult {
-    let command = enable(&mut world);
-    world.replied(command, OperatorReply::Committed);
-    world.end()
+fn end(mut history: HistoryBuilder) -> CheckResult {
+    let command = enable(&mut history);
+    history.replied(command, OperatorReply::Committed);
+    history.heal_and_check()
 }
 
 #[test]
 fn requests_after_disable_are_not_signed_r25() {
-    let mut world = World::new();
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Committed);
-    world.sign(&Message::attestation(5, 1));
-    rejected(
-        &end(world),
+    let mut history = HistoryBuilder::new();
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Committed);
+    history.sign(&Message::attestation(5, 1));
+    assert_violation(
+        &end(history),
         Invariant::I10,
         "committed, and requested after",
     );
@@ -44,19 +44,19 @@ fn requests_after_disable_are_not_signed_r25() {
 #[test]
 fn earlier_requests_may_finish_until_the_key_is_drained() {
     for reply in [OperatorReply::Committed, OperatorReply::Drained] {
-        let mut world = World::new();
+        let mut history = HistoryBuilder::new();
         let message = Message::attestation(5, 1);
-        let request = world.ask(&message);
-        let entry = world.grant(&message);
-        let command = disable(&mut world);
-        world.replied(command, reply);
-        let signature = world.baker.sign(&message);
-        world.made(1, &message, &signature);
-        world.released(1, Some(entry), &message, &signature);
-        world.answered(request, 200, Some(&signature));
+        let request = history.request(&message);
+        let entry = history.grant(&message);
+        let command = disable(&mut history);
+        history.replied(command, reply);
+        let signature = history.baker.sign(&message);
+        history.produced(1, &message, &signature);
+        history.released(1, Some(entry), &message, &signature);
+        history.answered(request, 200, Some(&signature));
         match reply {
-            OperatorReply::Drained => rejected(&end(world), Invariant::I10, "drained"),
-            _ => accepted(&end(world)),
+            OperatorReply::Drained => assert_violation(&end(history), Invariant::I10, "drained"),
+            _ => assert_no_violation(&end(history)),
         }
     }
 }
@@ -64,206 +64,214 @@ fn earlier_requests_may_finish_until_the_key_is_drained() {
 #[test]
 fn no_entry_after_disable_allows_a_signature_r25() {
     for gated in [true, false] {
-        let mut world = World::new();
+        let mut history = HistoryBuilder::new();
         let message = Message::attestation(5, 1);
-        let request = world.ask(&message);
-        let command = disable(&mut world);
-        let before = gated.then(|| world.grant(&message));
-        let entry = world.record();
-        let grant = before.unwrap_or_else(|| world.grant(&message));
-        let signature = world.baker.sign(&message);
-        world.made(1, &message, &signature);
-        world.released(1, Some(grant), &message, &signature);
-        world.answered(request, 200, Some(&signature));
-        world.say(Event::Decided { command, entry });
-        world.replied(command, OperatorReply::Committed);
+        let request = history.request(&message);
+        let command = disable(&mut history);
+        let before = gated.then(|| history.grant(&message));
+        let entry = history.record();
+        let grant = before.unwrap_or_else(|| history.grant(&message));
+        let signature = history.baker.sign(&message);
+        history.produced(1, &message, &signature);
+        history.released(1, Some(grant), &message, &signature);
+        history.answered(request, 200, Some(&signature));
+        history.push(Event::Decided { command, entry });
+        history.replied(command, OperatorReply::Committed);
         if gated {
-            accepted(&end(world));
+            assert_no_violation(&end(history));
         } else {
-            rejected(&end(world), Invariant::I10, "disabled it");
+            assert_violation(&end(history), Invariant::I10, "disabled it");
         }
     }
 }
 
 #[test]
 fn drained_may_follow_committed() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    let request = world.ask(&message);
-    let entry = world.grant(&message);
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Committed);
-    world.replied(command, OperatorReply::Drained);
-    let signature = world.baker.sign(&message);
-    world.made(1, &message, &signature);
-    world.released(1, Some(entry), &message, &signature);
-    world.answered(request, 200, Some(&signature));
-    rejected(&end(world), Invariant::I10, "drained");
+    let request = history.request(&message);
+    let entry = history.grant(&message);
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Committed);
+    history.replied(command, OperatorReply::Drained);
+    let signature = history.baker.sign(&message);
+    history.produced(1, &message, &signature);
+    history.released(1, Some(entry), &message, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_violation(&end(history), Invariant::I10, "drained");
 }
 
 #[test]
 fn a_baker_may_get_an_answer_after_the_drain() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    let request = world.ask(&message);
-    let entry = world.grant(&message);
-    let signature = world.baker.sign(&message);
-    world.made(1, &message, &signature);
-    world.released(1, Some(entry), &message, &signature);
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Drained);
-    world.answered(request, 200, Some(&signature));
-    accepted(&end(world));
+    let request = history.request(&message);
+    let entry = history.grant(&message);
+    let signature = history.baker.sign(&message);
+    history.produced(1, &message, &signature);
+    history.released(1, Some(entry), &message, &signature);
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Drained);
+    history.answered(request, 200, Some(&signature));
+    assert_no_violation(&end(history));
 }
 
 #[test]
 fn an_earlier_signature_may_be_repeated_after_disable_p3() {
-    let mut world = World::of(Baker::tz3(1));
+    let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     let (out, recorded) = (Message::attestation(5, 1), Message::attestation(6, 1));
-    world.sign(&out);
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Drained);
-    world.replay(&out);
-    accepted(&end(world));
+    history.sign(&out);
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Drained);
+    history.replay(&out);
+    assert_no_violation(&end(history));
 
     // The signature is recorded, but the leader ends before it releases it.
-    let mut world = World::of(Baker::tz3(1));
-    world.ask(&recorded);
-    world.grant(&recorded);
-    let signature = world.baker.sign(&recorded);
-    world.made(1, &recorded, &signature);
-    world.record();
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Drained);
-    world.elect(2);
-    world.replay(&recorded);
-    accepted(&end(world));
+    let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
+    history.request(&recorded);
+    history.grant(&recorded);
+    let signature = history.baker.sign(&recorded);
+    history.produced(1, &recorded, &signature);
+    history.record();
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Drained);
+    history.elect(2);
+    history.replay(&recorded);
+    assert_no_violation(&end(history));
 }
 
 #[test]
 fn an_unrecorded_signature_is_not_repeated_after_disable_r25() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    world.ask(&message);
-    world.grant(&message);
-    let signature = world.baker.sign(&message);
-    world.made(1, &message, &signature);
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Committed);
-    let request = world.ask(&message);
-    let again = world.grant(&message);
-    world.released(1, Some(again), &message, &signature);
-    world.answered(request, 200, Some(&signature));
-    rejected(&end(world), Invariant::I10, "committed");
+    history.request(&message);
+    history.grant(&message);
+    let signature = history.baker.sign(&message);
+    history.produced(1, &message, &signature);
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Committed);
+    let request = history.request(&message);
+    let again = history.grant(&message);
+    history.released(1, Some(again), &message, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_violation(&end(history), Invariant::I10, "committed");
 }
 
 #[test]
 fn no_operation_is_signed_after_disable() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let mut operation = Message::attestation(5, 1);
     operation.bytes = vec![0x03, 1, 2, 3];
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Committed);
-    let request = world.ask(&operation);
-    let permit = world.record();
-    let signature = world.baker.sign(&operation);
-    world.made(1, &operation, &signature);
-    world.released(1, Some(permit), &operation, &signature);
-    world.answered(request, 200, Some(&signature));
-    rejected(&end(world), Invariant::I10, "committed");
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Committed);
+    let request = history.request(&operation);
+    let permit = history.record();
+    let signature = history.baker.sign(&operation);
+    history.produced(1, &operation, &signature);
+    history.released(1, Some(permit), &operation, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_violation(&end(history), Invariant::I10, "committed");
 }
 
 #[test]
 fn a_refused_or_unknown_disable_has_no_effect() {
     for reply in [OperatorReply::Refused, OperatorReply::Unknown] {
-        let mut world = World::new();
-        let command = disable(&mut world);
-        world.replied(command, reply);
-        world.sign(&Message::attestation(5, 1));
-        accepted(&end(world));
+        let mut history = HistoryBuilder::new();
+        let command = disable(&mut history);
+        history.replied(command, reply);
+        history.sign(&Message::attestation(5, 1));
+        assert_no_violation(&end(history));
     }
 }
 
 #[test]
 fn a_key_may_sign_after_the_command_to_enable_it() {
-    let mut world = World::new();
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Drained);
-    enable(&mut world);
-    world.sign(&Message::attestation(5, 1));
-    accepted(&world.end());
+    let mut history = HistoryBuilder::new();
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Drained);
+    enable(&mut history);
+    history.sign(&Message::attestation(5, 1));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn two_simultaneous_commands_have_no_known_order() {
-    let mut world = World::new();
-    let one = disable(&mut world);
-    let other = enable(&mut world);
-    world.replied(other, OperatorReply::Committed);
-    world.replied(one, OperatorReply::Committed);
-    world.sign(&Message::attestation(5, 1));
-    accepted(&world.end());
+    let mut history = HistoryBuilder::new();
+    let one = disable(&mut history);
+    let other = enable(&mut history);
+    history.replied(other, OperatorReply::Committed);
+    history.replied(one, OperatorReply::Committed);
+    history.sign(&Message::attestation(5, 1));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn an_unknown_enable_has_no_effect_after_a_disable() {
-    let mut world = World::new();
-    let late = enable(&mut world);
-    world.replied(late, OperatorReply::Unknown);
-    let command = disable(&mut world);
-    world.replied(command, OperatorReply::Committed);
-    world.sign(&Message::attestation(5, 1));
-    rejected(&end(world), Invariant::I10, "committed");
+    let mut history = HistoryBuilder::new();
+    let late = enable(&mut history);
+    history.replied(late, OperatorReply::Unknown);
+    let command = disable(&mut history);
+    history.replied(command, OperatorReply::Committed);
+    history.sign(&Message::attestation(5, 1));
+    assert_violation(&end(history), Invariant::I10, "committed");
 }
 
 #[test]
 fn requests_up_to_a_raised_level_are_not_signed() {
-    let mut world = World::new();
-    let command = raise(&mut world, 7);
-    world.replied(command, OperatorReply::Committed);
-    world.sign(&Message::attestation(7, 1));
-    rejected(
-        &world.end(),
+    let mut history = HistoryBuilder::new();
+    let command = raise(&mut history, 7);
+    history.replied(command, OperatorReply::Committed);
+    history.sign(&Message::attestation(7, 1));
+    assert_violation(
+        &history.heal_and_check(),
         Invariant::I10,
         "after it was raised to level 7",
     );
 
-    let mut world = World::new();
-    let command = raise(&mut world, 7);
-    world.replied(command, OperatorReply::Committed);
-    world.sign(&Message::attestation(8, 1));
-    accepted(&world.end());
+    let mut history = HistoryBuilder::new();
+    let command = raise(&mut history, 7);
+    history.replied(command, OperatorReply::Committed);
+    history.sign(&Message::attestation(8, 1));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_raise_also_ends_repeated_signatures() {
-    let mut world = World::of(Baker::tz3(1));
+    let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     let message = Message::attestation(5, 1);
-    world.sign(&message);
+    history.sign(&message);
     for level in [6, 3] {
-        let command = raise(&mut world, level);
-        world.replied(command, OperatorReply::Committed);
+        let command = raise(&mut history, level);
+        history.replied(command, OperatorReply::Committed);
     }
-    world.replay(&message);
-    rejected(&world.end(), Invariant::I10, "raised to level 6");
+    history.replay(&message);
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I10,
+        "raised to level 6",
+    );
 }
 
 #[test]
 fn earlier_grants_may_finish_until_a_raise_is_drained() {
     for reply in [OperatorReply::Committed, OperatorReply::Drained] {
-        let mut world = World::new();
+        let mut history = HistoryBuilder::new();
         let message = Message::attestation(5, 1);
-        let request = world.ask(&message);
-        let entry = world.grant(&message);
-        let command = raise(&mut world, 7);
-        world.replied(command, reply);
-        let signature = world.baker.sign(&message);
-        world.made(1, &message, &signature);
-        world.released(1, Some(entry), &message, &signature);
-        world.answered(request, 200, Some(&signature));
+        let request = history.request(&message);
+        let entry = history.grant(&message);
+        let command = raise(&mut history, 7);
+        history.replied(command, reply);
+        let signature = history.baker.sign(&message);
+        history.produced(1, &message, &signature);
+        history.released(1, Some(entry), &message, &signature);
+        history.answered(request, 200, Some(&signature));
         match reply {
-            OperatorReply::Drained => rejected(&world.end(), Invariant::I10, "raised to level 7"),
-            _ => accepted(&world.end()),
+            OperatorReply::Drained => assert_violation(
+                &history.heal_and_check(),
+                Invariant::I10,
+                "raised to level 7",
+            ),
+            _ => assert_no_violation(&history.heal_and_check()),
         }
     }
 }

@@ -4,87 +4,92 @@ use checker::Invariant;
 use checker::history::Event;
 
 use crate::baker::Message;
-use crate::world::{World, accepted, rejected, rejected_at};
+use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation, assert_violation_at};
 
-fn ended(world: &mut World, node: u64) -> usize {
-    world.say(Event::Ended { node, code: None })
+fn ended(history: &mut HistoryBuilder, node: u64) -> usize {
+    history.push(Event::Ended { node, code: None })
 }
 
-fn boot(world: &mut World, node: u64, counter: u64) -> usize {
-    world.say(Event::Boot { node, counter })
+fn boot(history: &mut HistoryBuilder, node: u64, counter: u64) -> usize {
+    history.push(Event::Boot { node, counter })
 }
 
 #[test]
 fn an_ended_node_has_no_events_until_it_restarts() {
-    let mut world = World::new();
-    let end = ended(&mut world, 2);
-    let vote = world.vote(2, 2, 3);
+    let mut history = HistoryBuilder::new();
+    let end = ended(&mut history, 2);
+    let vote = history.vote(2, 2, 3);
     let text = "node 2 votes after its process ended";
-    rejected_at(&world.end(), Invariant::Evidence, text, &[end, vote]);
+    assert_violation_at(
+        &history.heal_and_check(),
+        Invariant::Evidence,
+        text,
+        &[end, vote],
+    );
 
-    let mut world = World::new();
-    ended(&mut world, 2);
-    boot(&mut world, 2, 2);
-    world.vote(2, 2, 3);
-    accepted(&world.end());
+    let mut history = HistoryBuilder::new();
+    ended(&mut history, 2);
+    boot(&mut history, 2, 2);
+    history.vote(2, 2, 3);
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_process_may_end_before_it_reports_its_start() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     for _start in 0..3 {
-        ended(&mut world, 2);
+        ended(&mut history, 2);
     }
-    boot(&mut world, 2, 5);
-    world.elect(2);
-    world.sign(&Message::attestation(5, 1));
-    accepted(&world.end());
+    boot(&mut history, 2, 5);
+    history.elect(2);
+    history.sign(&Message::attestation(5, 1));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_copied_node_may_have_two_processes() {
-    let mut world = World::new();
-    world.say(Event::Fault {
+    let mut history = HistoryBuilder::new();
+    history.push(Event::Fault {
         fault: 1,
         name: "clone beside".to_owned(),
         nodes: vec![1],
         proof: "two processes have one key".to_owned(),
     });
-    boot(&mut world, 1, 2);
-    boot(&mut world, 1, 2);
-    ended(&mut world, 1);
-    ended(&mut world, 1);
-    ended(&mut world, 1);
-    world.sign(&Message::attestation(5, 1));
-    accepted(&world.end());
+    boot(&mut history, 1, 2);
+    boot(&mut history, 1, 2);
+    ended(&mut history, 1);
+    ended(&mut history, 1);
+    ended(&mut history, 1);
+    history.sign(&Message::attestation(5, 1));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn each_process_of_a_disk_has_a_higher_number_r11() {
     for counter in [1, 0] {
-        let mut world = World::new();
-        ended(&mut world, 2);
-        boot(&mut world, 2, counter);
-        rejected(&world.end(), Invariant::I6, "after boot 1");
+        let mut history = HistoryBuilder::new();
+        ended(&mut history, 2);
+        boot(&mut history, 2, counter);
+        assert_violation(&history.heal_and_check(), Invariant::I6, "after boot 1");
     }
 
-    let mut world = World::new();
-    ended(&mut world, 2);
-    world.say(Event::OtherDisk { node: 2 });
-    boot(&mut world, 2, 1);
-    accepted(&world.end());
+    let mut history = HistoryBuilder::new();
+    ended(&mut history, 2);
+    history.push(Event::OtherDisk { node: 2 });
+    boot(&mut history, 2, 1);
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn nodes_must_report_starts_and_watermarks() {
     let without = |is_left_out: fn(&Event) -> bool| {
-        let mut world = World::new();
-        world.heal();
-        world.lines.retain(|line| !is_left_out(&line.event));
-        world.result()
+        let mut history = HistoryBuilder::new();
+        history.heal();
+        history.lines.retain(|line| !is_left_out(&line.event));
+        history.check()
     };
     let result = without(|event| matches!(event, Event::Boot { node: 2, .. }));
-    rejected(&result, Invariant::Evidence, "node 2 is active");
+    assert_violation(&result, Invariant::Evidence, "node 2 is active");
     let result = without(|event| matches!(event, Event::Applied { .. }));
-    rejected(&result, Invariant::Evidence, "applied a watermark");
+    assert_violation(&result, Invariant::Evidence, "applied a watermark");
 }

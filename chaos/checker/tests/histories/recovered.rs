@@ -3,22 +3,26 @@
 use checker::Invariant;
 
 use crate::baker::Message;
-use crate::world::{World, accepted, rejected};
+use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation};
 
 #[test]
 fn a_new_cluster_has_its_own_log() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.recover();
-    world.sign(&Message::attestation(6, 1));
-    accepted(&world.end());
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.recover();
+    history.sign(&Message::attestation(6, 1));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_new_cluster_must_not_sign_another_message_than_the_old_one() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.recover();
-    world.sign(&Message::attestation(5, 2));
-    rejected(&world.end(), Invariant::I1, "two messages are signed");
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.recover();
+    history.sign(&Message::attestation(5, 2));
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I1,
+        "two messages are signed",
+    );
 }

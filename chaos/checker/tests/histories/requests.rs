@@ -4,23 +4,23 @@ use checker::Invariant;
 use checker::history::{Action, Event, HighWatermark};
 
 use crate::baker::{Baker, MAINNET, Message};
-use crate::world::{World, accepted, rejected, rejected_at};
+use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation, assert_violation_at};
 
 #[test]
 fn a_new_level_must_be_signed_within_the_bound() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    let healed = world.healed();
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    let healed = history.healed();
     let message = Message::attestation(6, 1);
-    let request = world.ask(&message);
-    let asked = world.lines.len();
-    world.wait_us(1_000_000);
-    let late = world.lines.len() + 1;
-    world.serve(request, &message);
-    world.states();
+    let request = history.request(&message);
+    let asked = history.lines.len();
+    history.wait_us(1_000_000);
+    let late = history.lines.len() + 1;
+    history.serve(request, &message);
+    history.report_states();
     let lines = [healed, asked, late];
-    rejected_at(
-        &world.result(),
+    assert_violation_at(
+        &history.check(),
         Invariant::I5,
         "the bound after healing",
         &lines,
@@ -29,107 +29,125 @@ fn a_new_level_must_be_signed_within_the_bound() {
 
 #[test]
 fn a_level_requested_before_healing_is_not_new() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    let before = world.ask(&message);
-    world.answered(before, 502, None);
-    world.healed();
-    world.sign(&message);
-    let fresh = world.ask(&Message::attestation(6, 1));
-    world.wait_us(1_000_000);
-    world.answered(fresh, 502, None);
-    world.states();
-    rejected(&world.result(), Invariant::I5, "no new level");
+    let before = history.request(&message);
+    history.answered(before, 502, None);
+    history.healed();
+    history.sign(&message);
+    let fresh = history.request(&Message::attestation(6, 1));
+    history.wait_us(1_000_000);
+    history.answered(fresh, 502, None);
+    history.report_states();
+    assert_violation(&history.check(), Invariant::I5, "no new level");
 }
 
 #[test]
 fn a_fault_within_the_bound_starts_a_new_bound() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    world.healed();
-    world.say(Event::Fault {
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    history.healed();
+    history.push(Event::Fault {
         fault: 1,
         name: "kill".to_owned(),
         nodes: vec![1],
         proof: "exit by signal 9".to_owned(),
     });
-    world.wait_us(5_000_000);
-    world.say(Event::FaultEnded { fault: 1 });
-    accepted(&world.end());
+    history.wait_us(5_000_000);
+    history.push(Event::FaultEnded { fault: 1 });
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn only_requested_messages_are_signed() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    world.grant(&message);
-    let signature = world.baker.sign(&message);
-    let made = world.made(1, &message, &signature);
-    rejected_at(&world.end(), Invariant::I13, "no baker requested", &[made]);
+    history.grant(&message);
+    let signature = history.baker.sign(&message);
+    let made = history.produced(1, &message, &signature);
+    assert_violation_at(
+        &history.heal_and_check(),
+        Invariant::I13,
+        "no baker requested",
+        &[made],
+    );
 }
 
 #[test]
 fn only_requested_operations_are_signed() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let mut operation = Message::attestation(5, 1);
     operation.bytes = vec![0x03, 1, 2, 3];
-    let signature = world.baker.sign(&operation);
-    let made = world.made(1, &operation, &signature);
-    let permit = world.record();
-    world.released(1, Some(permit), &operation, &signature);
-    rejected_at(&world.end(), Invariant::I13, "no baker requested", &[made]);
+    let signature = history.baker.sign(&operation);
+    let made = history.produced(1, &operation, &signature);
+    let permit = history.record();
+    history.released(1, Some(permit), &operation, &signature);
+    assert_violation_at(
+        &history.heal_and_check(),
+        Invariant::I13,
+        "no baker requested",
+        &[made],
+    );
 }
 
 #[test]
 fn a_message_must_be_requested_before_it_is_signed() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    let entry = world.grant(&message);
-    let signature = world.baker.sign(&message);
-    world.made(1, &message, &signature);
-    let request = world.ask(&message);
-    world.released(1, Some(entry), &message, &signature);
-    world.answered(request, 200, Some(&signature));
-    rejected(&world.end(), Invariant::I13, "no baker requested");
+    let entry = history.grant(&message);
+    let signature = history.baker.sign(&message);
+    history.produced(1, &message, &signature);
+    let request = history.request(&message);
+    history.released(1, Some(entry), &message, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I13,
+        "no baker requested",
+    );
 }
 
 #[test]
 fn an_invalid_message_is_not_signed_r35() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let mut message = Message::attestation(5, 1);
     message.bytes.push(0);
-    let request = world.ask(&message);
-    let permit = world.record();
-    let signature = world.baker.sign(&message);
-    world.made(1, &message, &signature);
-    world.released(1, Some(permit), &message, &signature);
-    world.answered(request, 200, Some(&signature));
-    rejected(&world.end(), Invariant::I13, "additional bytes");
+    let request = history.request(&message);
+    let permit = history.record();
+    let signature = history.baker.sign(&message);
+    history.produced(1, &message, &signature);
+    history.released(1, Some(permit), &message, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I13,
+        "additional bytes",
+    );
 }
 
 #[test]
 fn an_invalid_message_may_be_requested_and_refused() {
-    let mut world = World::new();
-    let key = world.baker.address.clone();
+    let mut history = HistoryBuilder::new();
+    let key = history.baker.address.clone();
     for bytes in ["", "13", "zz"] {
-        let request = world.ask_for(key.clone(), bytes.to_owned());
-        world.answered(request, 400, None);
+        let request = history.request_raw(key.clone(), bytes.to_owned());
+        history.answered(request, 400, None);
     }
-    accepted(&world.end());
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_follower_releases_nothing_r20() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    let request = world.ask(&message);
-    let entry = world.grant(&message);
-    let signature = world.baker.sign(&message);
-    world.made(2, &message, &signature);
-    let released = world.released(2, Some(entry), &message, &signature);
-    world.answered(request, 200, Some(&signature));
-    rejected_at(
-        &world.end(),
+    let request = history.request(&message);
+    let entry = history.grant(&message);
+    let signature = history.baker.sign(&message);
+    history.produced(2, &message, &signature);
+    let released = history.released(2, Some(entry), &message, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_violation_at(
+        &history.heal_and_check(),
         Invariant::I13,
         "was not its leader",
         &[released],
@@ -138,70 +156,79 @@ fn a_follower_releases_nothing_r20() {
 
 #[test]
 fn a_former_leader_may_finish_its_own_grants() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
-    let request = world.ask(&message);
-    let entry = world.grant(&message);
-    world.elect(2);
-    world.sign(&Message::attestation(6, 1));
-    let signature = world.baker.sign(&message);
-    world.made(1, &message, &signature);
-    world.released(1, Some(entry), &message, &signature);
-    world.answered(request, 200, Some(&signature));
-    accepted(&world.end());
+    let request = history.request(&message);
+    let entry = history.grant(&message);
+    history.elect(2);
+    history.sign(&Message::attestation(6, 1));
+    let signature = history.baker.sign(&message);
+    history.produced(1, &message, &signature);
+    history.released(1, Some(entry), &message, &signature);
+    history.answered(request, 200, Some(&signature));
+    assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_refusal_without_a_reason_is_a_violation_p4() {
-    let mut world = World::new();
-    world.sign(&Message::attestation(5, 1));
-    let request = world.ask(&Message::attestation(6, 1));
-    let asked = world.lines.len();
-    let refused = world.answered(request, 409, None);
+    let mut history = HistoryBuilder::new();
+    history.sign(&Message::attestation(5, 1));
+    let request = history.request(&Message::attestation(6, 1));
+    let asked = history.lines.len();
+    let refused = history.answered(request, 409, None);
     let text = "without an equal or higher request";
-    rejected_at(&world.end(), Invariant::I14, text, &[asked, refused]);
+    assert_violation_at(
+        &history.heal_and_check(),
+        Invariant::I14,
+        text,
+        &[asked, refused],
+    );
 }
 
 #[test]
 fn an_equal_or_higher_request_explains_a_refusal() {
     for other in [Message::attestation(5, 2), Message::attestation(6, 1)] {
-        let mut world = World::new();
-        world.ask(&other);
-        let request = world.ask(&Message::attestation(5, 1));
-        world.answered(request, 409, None);
-        accepted(&world.end());
+        let mut history = HistoryBuilder::new();
+        history.request(&other);
+        let request = history.request(&Message::attestation(5, 1));
+        history.answered(request, 409, None);
+        assert_no_violation(&history.heal_and_check());
     }
     // The same message, or another kind, is no reason.
     for other in [Message::attestation(5, 1), Message::preattestation(6, 1)] {
-        let mut world = World::new();
-        world.ask(&other);
-        let request = world.ask(&Message::attestation(5, 1));
-        world.answered(request, 409, None);
-        rejected(&world.end(), Invariant::I14, "refused at level 5");
+        let mut history = HistoryBuilder::new();
+        history.request(&other);
+        let request = history.request(&Message::attestation(5, 1));
+        history.answered(request, 409, None);
+        assert_violation(
+            &history.heal_and_check(),
+            Invariant::I14,
+            "refused at level 5",
+        );
     }
 }
 
 #[test]
 fn a_command_or_the_policy_explains_a_refusal() {
-    let mut world = World::new();
-    let key = world.baker.address.clone();
-    world.command(Action::Raise {
+    let mut history = HistoryBuilder::new();
+    let key = history.baker.address.clone();
+    history.command(Action::Raise {
         key,
         chain: MAINNET.to_owned(),
         level: 9,
     });
-    let request = world.ask(&Message::attestation(5, 1));
-    world.answered(request, 409, None);
-    accepted(&world.end());
+    let request = history.request(&Message::attestation(5, 1));
+    history.answered(request, 409, None);
+    assert_no_violation(&history.heal_and_check());
 
     let refused = |first_level, closed: fn(&Baker) -> Vec<HighWatermark>, level| {
         let baker = Baker::tz1(1);
-        let key = baker.enrolled(first_level, closed(&baker));
-        let mut world = World::with(baker, vec![key]);
-        world.sign(&Message::attestation(20, 1));
-        let request = world.ask(&Message::preattestation(level, 1));
-        world.answered(request, 409, None);
-        world.end().broken()
+        let key = baker.enrollment(first_level, closed(&baker));
+        let mut history = HistoryBuilder::with_keys(baker, vec![key]);
+        history.sign(&Message::attestation(20, 1));
+        let request = history.request(&Message::preattestation(level, 1));
+        history.answered(request, 409, None);
+        history.heal_and_check().broken()
     };
     let none = |_: &Baker| Vec::new();
     let closed = |baker: &Baker| vec![Message::preattestation(9, 1).closed(baker)];
@@ -219,12 +246,12 @@ fn a_command_or_the_policy_explains_a_refusal() {
 #[test]
 fn the_limit_for_jumps_starts_at_the_first_level_signed() {
     let refused = |level| {
-        let mut world = World::new();
-        world.sign(&Message::attestation(20, 1));
-        world.sign(&Message::attestation(900, 1));
-        let request = world.ask(&Message::attestation(level, 1));
-        world.answered(request, 409, None);
-        world.end().broken()
+        let mut history = HistoryBuilder::new();
+        history.sign(&Message::attestation(20, 1));
+        history.sign(&Message::attestation(900, 1));
+        let request = history.request(&Message::attestation(level, 1));
+        history.answered(request, 409, None);
+        history.heal_and_check().broken()
     };
     assert!(refused(1_021).is_empty());
     assert_eq!(refused(1_020), [Invariant::I14]);
@@ -234,14 +261,14 @@ fn the_limit_for_jumps_starts_at_the_first_level_signed() {
 #[test]
 fn the_limit_for_jumps_may_start_at_an_unreleased_watermark() {
     let refused = |level| {
-        let mut world = World::new();
-        world.sign(&Message::attestation(20, 1));
+        let mut history = HistoryBuilder::new();
+        history.sign(&Message::attestation(20, 1));
         let lost = Message::preattestation(20, 1);
-        world.ask(&lost);
-        world.grant(&lost);
-        let request = world.ask(&Message::preattestation(level, 1));
-        world.answered(request, 409, None);
-        world.end().broken()
+        history.request(&lost);
+        history.grant(&lost);
+        let request = history.request(&Message::preattestation(level, 1));
+        history.answered(request, 409, None);
+        history.heal_and_check().broken()
     };
     assert!(refused(1_021).is_empty());
     assert_eq!(refused(1_020), [Invariant::I14]);
@@ -249,17 +276,21 @@ fn the_limit_for_jumps_may_start_at_an_unreleased_watermark() {
 
 #[test]
 fn an_enrolled_key_is_never_unknown_p5() {
-    let mut world = World::new();
-    let request = world.ask(&Message::attestation(5, 1));
-    world.answered(request, 404, None);
-    rejected(&world.end(), Invariant::I14, "is reported as unknown");
+    let mut history = HistoryBuilder::new();
+    let request = history.request(&Message::attestation(5, 1));
+    history.answered(request, 404, None);
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I14,
+        "is reported as unknown",
+    );
 }
 
 #[test]
 fn a_key_without_enrollment_is_unknown() {
-    let mut world = World::new();
+    let mut history = HistoryBuilder::new();
     let key = Baker::tz1(2).address;
-    let request = world.ask_for(key, Message::attestation(5, 1).digits());
-    world.answered(request, 404, None);
-    accepted(&world.end());
+    let request = history.request_raw(key, Message::attestation(5, 1).to_hex());
+    history.answered(request, 404, None);
+    assert_no_violation(&history.heal_and_check());
 }

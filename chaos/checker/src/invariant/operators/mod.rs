@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Action, Event, OperatorReply, SignatureMode};
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignedMessage, Stage};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 mod level;
 
@@ -57,11 +57,11 @@ struct Raised {
 }
 
 impl<'c> Check<'c> for Operators<'c> {
-    fn see(
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::OperatorAsked { command, action } => {
@@ -81,7 +81,7 @@ impl<'c> Check<'c> for Operators<'c> {
             _ => {}
         }
         if let Some(signed) = history.signed_message(parsed) {
-            if signed.stage != Stage::Made {
+            if signed.stage != Stage::Signed {
                 self.released(parsed, signed, history, found);
                 self.released.entry(signed.id).or_insert(parsed.line);
             }
@@ -143,13 +143,13 @@ impl<'c> Operators<'c> {
         parsed: &ParsedLine<'_>,
         signed: SignedMessage<'c>,
         history: &ParsedHistory<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         // The history does not show which request this answers, so assume the first one. A baker
         // may read an answer late, so only the node's release must come before `drained`.
         let (asked, left) = match signed.stage {
             Stage::Answered => (parsed.asked, 0),
-            Stage::Made | Stage::Released => (signed.message.first_asked, parsed.line),
+            Stage::Signed | Stage::Released => (signed.message.first_request_line, parsed.line),
         };
         let Some(asked) = asked.filter(|_| !self.reported.contains(&signed.id)) else {
             return;

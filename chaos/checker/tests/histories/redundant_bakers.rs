@@ -4,7 +4,7 @@ use checker::history::{Event, Kind};
 use checker::{CheckResult, Invariant};
 
 use crate::baker::Message;
-use crate::world::{World, accepted, rejected};
+use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation};
 
 fn preattestation(round: i32, choice: u8) -> Message {
     let mut message = Message::attestation_at(5, round, choice);
@@ -14,19 +14,19 @@ fn preattestation(round: i32, choice: u8) -> Message {
 
 /// Each step has a client, its request, and whether that is signed.
 fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
-    let mut world = World::new();
-    world.say(Event::Bakers {
-        key: world.baker.address.clone(),
+    let mut history = HistoryBuilder::new();
+    history.push(Event::Bakers {
+        key: history.baker.address.clone(),
     });
     for &(client, message, is_signed) in steps {
-        world.client = client;
-        let request = world.ask(message);
+        history.client = client;
+        let request = history.request(message);
         match is_signed {
-            true => world.serve(request, message),
-            false => drop(world.answered(request, 409, None)),
+            true => history.serve(request, message),
+            false => drop(history.answered(request, 409, None)),
         }
     }
-    world.end()
+    history.heal_and_check()
 }
 
 #[test]
@@ -36,13 +36,13 @@ fn a_later_round_needs_the_consent_of_a_locked_baker() {
         &preattestation(1, 2),
         &preattestation(1, 3),
     );
-    accepted(&run(&[
+    assert_no_violation(&run(&[
         (1, attestation, true),
         (2, attestation, true),
         (1, later, false),
         (2, later, true),
     ]));
-    accepted(&run(&[(2, later, true), (1, attestation, false)]));
+    assert_no_violation(&run(&[(2, later, true), (1, attestation, false)]));
     for steps in [
         &[(1, attestation, true), (2, later, true)][..],
         &[(2, later, true), (1, attestation, true)],
@@ -54,7 +54,7 @@ fn a_later_round_needs_the_consent_of_a_locked_baker() {
         ],
         &[(1, attestation, true), (2, later, true), (1, later, true)],
     ] {
-        rejected(
+        assert_violation(
             &run(steps),
             Invariant::I25,
             "without the consent of baker 1",
@@ -66,7 +66,7 @@ fn a_later_round_needs_the_consent_of_a_locked_baker() {
 fn only_another_baker_without_consent_justifies_a_refusal() {
     let attestation = &Message::attestation(5, 1);
     let later = &preattestation(1, 2);
-    accepted(&run(&[
+    assert_no_violation(&run(&[
         (1, attestation, true),
         (2, later, false),
         (2, later, false),
@@ -86,7 +86,7 @@ fn only_another_baker_without_consent_justifies_a_refusal() {
         // The preattestation is already signed.
         &[(1, attestation, true), (1, later, true), (2, later, false)],
     ] {
-        rejected(
+        assert_violation(
             &run(steps),
             Invariant::I14,
             "without an equal or higher request",
@@ -101,7 +101,7 @@ fn the_first_proposal_of_a_level_waits_for_nobody() {
             (1, &Message::attestation(level, 1), true),
             (2, &preattestation(round, 1), false),
         ]);
-        rejected(
+        assert_violation(
             &result,
             Invariant::I14,
             "without an equal or higher request",

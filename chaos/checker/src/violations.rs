@@ -9,12 +9,12 @@ use crate::result::{Invariant, Violation};
 const LISTED_MAX: usize = 100;
 
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct Violations {
     found: Vec<Violation>,
     counts: BTreeMap<Invariant, usize>,
 }
 
-impl Findings {
+impl Violations {
     /// Adds a violation at a line, which also concerns `earlier` lines.
     pub(crate) fn add(
         &mut self,
@@ -50,7 +50,7 @@ impl Findings {
     }
 
     /// Returns all violations, sorted by line.
-    pub(crate) fn in_order(mut self) -> Vec<Violation> {
+    pub(crate) fn into_sorted(mut self) -> Vec<Violation> {
         self.found.sort_by_key(|found| found.lines.last().copied());
         self.found
     }

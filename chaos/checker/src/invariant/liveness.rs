@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
-use crate::memberships::is_majority;
+use crate::memberships::is_quorum;
 use crate::message::LevelRound;
 use crate::parsed::{ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Recovery<'c> {
+pub(super) struct Liveness<'c> {
     /// The highest requested level and round.
     asked: BTreeMap<WatermarkKey<'c>, LevelRound>,
     deadline: Option<Deadline<'c>>,
@@ -41,12 +41,12 @@ impl Deadline<'_> {
     }
 }
 
-impl<'c> Check<'c> for Recovery<'c> {
-    fn see(
+impl<'c> Check<'c> for Liveness<'c> {
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         if let Some(deadline) = self
             .deadline
@@ -62,9 +62,9 @@ impl<'c> Check<'c> for Recovery<'c> {
                 self.healed = Some(parsed.line);
                 self.broken_again = None;
                 let whole: BTreeSet<u64> = nodes.iter().copied().collect();
-                let voters = history.memberships.last_voters();
+                let voters = history.memberships.final_voters();
                 let healed = whole.iter().filter(|node| voters.contains(node)).count();
-                if !is_majority(healed, voters) {
+                if !is_quorum(healed, voters) {
                     let text = format!(
                         "only {healed} of {} nodes were healed, which is no majority",
                         voters.len()
@@ -107,7 +107,7 @@ impl<'c> Check<'c> for Recovery<'c> {
         }
     }
 
-    fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
         if let (Some((healed, fault)), Some(last)) = (self.broken_again, history.lines.last()) {
             let text = "a fault started after healing, and the run was not healed again".to_owned();
             found.add(Invariant::Evidence, last, &[healed, fault], text);
@@ -123,7 +123,7 @@ impl<'c> Check<'c> for Recovery<'c> {
     }
 }
 
-fn broken(deadline: &Deadline<'_>, parsed: &ParsedLine<'_>, found: &mut Findings) {
+fn broken(deadline: &Deadline<'_>, parsed: &ParsedLine<'_>, found: &mut Violations) {
     match deadline.first {
         Some(first) => {
             let text = format!(

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Reported {
+pub(super) struct Completeness {
     /// The first release of a consensus message.
     released: Option<usize>,
     has_applied: bool,
@@ -18,12 +18,12 @@ pub(super) struct Reported {
     started: BTreeMap<u64, bool>,
 }
 
-impl<'c> Check<'c> for Reported {
-    fn see(
+impl<'c> Check<'c> for Completeness {
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        _found: &mut Findings,
+        _found: &mut Violations,
     ) {
         match parsed.event {
             Event::Boot { node, .. } => {
@@ -44,7 +44,7 @@ impl<'c> Check<'c> for Reported {
         }
     }
 
-    fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
         let Some(last) = history.lines.last() else {
             return;
         };

@@ -13,10 +13,10 @@ use crate::baker::{Baker, Message};
 pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 
 /// The level that is signed at the end of every run.
-pub(crate) const FRESH: i32 = 1_000_000;
+pub(crate) const FINAL_LEVEL: i32 = 1_000_000;
 
 /// A history. Node 1 is the leader of term 1.
-pub(crate) struct World {
+pub(crate) struct HistoryBuilder {
     pub(crate) lines: Vec<Line>,
     pub(crate) baker: Baker,
     at_us: u64,
@@ -30,21 +30,21 @@ pub(crate) struct World {
     watermarks: BTreeMap<u64, BTreeMap<(String, Kind), HighWatermark>>,
 }
 
-impl World {
+impl HistoryBuilder {
     /// Starts a run with a tz1 key.
     pub(crate) fn new() -> Self {
-        Self::of(Baker::tz1(1))
+        Self::for_baker(Baker::tz1(1))
     }
 
     /// Starts a run with the key of `baker`.
-    pub(crate) fn of(baker: Baker) -> Self {
-        let key = baker.enrolled(0, Vec::new());
-        Self::with(baker, vec![key])
+    pub(crate) fn for_baker(baker: Baker) -> Self {
+        let key = baker.enrollment(0, Vec::new());
+        Self::with_keys(baker, vec![key])
     }
 
     /// Starts a run with these keys.
-    pub(crate) fn with(baker: Baker, keys: Vec<Key>) -> Self {
-        let mut world = Self {
+    pub(crate) fn with_keys(baker: Baker, keys: Vec<Key>) -> Self {
+        let mut history = Self {
             lines: Vec::new(),
             baker,
             at_us: 1_000,
@@ -56,19 +56,19 @@ impl World {
             leader: 1,
             watermarks: BTreeMap::new(),
         };
-        world.bootstrap(keys);
-        world
+        history.bootstrap(keys);
+        history
     }
 
     fn bootstrap(&mut self, keys: Vec<Key>) {
-        self.say(Event::Run {
+        self.push(Event::Run {
             scenario: "by hand".to_owned(),
             seed: Some(7),
             nodes: NODES.to_vec(),
             keys,
         });
         for node in NODES {
-            self.say(Event::Boot { node, counter: 1 });
+            self.push(Event::Boot { node, counter: 1 });
         }
         self.elect(1);
     }
@@ -78,11 +78,11 @@ impl World {
         self.heal();
         (self.index, self.term) = (10, 0);
         self.watermarks.clear();
-        self.bootstrap(vec![self.baker.enrolled(0, Vec::new())]);
+        self.bootstrap(vec![self.baker.enrollment(0, Vec::new())]);
     }
 
     /// Adds an event. Returns its line number.
-    pub(crate) fn say(&mut self, event: Event) -> usize {
+    pub(crate) fn push(&mut self, event: Event) -> usize {
         self.at_us += 10;
         let at_us = self.at_us;
         self.lines.push(Line { at_us, event });
@@ -101,31 +101,31 @@ impl World {
         for node in [leader, other] {
             self.vote(node, self.term, leader);
         }
-        self.leads(leader, self.term);
+        self.became_leader(leader, self.term);
     }
 
     pub(crate) fn vote(&mut self, node: u64, term: u64, candidate: u64) -> usize {
-        self.say(Event::Vote {
+        self.push(Event::Vote {
             node,
             term,
             candidate,
         })
     }
 
-    pub(crate) fn leads(&mut self, node: u64, term: u64) -> usize {
-        self.say(Event::BecameLeader { node, term })
+    pub(crate) fn became_leader(&mut self, node: u64, term: u64) -> usize {
+        self.push(Event::BecameLeader { node, term })
     }
 
     /// Sends a request to node 1.
-    pub(crate) fn ask(&mut self, message: &Message) -> u64 {
-        let (key, bytes) = (self.baker.address.clone(), message.digits());
-        self.ask_for(key, bytes)
+    pub(crate) fn request(&mut self, message: &Message) -> u64 {
+        let (key, bytes) = (self.baker.address.clone(), message.to_hex());
+        self.request_raw(key, bytes)
     }
 
-    pub(crate) fn ask_for(&mut self, key: String, bytes: String) -> u64 {
+    pub(crate) fn request_raw(&mut self, key: String, bytes: String) -> u64 {
         self.requests += 1;
         let request = self.requests;
-        self.say(Event::Asked {
+        self.push(Event::Asked {
             request,
             client: self.client,
             node: 1,
@@ -149,7 +149,7 @@ impl World {
         entry: Entry,
         watermark: Option<HighWatermark>,
     ) -> usize {
-        self.say(Event::Durable {
+        self.push(Event::Durable {
             node,
             entry,
             watermark,
@@ -159,18 +159,18 @@ impl World {
     pub(crate) fn applied(&mut self, node: u64, entry: Entry, watermark: HighWatermark) -> usize {
         let watermarks = self.watermarks.entry(node).or_default();
         watermarks.insert((watermark.key.clone(), watermark.kind), watermark.clone());
-        self.say(Event::Applied {
+        self.push(Event::Applied {
             node,
             entry,
             watermark,
         })
     }
 
-    pub(crate) fn made(&mut self, node: u64, message: &Message, signature: &str) -> usize {
-        self.say(Event::Signed {
+    pub(crate) fn produced(&mut self, node: u64, message: &Message, signature: &str) -> usize {
+        self.push(Event::Signed {
             node,
             key: self.baker.address.clone(),
-            bytes: message.digits(),
+            bytes: message.to_hex(),
             signature: signature.to_owned(),
         })
     }
@@ -182,17 +182,17 @@ impl World {
         message: &Message,
         signature: &str,
     ) -> usize {
-        self.say(Event::Released {
+        self.push(Event::Released {
             node,
             entry,
             key: self.baker.address.clone(),
-            bytes: message.digits(),
+            bytes: message.to_hex(),
             signature: signature.to_owned(),
         })
     }
 
     pub(crate) fn answered(&mut self, request: u64, status: u16, signature: Option<&str>) -> usize {
-        self.say(Event::Answered {
+        self.push(Event::Answered {
             request,
             status,
             signature: signature.map(str::to_owned),
@@ -219,7 +219,7 @@ impl World {
     }
 
     /// Grants a message again, which changes no watermark.
-    pub(crate) fn take_again(&mut self, message: &Message, nodes: &[u64]) {
+    pub(crate) fn grant_again(&mut self, message: &Message, nodes: &[u64]) {
         let entry = self.next_entry();
         for node in nodes {
             self.durable(*node, entry, Some(message.watermark(&self.baker)));
@@ -237,7 +237,7 @@ impl World {
 
     /// Requests and signs a message. Returns the request.
     pub(crate) fn sign(&mut self, message: &Message) -> u64 {
-        let request = self.ask(message);
+        let request = self.request(message);
         self.serve(request, message);
         request
     }
@@ -247,7 +247,7 @@ impl World {
         let signature = self.baker.sign(message);
         let leader = self.leader;
         let mut entry = self.grant(message);
-        self.made(leader, message, &signature);
+        self.produced(leader, message, &signature);
         if self.baker.signatures == SignatureMode::Recorded {
             entry = self.record();
         }
@@ -257,8 +257,8 @@ impl World {
 
     /// Requests a signed message again, which returns the recorded signature.
     pub(crate) fn replay(&mut self, message: &Message) -> u64 {
-        let request = self.ask(message);
-        self.take_again(message, &NODES);
+        let request = self.request(message);
+        self.grant_again(message, &NODES);
         let signature = self.baker.sign(message);
         self.released(self.leader, None, message, &signature);
         self.answered(request, 200, Some(&signature));
@@ -268,30 +268,34 @@ impl World {
     pub(crate) fn command(&mut self, action: Action) -> u64 {
         self.commands += 1;
         let command = self.commands;
-        self.say(Event::OperatorAsked { command, action });
+        self.push(Event::OperatorAsked { command, action });
         command
     }
 
     pub(crate) fn replied(&mut self, command: u64, reply: OperatorReply) -> usize {
-        self.say(Event::OperatorReplied { command, reply })
+        self.push(Event::OperatorReplied { command, reply })
     }
 
     /// Ends all faults. A new level must be signed within a second.
     pub(crate) fn healed(&mut self) -> usize {
-        self.say(Event::Healed {
+        self.push(Event::Healed {
             bound_us: 1_000_000,
             nodes: NODES.to_vec(),
         })
     }
 
     /// Reports the state of all nodes.
-    pub(crate) fn states(&mut self) {
+    pub(crate) fn report_states(&mut self) {
         for node in NODES {
-            self.state(node, |_| true);
+            self.report_state(node, |_| true);
         }
     }
 
-    pub(crate) fn state(&mut self, node: u64, keep: impl Fn(&HighWatermark) -> bool) -> usize {
+    pub(crate) fn report_state(
+        &mut self,
+        node: u64,
+        keep: impl Fn(&HighWatermark) -> bool,
+    ) -> usize {
         let watermarks = self
             .watermarks
             .get(&node)
@@ -300,36 +304,36 @@ impl World {
             .into_values()
             .filter(keep)
             .collect();
-        self.say(Event::State { node, watermarks })
+        self.push(Event::State { node, watermarks })
     }
 
     /// Ends a run: heals it, signs a new level and reports the states.
     pub(crate) fn heal(&mut self) {
         self.healed();
-        self.sign(&Message::attestation(FRESH, 0));
-        self.states();
+        self.sign(&Message::attestation(FINAL_LEVEL, 0));
+        self.report_states();
     }
 
-    pub(crate) fn result(&self) -> CheckResult {
+    pub(crate) fn check(&self) -> CheckResult {
         check(&self.lines)
     }
 
     /// Ends the run and checks it.
-    pub(crate) fn end(mut self) -> CheckResult {
+    pub(crate) fn heal_and_check(mut self) -> CheckResult {
         self.heal();
-        self.result()
+        self.check()
     }
 }
 
 /// Expects no violation.
 #[track_caller]
-pub(crate) fn accepted(result: &CheckResult) {
+pub(crate) fn assert_no_violation(result: &CheckResult) {
     assert!(result.is_ok(), "{:#?}", result.violations);
 }
 
 /// Expects exactly one violation.
 #[track_caller]
-pub(crate) fn rejected(result: &CheckResult, invariant: Invariant, text: &str) {
+pub(crate) fn assert_violation(result: &CheckResult, invariant: Invariant, text: &str) {
     let found = &result.violations;
     assert_eq!(found.len(), 1, "{found:#?}");
     assert_eq!(found[0].invariant, invariant, "{found:#?}");
@@ -338,8 +342,13 @@ pub(crate) fn rejected(result: &CheckResult, invariant: Invariant, text: &str) {
 
 /// Expects exactly one violation, with these lines.
 #[track_caller]
-pub(crate) fn rejected_at(result: &CheckResult, invariant: Invariant, text: &str, lines: &[usize]) {
-    rejected(result, invariant, text);
+pub(crate) fn assert_violation_at(
+    result: &CheckResult,
+    invariant: Invariant,
+    text: &str,
+    lines: &[usize],
+) {
+    assert_violation(result, invariant, text);
     assert_eq!(
         result.violations[0].lines, lines,
         "{:#?}",

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Event, Kind};
 use crate::message::LevelRound;
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Bakers<'c> {
+pub(super) struct RedundantBakers<'c> {
     keys: BTreeSet<&'c str>,
     /// The client of each request.
     clients: BTreeMap<u64, u64>,
@@ -31,12 +31,12 @@ struct Votes<'c> {
     preattestations: BTreeMap<i64, (ParsedLine<'c>, BTreeSet<u64>)>,
 }
 
-impl<'c> Check<'c> for Bakers<'c> {
-    fn see(
+impl<'c> Check<'c> for RedundantBakers<'c> {
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         if let Event::Bakers { key } = parsed.event {
             self.keys.insert(key);
@@ -124,7 +124,7 @@ impl<'c> Check<'c> for Bakers<'c> {
     }
 
     /// Only now, because the attestation may come after the preattestation.
-    fn end(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Violations) {
         for ((key, _, level), votes) in &self.votes {
             for ((client, round), line) in &votes.attestations {
                 for (later, (parsed, askers)) in &votes.preattestations {

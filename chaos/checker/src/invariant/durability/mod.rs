@@ -11,12 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Entry, Event, HighWatermark, SignatureMode};
-use crate::memberships::is_majority;
+use crate::memberships::is_quorum;
 use crate::message::LevelRound;
 use crate::parsed::{Message, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 mod disk;
 mod replayed;
@@ -25,7 +25,7 @@ use disk::{Disk, Known, Needed};
 use replayed::Replays;
 
 #[derive(Default)]
-pub(super) struct Durable<'c> {
+pub(super) struct Durability<'c> {
     disks: BTreeMap<u64, Disk<'c>>,
     known: Known<'c>,
     replays: Replays,
@@ -36,12 +36,12 @@ pub(super) struct Durable<'c> {
 /// The high watermark of a message, with the digest of the message.
 type Advanced<'c> = (WatermarkKey<'c>, LevelRound, &'c str);
 
-impl<'c> Check<'c> for Durable<'c> {
-    fn see(
+impl<'c> Check<'c> for Durability<'c> {
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::Durable {
@@ -82,14 +82,14 @@ impl<'c> Check<'c> for Durable<'c> {
     }
 }
 
-impl<'c> Durable<'c> {
+impl<'c> Durability<'c> {
     fn released(
         &self,
         parsed: &ParsedLine<'_>,
         entry: Entry,
         message: &'c Message<'c>,
         history: &ParsedHistory<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let advance = advance_to(message);
         let needed = match (advance, history.signature_mode(message.key)) {
@@ -110,7 +110,7 @@ impl<'c> Durable<'c> {
         node: u64,
         message: &'c Message<'c>,
         history: &ParsedHistory<'_>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let advance = advance_to(message);
         let records = history.signature_mode(message.key) != Some(SignatureMode::Deterministic);
@@ -167,7 +167,7 @@ struct Stored<'h> {
 
 impl Stored<'_> {
     const fn is_enough(&self) -> bool {
-        is_majority(self.disks, self.voters)
+        is_quorum(self.disks, self.voters)
     }
 }
 
@@ -178,11 +178,11 @@ fn few(
     parsed: &ParsedLine<'_>,
     message: &Message<'_>,
     history: &ParsedHistory<'_>,
-    found: &mut Findings,
+    found: &mut Violations,
 ) {
     let most = most.unwrap_or_else(|| Stored {
         disks: 0,
-        voters: history.memberships.last_voters(),
+        voters: history.memberships.final_voters(),
     });
     if !most.is_enough() {
         let text = format!(
@@ -210,6 +210,6 @@ fn advance_to<'m>(message: &'m Message<'m>) -> Option<Advanced<'m>> {
 }
 
 fn advanced(watermark: &HighWatermark) -> Advanced<'_> {
-    let (watermark_key, level_round) = WatermarkKey::of(watermark);
+    let (watermark_key, level_round) = WatermarkKey::split(watermark);
     (watermark_key, level_round, &watermark.digest)
 }

@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::locks::{Locks, Request};
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Action, Event, Key, OperatorReply};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 /// How many levels a key may always advance in one run. The exact limit depends on a clock that is
 /// not in the history.
 const JUMP_LEVELS: i64 = 1000;
 
 #[derive(Default)]
-pub(super) struct Reasons<'c> {
+pub(super) struct Refusals<'c> {
     asked: BTreeMap<WatermarkKey<'c>, Highest>,
     /// The first level of each key and chain that was released or applied. A signature may be lost
     /// with its node, but the watermark stays.
@@ -29,7 +29,7 @@ pub(super) struct Reasons<'c> {
     locks: Locks<'c>,
     /// The requests for consensus messages, by line.
     requests: BTreeMap<usize, Request<'c>>,
-    refusals: BTreeMap<MessageId, Refusals>,
+    refusals: BTreeMap<MessageId, LastRefusals>,
     /// The keys with a command.
     ordered: BTreeSet<&'c str>,
     /// The enrolled keys, and the line since which this is known.
@@ -46,17 +46,17 @@ struct Highest {
 
 /// The last lines at which a node logged a refusal of one message.
 #[derive(Default)]
-struct Refusals {
+struct LastRefusals {
     for_other_baker: usize,
     for_other_reason: usize,
 }
 
-impl<'c> Check<'c> for Reasons<'c> {
-    fn see(
+impl<'c> Check<'c> for Refusals<'c> {
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         match parsed.event {
             Event::Run { keys, .. } => {
@@ -76,7 +76,7 @@ impl<'c> Check<'c> for Reasons<'c> {
             Event::Asked { client, .. } => self.asked(*client, parsed, history),
             Event::Refused { reason, .. } => self.refused(reason, parsed),
             Event::Applied { watermark, .. } => {
-                let (watermark_key, level_round) = WatermarkKey::of(watermark);
+                let (watermark_key, level_round) = WatermarkKey::split(watermark);
                 self.begins(watermark_key, level_round);
             }
             Event::Answered { status, .. } => self.answered(*status, parsed, history, found),
@@ -85,7 +85,7 @@ impl<'c> Check<'c> for Reasons<'c> {
     }
 }
 
-impl<'c> Reasons<'c> {
+impl<'c> Refusals<'c> {
     fn ordered(&mut self, command: u64, action: &'c Action) {
         let key = match action {
             Action::Enroll(Key { key, .. }) => {
@@ -143,7 +143,7 @@ impl<'c> Reasons<'c> {
         status: u16,
         parsed: &ParsedLine<'_>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         let (Some((_, message)), Some(asked)) = (history.message(parsed), parsed.asked) else {
             return;
@@ -238,8 +238,8 @@ impl<'c> Reasons<'c> {
             first_level => Some(first_level),
         };
         let is_burnt = key.closed.iter().any(|watermark| {
-            WatermarkKey::of(watermark).0 == watermark_key
-                && level_round <= WatermarkKey::of(watermark).1
+            WatermarkKey::split(watermark).0 == watermark_key
+                && level_round <= WatermarkKey::split(watermark).1
         });
         level_round.level < first_level
             || is_burnt

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::findings::Findings;
 use crate::history::{Entry, Event};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
+use crate::violations::Violations;
 
 type Place<'c> = (WatermarkKey<'c>, LevelRound);
 
@@ -33,7 +33,7 @@ struct Node<'c> {
 }
 
 #[derive(Default)]
-pub(super) struct Parts<'c> {
+pub(super) struct PartialSignatures<'c> {
     nodes: BTreeMap<u64, Node<'c>>,
     traitors: BTreeSet<u64>,
     has_parts: bool,
@@ -48,7 +48,7 @@ impl Node<'_> {
     }
 }
 
-impl<'c> Parts<'c> {
+impl<'c> PartialSignatures<'c> {
     /// Follows the log and the state of each node.
     fn follow(&mut self, event: &'c Event) {
         let has_traitor = !self.traitors.is_empty();
@@ -82,7 +82,7 @@ impl<'c> Parts<'c> {
             } => {
                 let (node, place) = (
                     self.nodes.entry(*node).or_default(),
-                    WatermarkKey::of(watermark),
+                    WatermarkKey::split(watermark),
                 );
                 let (is_foreign, durable) = (
                     !node.durable.contains(entry),
@@ -104,12 +104,12 @@ impl<'c> Parts<'c> {
     }
 }
 
-impl<'c> Check<'c> for Parts<'c> {
-    fn see(
+impl<'c> Check<'c> for PartialSignatures<'c> {
+    fn on_line(
         &mut self,
         parsed: &ParsedLine<'c>,
         history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
+        found: &mut Violations,
     ) {
         self.follow(parsed.event);
         match (parsed.event, history.message(parsed)) {
@@ -157,7 +157,7 @@ impl<'c> Check<'c> for Parts<'c> {
         }
     }
 
-    fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
         if let Some(last) = history
             .lines
             .last()
@@ -174,7 +174,7 @@ fn forbidden(message: &Message<'_>, line: usize) -> Option<String> {
     let key = message.key;
     match (
         message.consensus(),
-        message.first_asked.is_some_and(|asked| asked < line),
+        message.first_request_line.is_some_and(|asked| asked < line),
     ) {
         (None, _) => Some(format!("something of {key} that is no consensus message")),
         (Some(_), false) => Some(format!("a message of {key} that no baker requested")),

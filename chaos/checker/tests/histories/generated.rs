@@ -7,20 +7,20 @@ use checker::history::Line;
 use proptest::prelude::*;
 
 use crate::baker::{Baker, Message};
-use crate::world::{World, accepted};
+use crate::builder::{HistoryBuilder, assert_no_violation};
 
 fn run(baker: Baker, level_rounds: i32) -> Vec<Line> {
-    let mut world = World::of(baker);
+    let mut history = HistoryBuilder::for_baker(baker);
     for level in 1..=level_rounds {
-        let other = world.ask(&Message::attestation(level, 2));
-        world.sign(&Message::attestation(level, 1));
-        world.answered(other, 409, None);
+        let other = history.request(&Message::attestation(level, 2));
+        history.sign(&Message::attestation(level, 1));
+        history.answered(other, 409, None);
         if level % 5 == 0 {
-            world.elect(u64::try_from(level % 3).unwrap() + 1);
+            history.elect(u64::try_from(level % 3).unwrap() + 1);
         }
     }
-    world.heal();
-    world.lines
+    history.heal();
+    history.lines
 }
 
 proptest! {
@@ -42,19 +42,19 @@ proptest! {
     /// Two histories with different keys are valid, however they are mixed.
     #[test]
     fn histories_of_different_keys_may_be_mixed(coins in proptest::collection::vec(any::<bool>(), 40)) {
-        let mut world = World::with(
+        let mut history = HistoryBuilder::with_keys(
             Baker::tz1(1),
-            [Baker::tz1(1), Baker::tz1(2)].iter().map(|baker| baker.enrolled(0, Vec::new())).collect(),
+            [Baker::tz1(1), Baker::tz1(2)].iter().map(|baker| baker.enrollment(0, Vec::new())).collect(),
         );
         let mut levels = [0, 0];
         for coin in coins {
             let which = usize::from(coin);
             levels[which] += 1;
-            world.baker = Baker::tz1(u8::try_from(which).unwrap() + 1);
-            world.sign(&Message::attestation(levels[which], 1));
+            history.baker = Baker::tz1(u8::try_from(which).unwrap() + 1);
+            history.sign(&Message::attestation(levels[which], 1));
         }
-        world.baker = Baker::tz1(1);
-        accepted(&world.end());
+        history.baker = Baker::tz1(1);
+        assert_no_violation(&history.heal_and_check());
     }
 }
 
@@ -67,7 +67,7 @@ fn the_checker_takes_linear_time() {
         let began = Instant::now();
         let result = check(&lines);
         let took = began.elapsed();
-        accepted(&result);
+        assert_no_violation(&result);
         (lines.len(), took)
     };
     let (few, short) = time(1_000);
