@@ -7,10 +7,10 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use crate::width::{index, wide};
+use crate::convert::{to_u64, to_usize};
 
 /// The size of a page. Space is counted in pages.
-pub(crate) const PAGE: u64 = 4096;
+pub(crate) const PAGE_SIZE: u64 = 4096;
 
 /// The maximum size of a file.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 44;
@@ -34,45 +34,45 @@ impl Content {
 
     /// Returns how many pages are allocated.
     pub(crate) fn pages(&self) -> u64 {
-        wide(self.pages.len())
+        to_u64(self.pages.len())
     }
 
     /// Reads at most `length` bytes.
     pub(crate) fn read(&self, offset: u64, length: u64) -> Vec<u8> {
         let end = offset.saturating_add(length).min(self.size);
-        let mut bytes = Vec::with_capacity(index(end.saturating_sub(offset)));
-        for piece in pieces(offset, end) {
-            let page = self.pages.get(&piece.page).unwrap_or(&ZEROS);
-            bytes.extend_from_slice(page.get(piece.within).unwrap_or_default());
+        let mut bytes = Vec::with_capacity(to_usize(end.saturating_sub(offset)));
+        for span in page_spans(offset, end) {
+            let page = self.pages.get(&span.page).unwrap_or(&ZEROS);
+            bytes.extend_from_slice(page.get(span.within).unwrap_or_default());
         }
         bytes
     }
 
     /// Writes bytes, and extends the file if necessary.
     pub(crate) fn write(&mut self, offset: u64, bytes: &[u8]) {
-        let end = offset + wide(bytes.len());
-        for piece in pieces(offset, end) {
-            let from = bytes.get(piece.source).unwrap_or_default();
-            self.page(piece.page, piece.within).copy_from_slice(from);
+        let end = offset + to_u64(bytes.len());
+        for span in page_spans(offset, end) {
+            let from = bytes.get(span.source).unwrap_or_default();
+            self.page_mut(span.page, span.within).copy_from_slice(from);
         }
         self.size = self.size.max(end);
     }
 
     /// Changes the length. Frees the pages behind the new end.
     pub(crate) fn truncate(&mut self, size: u64) {
-        let kept = size.div_ceil(PAGE);
+        let kept = size.div_ceil(PAGE_SIZE);
         self.pages.split_off(&kept);
         if size < self.size {
-            self.blank(size, kept * PAGE);
+            self.zero(size, kept * PAGE_SIZE);
         }
         self.size = size;
     }
 
     /// Allocates pages (`fallocate`).
     pub(crate) fn reserve(&mut self, offset: u64, length: u64) {
-        for piece in pieces(offset, offset + length) {
+        for span in page_spans(offset, offset + length) {
             self.pages
-                .entry(piece.page)
+                .entry(span.page)
                 .or_insert_with(|| Arc::clone(&ZEROS));
         }
     }
@@ -80,9 +80,9 @@ impl Content {
     /// Clears a range and frees its whole pages (`FALLOC_FL_PUNCH_HOLE`).
     pub(crate) fn punch(&mut self, offset: u64, length: u64) {
         let end = offset + length;
-        self.blank(offset, end.min(offset.next_multiple_of(PAGE)));
-        self.blank(offset.max(end / PAGE * PAGE), end);
-        let whole = offset.div_ceil(PAGE)..end / PAGE;
+        self.zero(offset, end.min(offset.next_multiple_of(PAGE_SIZE)));
+        self.zero(offset.max(end / PAGE_SIZE * PAGE_SIZE), end);
+        let whole = offset.div_ceil(PAGE_SIZE)..end / PAGE_SIZE;
         if whole.start < whole.end {
             let mut tail = self.pages.split_off(&whole.start);
             self.pages.append(&mut tail.split_off(&whole.end));
@@ -90,20 +90,20 @@ impl Content {
     }
 
     /// Returns how many new pages a write needs.
-    pub(crate) fn missing(&self, offset: u64, length: u64) -> u64 {
+    pub(crate) fn missing_pages(&self, offset: u64, length: u64) -> u64 {
         if length == 0 {
             return 0;
         }
-        let pages = offset / PAGE..(offset + length).div_ceil(PAGE);
-        let present = wide(self.pages.range(pages.clone()).count());
+        let pages = offset / PAGE_SIZE..(offset + length).div_ceil(PAGE_SIZE);
+        let present = to_u64(self.pages.range(pages.clone()).count());
         pages.end - pages.start - present
     }
 
     /// Clears a range in the existing pages.
-    fn blank(&mut self, from: u64, to: u64) {
-        for piece in pieces(from, to) {
-            if self.pages.contains_key(&piece.page) {
-                self.page(piece.page, piece.within).fill(0);
+    fn zero(&mut self, from: u64, to: u64) {
+        for span in page_spans(from, to) {
+            if self.pages.contains_key(&span.page) {
+                self.page_mut(span.page, span.within).fill(0);
             }
         }
     }
@@ -112,7 +112,7 @@ impl Content {
         clippy::indexing_slicing,
         reason = "a piece lies within its page by construction"
     )]
-    fn page(&mut self, number: u64, within: Range<usize>) -> &mut [u8] {
+    fn page_mut(&mut self, number: u64, within: Range<usize>) -> &mut [u8] {
         let page = self
             .pages
             .entry(number)
@@ -122,27 +122,27 @@ impl Content {
 }
 
 /// The part of a range that is in one page.
-struct Piece {
+struct PageSpan {
     page: u64,
     within: Range<usize>,
     source: Range<usize>,
 }
 
-fn pieces(offset: u64, end: u64) -> impl Iterator<Item = Piece> {
+fn page_spans(offset: u64, end: u64) -> impl Iterator<Item = PageSpan> {
     let mut at = offset;
     iter::from_fn(move || {
         if at >= end {
             return None;
         }
-        let page = at / PAGE;
-        let stop = end.min((page + 1) * PAGE);
-        let piece = Piece {
+        let page = at / PAGE_SIZE;
+        let stop = end.min((page + 1) * PAGE_SIZE);
+        let span = PageSpan {
             page,
-            within: index(at % PAGE)..index(stop - page * PAGE),
-            source: index(at - offset)..index(stop - offset),
+            within: to_usize(at % PAGE_SIZE)..to_usize(stop - page * PAGE_SIZE),
+            source: to_usize(at - offset)..to_usize(stop - offset),
         };
         at = stop;
-        Some(piece)
+        Some(span)
     })
 }
 
@@ -154,22 +154,22 @@ mod tests {
     fn flat(steps: &[(&str, u64, u64)]) -> (Vec<u8>, Content) {
         let (mut array, mut content) = (Vec::new(), Content::default());
         for (number, (step, offset, length)) in steps.iter().copied().enumerate() {
-            let end = index(offset + length);
+            let end = to_usize(offset + length);
             match step {
                 "write" => {
-                    let bytes = vec![u8::try_from(number + 1).unwrap(); index(length)];
+                    let bytes = vec![u8::try_from(number + 1).unwrap(); to_usize(length)];
                     content.write(offset, &bytes);
                     array.resize(array.len().max(end), 0);
-                    array[index(offset)..end].copy_from_slice(&bytes);
+                    array[to_usize(offset)..end].copy_from_slice(&bytes);
                 }
                 "truncate" => {
                     content.truncate(offset);
-                    array.resize(index(offset), 0);
+                    array.resize(to_usize(offset), 0);
                 }
                 "punch" => {
                     content.punch(offset, length);
                     let stop = end.min(array.len());
-                    array[index(offset).min(stop)..stop].fill(0);
+                    array[to_usize(offset).min(stop)..stop].fill(0);
                 }
                 "reserve" => content.reserve(offset, length),
                 _ => panic!("no such step: {step}"),
@@ -201,7 +201,7 @@ mod tests {
     fn truncated_and_punched_pages_are_free() {
         let (_, mut content) = flat(&[("write", 0, 10_000), ("reserve", 12_288, 8192)]);
         assert_eq!(content.pages(), 5);
-        assert_eq!(content.missing(0, 30_000), 3);
+        assert_eq!(content.missing_pages(0, 30_000), 3);
         content.punch(0, 8192);
         assert_eq!(content.pages(), 3);
         content.truncate(1);

@@ -105,7 +105,7 @@ impl Slow {
 
 /// What an fsync does.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Fate {
+pub(crate) enum SyncOutcome {
     Sync,
     Fail,
     Cut(When),
@@ -140,11 +140,11 @@ impl Faults {
     }
 
     /// Returns what the fsync with this number does.
-    pub(crate) fn fate(&self, number: u64) -> Fate {
+    pub(crate) fn sync_outcome(&self, number: u64) -> SyncOutcome {
         match (self.cut_at_fsync, self.eio_at_fsync) {
-            (Some((at, when)), _) if at == number => Fate::Cut(when),
-            (_, Some((first, last))) if (first..=last).contains(&number) => Fate::Fail,
-            _ => Fate::Sync,
+            (Some((at, when)), _) if at == number => SyncOutcome::Cut(when),
+            (_, Some((first, last))) if (first..=last).contains(&number) => SyncOutcome::Fail,
+            _ => SyncOutcome::Sync,
         }
     }
 

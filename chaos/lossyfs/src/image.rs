@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use crate::{
     content::Content,
-    inode::{Birth, Ino, Inode},
+    inode::{InitialInode, Ino, Inode},
     op::{DirEntryKey, Op},
 };
 
 /// All inodes, as they were created.
-pub(crate) type Births = BTreeMap<Ino, Birth>;
+pub(crate) type InitialInodes = BTreeMap<Ino, InitialInode>;
 
 /// Inodes by number. Some have no name: they are still open, or their name is not durable yet.
 #[derive(Clone, Debug, Default)]
@@ -20,10 +20,10 @@ pub(crate) struct Image {
 
 impl Image {
     /// Creates an empty file system.
-    pub(crate) fn new(root: &Birth) -> Self {
+    pub(crate) fn new(root: &InitialInode) -> Self {
         let mut image = Self::default();
-        image.inodes.insert(Ino::ROOT, Inode::born(root));
-        image.collect();
+        image.inodes.insert(Ino::ROOT, Inode::new(root));
+        image.remove_unreachable();
         image
     }
 
@@ -39,7 +39,7 @@ impl Image {
         self.inodes.iter_mut().map(|(ino, inode)| (*ino, inode))
     }
 
-    pub(crate) fn inodes(&self) -> usize {
+    pub(crate) fn inode_count(&self) -> usize {
         self.inodes.len()
     }
 
@@ -55,52 +55,63 @@ impl Image {
     }
 
     /// Applies a change. Creates the inode if this image does not have it yet.
-    pub(crate) fn apply(&mut self, op: &Op, births: &Births) {
+    pub(crate) fn apply(&mut self, op: &Op, initial_inodes: &InitialInodes) {
         match op {
             Op::Write { ino, offset, bytes } => {
-                self.change(*ino, births, |content| content.write(*offset, bytes));
+                self.edit_content(*ino, initial_inodes, |content| {
+                    content.write(*offset, bytes)
+                });
             }
             Op::Truncate { ino, size } => {
-                self.change(*ino, births, |content| content.truncate(*size));
+                self.edit_content(*ino, initial_inodes, |content| content.truncate(*size));
             }
             Op::Reserve {
                 ino,
                 offset,
                 length,
-            } => self.change(*ino, births, |content| content.reserve(*offset, *length)),
+            } => self.edit_content(*ino, initial_inodes, |content| {
+                content.reserve(*offset, *length)
+            }),
             Op::Punch {
                 ino,
                 offset,
                 length,
-            } => self.change(*ino, births, |content| content.punch(*offset, *length)),
+            } => self.edit_content(*ino, initial_inodes, |content| {
+                content.punch(*offset, *length)
+            }),
             Op::Access { ino, access } => {
-                if let Some(inode) = self.ensure(*ino, births) {
+                if let Some(inode) = self.get_or_create(*ino, initial_inodes) {
                     inode.access = *access;
                 }
             }
-            Op::Add { place, ino } => self.add(place, *ino, births),
-            Op::Remove { place, ino } => self.take(place, *ino, births),
+            Op::Add { place, ino } => self.link(place, *ino, initial_inodes),
+            Op::Remove { place, ino } => self.unlink(place, *ino, initial_inodes),
             Op::Move { from, to, ino, .. } => {
-                self.take(from, *ino, births);
-                self.add(to, *ino, births);
+                self.unlink(from, *ino, initial_inodes);
+                self.link(to, *ino, initial_inodes);
             }
         }
     }
 
     /// Copies the content of a file from another image.
-    pub(crate) fn set_content(&mut self, ino: Ino, content: Content, births: &Births) {
-        self.change(ino, births, |old| *old = content);
+    pub(crate) fn set_content(
+        &mut self,
+        ino: Ino,
+        content: Content,
+        initial_inodes: &InitialInodes,
+    ) {
+        self.edit_content(ino, initial_inodes, |old| *old = content);
     }
 
     /// Creates all inodes, so that surviving changes can refer to them.
-    pub(crate) fn make_all(&mut self, births: &Births) {
-        for ino in births.keys() {
-            self.ensure(*ino, births);
+    pub(crate) fn create_missing_inodes(&mut self, initial_inodes: &InitialInodes) {
+        for ino in initial_inodes.keys() {
+            self.get_or_create(*ino, initial_inodes);
         }
     }
 
     /// Frees inodes without names, like a file system check after a power cut.
-    pub(crate) fn collect(&mut self) {
+    pub(crate) fn remove_unreachable(&mut self) {
         // The root has no name, but belongs to the mount.
         let mut links: BTreeMap<Ino, u32> = BTreeMap::from([(Ino::ROOT, 1)]);
         let mut seen = BTreeSet::from([Ino::ROOT]);
@@ -121,15 +132,20 @@ impl Image {
         }
     }
 
-    fn ensure(&mut self, ino: Ino, births: &Births) -> Option<&mut Inode> {
+    fn get_or_create(&mut self, ino: Ino, initial_inodes: &InitialInodes) -> Option<&mut Inode> {
         match self.inodes.entry(ino) {
             Entry::Occupied(inode) => Some(inode.into_mut()),
-            Entry::Vacant(place) => Some(place.insert(Inode::born(births.get(&ino)?))),
+            Entry::Vacant(place) => Some(place.insert(Inode::new(initial_inodes.get(&ino)?))),
         }
     }
 
-    fn change(&mut self, ino: Ino, births: &Births, change: impl FnOnce(&mut Content)) {
-        let Some(inode) = self.ensure(ino, births) else {
+    fn edit_content(
+        &mut self,
+        ino: Ino,
+        initial_inodes: &InitialInodes,
+        change: impl FnOnce(&mut Content),
+    ) {
+        let Some(inode) = self.get_or_create(ino, initial_inodes) else {
             return;
         };
         let before = inode.content.pages();
@@ -138,32 +154,32 @@ impl Image {
         self.pages = self.pages - before + after;
     }
 
-    fn add(&mut self, place: &DirEntryKey, ino: Ino, births: &Births) {
-        if self.ensure(ino, births).is_none() {
+    fn link(&mut self, place: &DirEntryKey, ino: Ino, initial_inodes: &InitialInodes) {
+        if self.get_or_create(ino, initial_inodes).is_none() {
             return;
         }
-        let Some(directory) = self.ensure(place.directory, births) else {
+        let Some(directory) = self.get_or_create(place.directory, initial_inodes) else {
             return;
         };
         if let Some(replaced) = directory.entries.insert(place.name.clone(), ino) {
-            self.unlinked(replaced);
+            self.decrement_links(replaced);
         }
         if let Some(inode) = self.get_mut(ino) {
             inode.links += 1;
         }
     }
 
-    fn take(&mut self, place: &DirEntryKey, ino: Ino, births: &Births) {
-        let Some(directory) = self.ensure(place.directory, births) else {
+    fn unlink(&mut self, place: &DirEntryKey, ino: Ino, initial_inodes: &InitialInodes) {
+        let Some(directory) = self.get_or_create(place.directory, initial_inodes) else {
             return;
         };
         if directory.entries.get(&place.name) == Some(&ino) {
             directory.entries.remove(&place.name);
-            self.unlinked(ino);
+            self.decrement_links(ino);
         }
     }
 
-    fn unlinked(&mut self, ino: Ino) {
+    fn decrement_links(&mut self, ino: Ino) {
         if let Some(inode) = self.get_mut(ino) {
             inode.links = inode.links.saturating_sub(1);
         }

@@ -34,7 +34,7 @@ pub(crate) struct Access {
 
 /// An inode when it was created. This remains if only its name survives.
 #[derive(Clone, Debug)]
-pub(crate) struct Birth {
+pub(crate) struct InitialInode {
     pub(crate) kind: Kind,
     pub(crate) access: Access,
     pub(crate) at: SystemTime,
@@ -62,14 +62,14 @@ pub(crate) struct Inode {
 
 impl Inode {
     /// Creates an empty inode without a name.
-    pub(crate) fn born(birth: &Birth) -> Self {
+    pub(crate) fn new(initial: &InitialInode) -> Self {
         Self {
-            kind: birth.kind.clone(),
-            access: birth.access,
+            kind: initial.kind.clone(),
+            access: initial.access,
             times: Times {
-                accessed: birth.at,
-                modified: birth.at,
-                changed: birth.at,
+                accessed: initial.at,
+                modified: initial.at,
+                changed: initial.at,
             },
             links: 0,
             content: Content::default(),
@@ -80,7 +80,7 @@ impl Inode {
     /// Returns the length for `stat`.
     pub(crate) fn size(&self) -> u64 {
         match &self.kind {
-            Kind::Symlink(target) => crate::width::wide(target.len()),
+            Kind::Symlink(target) => crate::convert::to_u64(target.len()),
             Kind::File | Kind::Directory | Kind::Socket | Kind::Fifo => self.content.size(),
         }
     }

@@ -27,6 +27,7 @@
 pub mod cli;
 mod content;
 mod control;
+mod convert;
 mod disk;
 mod fault;
 mod image;
@@ -35,12 +36,11 @@ mod mount;
 mod op;
 mod options;
 mod pending;
-mod power;
 mod server;
+mod shared;
 mod stale_mounts;
 mod stats;
 mod survival;
-mod width;
 
 pub use control::{Control, TimeoutError};
 pub use fault::{AfterEio, Cut, Slow, Trigger, When};

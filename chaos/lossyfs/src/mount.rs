@@ -17,7 +17,7 @@ use rustix::{
 };
 
 use crate::{
-    control::Control, disk::Disk, inode::Access, options::Options, power::Power, server::Server,
+    control::Control, disk::Disk, inode::Access, options::Options, server::Server, shared::Shared,
 };
 
 /// The file system cannot be mounted.
@@ -53,7 +53,7 @@ pub enum Unavailable {
 /// Checks whether FUSE file systems can be mounted here. It mounts one, because a container may have
 /// the device without the right to use it.
 pub fn available() -> Result<(), Unavailable> {
-    installed()?;
+    check_installed()?;
     let point = tempfile::tempdir().map_err(Unavailable::Forbidden)?;
     match Mount::start(&point, Options::default()) {
         Ok(_unmounted) => Ok(()),
@@ -62,20 +62,20 @@ pub fn available() -> Result<(), Unavailable> {
     }
 }
 
-fn installed() -> Result<(), Unavailable> {
+fn check_installed() -> Result<(), Unavailable> {
     OpenOptions::new()
         .read(true)
         .write(true)
         .open("/dev/fuse")
         .map_err(Unavailable::Device)?;
-    if rustix::process::geteuid().is_root() || helper() {
+    if rustix::process::geteuid().is_root() || has_fusermount() {
         Ok(())
     } else {
         Err(Unavailable::Helper)
     }
 }
 
-fn helper() -> bool {
+fn has_fusermount() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join("fusermount3").exists())
 }
@@ -83,7 +83,7 @@ fn helper() -> bool {
 /// A mounted file system. Dropping it unmounts it, and open files return errors.
 pub struct Mount {
     point: PathBuf,
-    power: Arc<Power>,
+    shared: Arc<Shared>,
     session: Option<BackgroundSession>,
 }
 
@@ -106,31 +106,31 @@ impl Mount {
             point: point.to_owned(),
             error,
         };
-        let point = directory(point)?;
+        let point = resolve_mount_point(point)?;
         let metadata = fs::metadata(&point).map_err(refused)?;
         let access = Access {
             mode: permissions(metadata.mode()),
             uid: metadata.uid(),
             gid: metadata.gid(),
         };
-        let power = Power::new(Disk::new(options, access));
-        let session = fuser::spawn_mount(Server::new(Arc::clone(&power)), &point, &config())
+        let shared = Shared::new(Disk::new(options, access));
+        let session = fuser::spawn_mount(Server::new(Arc::clone(&shared)), &point, &config())
             .map_err(refused)?;
         let mount = Self {
             point,
-            power: Arc::clone(&power),
+            shared: Arc::clone(&shared),
             session: Some(session),
         };
         thread::Builder::new()
             .name("lossyfs-slow".to_owned())
-            .spawn(move || power.answer_slow_fsyncs())
+            .spawn(move || shared.complete_delayed_syncs())
             .map_err(refused)?;
         Ok(mount)
     }
 
     /// Returns a control. It may outlive the mount.
     pub fn control(&self) -> Control {
-        Control::new(Arc::clone(&self.power))
+        Control::new(Arc::clone(&self.shared))
     }
 
     /// Returns the directory.
@@ -153,18 +153,18 @@ impl Drop for Mount {
         if self.session.is_some() {
             detach(&self.point);
         }
-        self.power.end();
+        self.shared.shut_down();
     }
 }
 
 /// Returns the full path of the directory. A mount on a file would fail later and less clearly.
-pub(crate) fn directory(point: &Path) -> Result<PathBuf, MountError> {
-    installed()?;
+pub(crate) fn resolve_mount_point(point: &Path) -> Result<PathBuf, MountError> {
+    check_installed()?;
     let refused = |error| MountError::Point {
         point: point.to_owned(),
         error,
     };
-    detach_dead(point);
+    detach_if_stale(point);
     let whole = point.canonicalize().map_err(refused)?;
     if whole.is_dir() {
         return Ok(whole);
@@ -181,7 +181,7 @@ pub(crate) fn detach(point: &Path) -> bool {
 }
 
 /// Unmounts what a killed process left. Otherwise, each access would fail with ENOTCONN.
-fn detach_dead(point: &Path) {
+fn detach_if_stale(point: &Path) {
     let dead = fs::metadata(point)
         .is_err_and(|error| error.raw_os_error() == Some(Errno::NOTCONN.raw_os_error()));
     if dead {

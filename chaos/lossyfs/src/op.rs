@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 
 use crate::{
+    convert::to_u64,
     inode::{Access, Ino},
-    width::wide,
 };
 
 /// A change. It refers to inodes by number, so that it does not depend on earlier changes.
@@ -85,7 +85,7 @@ impl Op {
     }
 
     /// Returns the directories that this changes.
-    pub(crate) fn named(&self) -> impl Iterator<Item = Ino> {
+    pub(crate) fn linked_inodes(&self) -> impl Iterator<Item = Ino> {
         let (first, second) = match self {
             Self::Add { ino, .. } | Self::Remove { ino, .. } => (Some(*ino), None),
             Self::Move { ino, replaced, .. } => (Some(*ino), *replaced),
@@ -101,7 +101,7 @@ impl Op {
     /// Returns how many bytes of data this contains.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
-            Self::Write { bytes, .. } => wide(bytes.len()),
+            Self::Write { bytes, .. } => to_u64(bytes.len()),
             Self::Truncate { .. }
             | Self::Reserve { .. }
             | Self::Punch { .. }

@@ -13,7 +13,7 @@ use crate::{
 
 /// The type of an fsync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Scope {
+pub(crate) enum SyncScope {
     /// `fsync` of a file.
     File,
     /// `fdatasync` of a file.
@@ -50,13 +50,13 @@ impl Pending {
         let at = self.next;
         self.next += 1;
         self.bytes += op.bytes();
-        for key in keys(&op) {
+        for key in index_keys(&op) {
             self.index.entry(key).or_default().insert(at);
         }
         if !matches!(op.owner(), Owner::Content(_)) {
             self.metadata.insert(at);
         }
-        for ino in op.named() {
+        for ino in op.linked_inodes() {
             *self.named.entry(ino).or_default() += 1;
         }
         self.ops.insert(at, op);
@@ -81,28 +81,28 @@ impl Pending {
     }
 
     /// Returns whether a name change of this inode is pending.
-    pub(crate) fn names(&self, ino: Ino) -> bool {
+    pub(crate) fn has_link_changes(&self, ino: Ino) -> bool {
         self.named.contains_key(&ino)
     }
 
     /// Removes and returns what an fsync of `ino` stores that started at `before`.
-    pub(crate) fn owed(
+    pub(crate) fn take_synced(
         &mut self,
         ino: Ino,
-        scope: Scope,
+        scope: SyncScope,
         before: Sequence,
         order: Order,
     ) -> Vec<Op> {
         let mut chosen: BTreeSet<Sequence> = BTreeSet::new();
-        chosen.extend(self.below(Class::Content, ino, before));
+        chosen.extend(self.indexed_before(Class::Content, ino, before));
         match (order, scope) {
-            (Order::Journal, Scope::File | Scope::Data | Scope::Directory) => {
+            (Order::Journal, SyncScope::File | SyncScope::Data | SyncScope::Directory) => {
                 chosen.extend(self.metadata.range(..before));
             }
-            (Order::Strict, Scope::Data) => {}
-            (Order::Strict, Scope::File | Scope::Directory) => {
-                chosen.extend(self.below(Class::Attributes, ino, before));
-                self.close_over_moves(ino, before, &mut chosen);
+            (Order::Strict, SyncScope::Data) => {}
+            (Order::Strict, SyncScope::File | SyncScope::Directory) => {
+                chosen.extend(self.indexed_before(Class::Attributes, ino, before));
+                self.select_entry_changes(ino, before, &mut chosen);
             }
         }
         chosen.into_iter().filter_map(|at| self.take(at)).collect()
@@ -110,7 +110,7 @@ impl Pending {
 
     /// Removes and returns the oldest changes, until at most `bytes` are pending. In strict mode,
     /// names stay, because only an fsync of their directory may store them.
-    pub(crate) fn oldest_above(&mut self, bytes: u64, order: Order) -> Vec<Op> {
+    pub(crate) fn take_oldest(&mut self, bytes: u64, order: Order) -> Vec<Op> {
         let mut spare = self.bytes.saturating_sub(bytes);
         let mut chosen = Vec::new();
         for (at, op) in &self.ops {
@@ -127,21 +127,21 @@ impl Pending {
 
     /// Removes and returns what a failed fsync of `ino` loses: the data of the file, or the names
     /// in the directory.
-    pub(crate) fn doomed(&mut self, ino: Ino, scope: Scope) -> Vec<Op> {
+    pub(crate) fn take_failed(&mut self, ino: Ino, scope: SyncScope) -> Vec<Op> {
         let class = match scope {
-            Scope::File | Scope::Data => Class::Content,
-            Scope::Directory => Class::Entries,
+            SyncScope::File | SyncScope::Data => Class::Content,
+            SyncScope::Directory => Class::Entries,
         };
-        let chosen: Vec<_> = self.below(class, ino, Sequence::MAX).collect();
+        let chosen: Vec<_> = self.indexed_before(class, ino, Sequence::MAX).collect();
         chosen.into_iter().filter_map(|at| self.take(at)).collect()
     }
 
     /// Removes and returns the changes of an inode that cannot be reached any longer, except names
     /// that moved to another directory.
-    pub(crate) fn forget(&mut self, ino: Ino) -> Vec<Op> {
+    pub(crate) fn take_unreachable(&mut self, ino: Ino) -> Vec<Op> {
         let mut chosen = Vec::new();
         for class in [Class::Content, Class::Attributes, Class::Entries] {
-            chosen.extend(self.below(class, ino, Sequence::MAX).filter(|at| {
+            chosen.extend(self.indexed_before(class, ino, Sequence::MAX).filter(|at| {
                 let owner = self.ops.get(at).map(Op::owner);
                 !matches!(owner, Some(Owner::Entries(..)))
             }));
@@ -151,10 +151,10 @@ impl Pending {
 
     /// Returns the name changes of a directory. If a name moved, earlier changes of the other
     /// directory belong to them too.
-    fn close_over_moves(&self, ino: Ino, before: Sequence, chosen: &mut BTreeSet<Sequence>) {
+    fn select_entry_changes(&self, ino: Ino, before: Sequence, chosen: &mut BTreeSet<Sequence>) {
         let mut open = vec![(ino, before)];
         while let Some((directory, before)) = open.pop() {
-            for at in self.below(Class::Entries, directory, before) {
+            for at in self.indexed_before(Class::Entries, directory, before) {
                 if !chosen.insert(at) {
                     continue;
                 }
@@ -165,7 +165,12 @@ impl Pending {
         }
     }
 
-    fn below(&self, class: Class, ino: Ino, before: Sequence) -> impl Iterator<Item = Sequence> {
+    fn indexed_before(
+        &self,
+        class: Class,
+        ino: Ino,
+        before: Sequence,
+    ) -> impl Iterator<Item = Sequence> {
         let waiting = self.index.get(&(class, ino));
         waiting
             .into_iter()
@@ -176,7 +181,7 @@ impl Pending {
         let op = self.ops.remove(&at)?;
         self.bytes -= op.bytes();
         self.metadata.remove(&at);
-        for key in keys(&op) {
+        for key in index_keys(&op) {
             if let Some(waiting) = self.index.get_mut(&key) {
                 waiting.remove(&at);
                 if waiting.is_empty() {
@@ -184,7 +189,7 @@ impl Pending {
                 }
             }
         }
-        for ino in op.named() {
+        for ino in op.linked_inodes() {
             if let Some(count) = self.named.get_mut(&ino) {
                 *count -= 1;
                 if *count == 0 {
@@ -196,7 +201,7 @@ impl Pending {
     }
 }
 
-fn keys(op: &Op) -> impl Iterator<Item = (Class, Ino)> {
+fn index_keys(op: &Op) -> impl Iterator<Item = (Class, Ino)> {
     let (first, second) = match op.owner() {
         Owner::Content(ino) => ((Class::Content, ino), None),
         Owner::Attributes(ino) => ((Class::Attributes, ino), None),

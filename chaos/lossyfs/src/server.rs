@@ -23,12 +23,12 @@ use fuser::{
 };
 
 use crate::{
-    content::PAGE,
-    disk::{Allocation, Disk, INODES_MAX, NAME_BYTES_MAX, Wanted, now},
+    content::PAGE_SIZE,
+    convert::to_usize,
+    disk::{Allocation, Disk, INODES_MAX, NAME_BYTES_MAX, RemoveKind, now},
     inode::{Access, Ino, Inode, Kind, Times},
-    pending::Scope,
-    power::{Power, State, later},
-    width::index,
+    pending::SyncScope,
+    shared::{Shared, State, deadline_after},
 };
 
 /// The kernel must not cache names and attributes.
@@ -39,67 +39,79 @@ const WRITE_BYTES_MAX: u32 = 1 << 20;
 
 /// The file system for the FUSE session.
 pub(crate) struct Server {
-    power: Arc<Power>,
+    shared: Arc<Shared>,
 }
 
 impl Server {
-    pub(crate) fn new(power: Arc<Power>) -> Self {
-        Self { power }
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.power.lock_unless_hanging()
+        self.shared.lock_after_hang()
     }
 
     /// Runs an operation. If it caused a power cut, wakes the threads that wait for that.
-    fn ask<T>(&self, question: impl FnOnce(&mut Disk) -> Result<T, Errno>) -> Result<T, Errno> {
-        let answer = question(&mut self.state().disk);
-        if answer.is_err() {
-            self.power.tell();
+    fn with_disk<T>(
+        &self,
+        operation: impl FnOnce(&mut Disk) -> Result<T, Errno>,
+    ) -> Result<T, Errno> {
+        let result = operation(&mut self.state().disk);
+        if result.is_err() {
+            self.shared.notify();
         }
-        answer
+        result
     }
 
     /// Runs an operation that returns an inode, and answers with its attributes.
-    fn ask_inode(
+    fn stat_after(
         &self,
-        question: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
+        operation: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
     ) -> Result<(FileAttr, Generation), Errno> {
-        self.ask(|disk| {
-            let ino = question(disk)?;
+        self.with_disk(|disk| {
+            let ino = operation(disk)?;
             let attributes = attributes(ino, disk.inode(ino)?);
             Ok((attributes, generation(ino, disk.boot())))
         })
     }
 
-    fn enter(&self, reply: ReplyEntry, question: impl FnOnce(&mut Disk) -> Result<Ino, Errno>) {
-        match self.ask_inode(question) {
+    fn reply_entry(
+        &self,
+        reply: ReplyEntry,
+        operation: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
+    ) {
+        match self.stat_after(operation) {
             Ok((attributes, generation)) => reply.entry(&TTL, &attributes, generation),
             Err(error) => reply.error(error),
         }
     }
 
-    fn done(&self, reply: ReplyEmpty, question: impl FnOnce(&mut Disk) -> Result<(), Errno>) {
-        match self.ask(question) {
+    fn reply_empty(
+        &self,
+        reply: ReplyEmpty,
+        operation: impl FnOnce(&mut Disk) -> Result<(), Errno>,
+    ) {
+        match self.with_disk(operation) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }
     }
 
-    fn sync(&self, handle: FileHandle, scope: Scope, reply: ReplyEmpty) {
+    fn sync(&self, handle: FileHandle, scope: SyncScope, reply: ReplyEmpty) {
         let mut state = self.state();
         match state.disk.begin_sync(handle.0, scope) {
-            Ok((ticket, delay)) if delay.is_zero() => match state.disk.finish_sync(&ticket) {
+            Ok((sync, delay)) if delay.is_zero() => match state.disk.finish_sync(&sync) {
                 Ok(()) => reply.ok(),
                 Err(error) => reply.error(error),
             },
-            Ok((ticket, delay)) => {
-                self.power.delay(&mut state, later(delay), ticket, reply);
+            Ok((sync, delay)) => {
+                self.shared
+                    .delay(&mut state, deadline_after(delay), sync, reply);
             }
             Err(error) => reply.error(error),
         }
         drop(state);
-        self.power.tell();
+        self.shared.notify();
     }
 }
 
@@ -115,17 +127,17 @@ impl Filesystem for Server {
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.enter(reply, |disk| disk.lookup(Ino(parent.0), name));
+        self.reply_entry(reply, |disk| disk.lookup(Ino(parent.0), name));
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
-        let answer = self.ask_inode(|disk| {
+        let result = self.stat_after(|disk| {
             if let Some(handle) = handle {
-                disk.check(handle.0)?;
+                disk.check_handle(handle.0)?;
             }
             Ok(Ino(ino.0))
         });
-        attribute(reply, answer);
+        reply_attr(reply, result);
     }
 
     fn setattr(
@@ -147,9 +159,9 @@ impl Filesystem for Server {
         reply: ReplyAttr,
     ) {
         let ino = Ino(ino.0);
-        let answer = self.ask_inode(|disk| {
+        let result = self.stat_after(|disk| {
             if let Some(handle) = handle {
-                disk.check(handle.0)?;
+                disk.check_handle(handle.0)?;
             }
             if mode.is_some() || uid.is_some() || gid.is_some() {
                 let before = disk.inode(ino)?.access;
@@ -174,11 +186,11 @@ impl Filesystem for Server {
             }
             Ok(ino)
         });
-        attribute(reply, answer);
+        reply_attr(reply, result);
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
-        data(reply, self.ask(|disk| disk.target(Ino(ino.0))));
+        reply_data(reply, self.with_disk(|disk| disk.read_link(Ino(ino.0))));
     }
 
     fn mknod(
@@ -199,7 +211,7 @@ impl Filesystem for Server {
             _ => return reply.error(Errno::EPERM),
         };
         let access = access(request, mode, umask);
-        self.enter(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
+        self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
     fn mkdir(
@@ -212,18 +224,20 @@ impl Filesystem for Server {
         reply: ReplyEntry,
     ) {
         let access = access(request, mode, umask);
-        self.enter(reply, |disk| {
+        self.reply_entry(reply, |disk| {
             disk.create(Ino(parent.0), name, Kind::Directory, access)
         });
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.done(reply, |disk| disk.remove(Ino(parent.0), name, Wanted::File));
+        self.reply_empty(reply, |disk| {
+            disk.remove(Ino(parent.0), name, RemoveKind::File)
+        });
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.done(reply, |disk| {
-            disk.remove(Ino(parent.0), name, Wanted::Directory)
+        self.reply_empty(reply, |disk| {
+            disk.remove(Ino(parent.0), name, RemoveKind::Directory)
         });
     }
 
@@ -237,7 +251,7 @@ impl Filesystem for Server {
     ) {
         let kind = Kind::Symlink(target.as_os_str().as_bytes().into());
         let access = access(request, 0o777, 0);
-        self.enter(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
+        self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
     fn rename(
@@ -256,18 +270,18 @@ impl Filesystem for Server {
             _ => return reply.error(Errno::EINVAL),
         };
         let (from, to) = ((Ino(parent.0), name), (Ino(new_parent.0), new_name));
-        self.done(reply, |disk| disk.rename(from, to, may_replace));
+        self.reply_empty(reply, |disk| disk.rename(from, to, may_replace));
     }
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let ino = Ino(ino.0);
-        self.enter(reply, |disk| {
+        self.reply_entry(reply, |disk| {
             disk.link(ino, Ino(parent.0), name).map(|()| ino)
         });
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        opened(reply, self.ask(|disk| disk.open(Ino(ino.0))));
+        reply_open(reply, self.with_disk(|disk| disk.open(Ino(ino.0))));
     }
 
     fn create(
@@ -282,12 +296,12 @@ impl Filesystem for Server {
     ) {
         let access = access(request, mode, umask);
         let mut handle = FileHandle(0);
-        let answer = self.ask_inode(|disk| {
+        let result = self.stat_after(|disk| {
             let ino = disk.create(Ino(parent.0), name, Kind::File, access)?;
             handle = FileHandle(disk.open(ino)?);
             Ok(ino)
         });
-        match answer {
+        match result {
             Ok((attributes, generation)) => {
                 reply.created(&TTL, &attributes, generation, handle, FopenFlags::empty());
             }
@@ -306,8 +320,8 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let answer = self.ask(|disk| disk.read(handle.0, offset, u64::from(size)));
-        data(reply, answer);
+        let result = self.with_disk(|disk| disk.read(handle.0, offset, u64::from(size)));
+        reply_data(reply, result);
     }
 
     fn write(
@@ -322,14 +336,14 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.ask(|disk| disk.write(handle.0, offset, bytes)) {
+        match self.with_disk(|disk| disk.write(handle.0, offset, bytes)) {
             Ok(length) => reply.written(u32::try_from(length).unwrap_or(u32::MAX)),
             Err(error) => reply.error(error),
         }
     }
 
     fn flush(&self, _: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        self.done(reply, |disk| disk.check(handle.0));
+        self.reply_empty(reply, |disk| disk.check_handle(handle.0));
     }
 
     fn release(
@@ -347,12 +361,19 @@ impl Filesystem for Server {
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, data: bool, reply: ReplyEmpty) {
-        let scope = if data { Scope::Data } else { Scope::File };
+        let scope = if data {
+            SyncScope::Data
+        } else {
+            SyncScope::File
+        };
         self.sync(handle, scope, reply);
     }
 
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        opened(reply, self.ask(|disk| disk.open_directory(Ino(ino.0))));
+        reply_open(
+            reply,
+            self.with_disk(|disk| disk.open_directory(Ino(ino.0))),
+        );
     }
 
     fn readdir(
@@ -363,8 +384,12 @@ impl Filesystem for Server {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let answer = self.ask(|disk| {
-            for (entry, next) in disk.list(handle.0, index(offset))?.iter().zip(offset + 1..) {
+        let result = self.with_disk(|disk| {
+            for (entry, next) in disk
+                .list(handle.0, to_usize(offset))?
+                .iter()
+                .zip(offset + 1..)
+            {
                 if reply.add(
                     INodeNo(entry.ino.0),
                     next,
@@ -376,7 +401,7 @@ impl Filesystem for Server {
             }
             Ok(())
         });
-        match answer {
+        match result {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }
@@ -395,13 +420,13 @@ impl Filesystem for Server {
     }
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(handle, Scope::Directory, reply);
+        self.sync(handle, SyncScope::Directory, reply);
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let page = u32::try_from(PAGE).unwrap_or(u32::MAX);
+        let page = u32::try_from(PAGE_SIZE).unwrap_or(u32::MAX);
         let name = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
-        match self.ask(Disk::space) {
+        match self.with_disk(Disk::capacity) {
             Ok((total, free, inodes)) => {
                 reply.statfs(total, free, free, INODES_MAX, inodes, page, name, page);
             }
@@ -426,28 +451,28 @@ impl Filesystem for Server {
             3 => Allocation::Punch,
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
-        self.done(reply, |disk| {
+        self.reply_empty(reply, |disk| {
             disk.allocate(handle.0, offset, length, allocation)
         });
     }
 }
 
-fn attribute(reply: ReplyAttr, answer: Result<(FileAttr, Generation), Errno>) {
-    match answer {
+fn reply_attr(reply: ReplyAttr, result: Result<(FileAttr, Generation), Errno>) {
+    match result {
         Ok((attributes, _)) => reply.attr(&TTL, &attributes),
         Err(error) => reply.error(error),
     }
 }
 
-fn data(reply: ReplyData, answer: Result<Vec<u8>, Errno>) {
-    match answer {
+fn reply_data(reply: ReplyData, result: Result<Vec<u8>, Errno>) {
+    match result {
         Ok(bytes) => reply.data(&bytes),
         Err(error) => reply.error(error),
     }
 }
 
-fn opened(reply: ReplyOpen, answer: Result<u64, Errno>) {
-    match answer {
+fn reply_open(reply: ReplyOpen, result: Result<u64, Errno>) {
+    match result {
         // Without KEEP_CACHE, the kernel drops the pages of the file.
         Ok(handle) => reply.opened(FileHandle(handle), FopenFlags::empty()),
         Err(error) => reply.error(error),
@@ -483,7 +508,7 @@ fn attributes(ino: Ino, inode: &Inode) -> FileAttr {
     FileAttr {
         ino: INodeNo(ino.0),
         size: inode.size(),
-        blocks: inode.content.pages() * (PAGE / 512),
+        blocks: inode.content.pages() * (PAGE_SIZE / 512),
         atime: inode.times.accessed,
         mtime: inode.times.modified,
         ctime: inode.times.changed,
@@ -498,7 +523,7 @@ fn attributes(ino: Ino, inode: &Inode) -> FileAttr {
         uid: inode.access.uid,
         gid: inode.access.gid,
         rdev: 0,
-        blksize: u32::try_from(PAGE).unwrap_or(u32::MAX),
+        blksize: u32::try_from(PAGE_SIZE).unwrap_or(u32::MAX),
         flags: 0,
     }
 }

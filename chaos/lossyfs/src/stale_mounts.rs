@@ -11,19 +11,19 @@ use std::{
 use crate::mount::detach;
 
 /// The kernel's table of mounts.
-const TABLE: &str = "/proc/self/mountinfo";
+const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
 /// Unmounts everything inside a directory, even if it is in use. Returns the mounts.
 pub fn detach_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = directory.canonicalize()?;
-    let found = below(&fs::read(TABLE)?, &directory);
+    let found = mounts_below(&fs::read(MOUNT_TABLE)?, &directory);
     // The newest mount is on top.
     for point in found.iter().rev() {
         if !detach(point) {
-            ask_helper(point);
+            detach_with_fusermount(point);
         }
     }
-    match below(&fs::read(TABLE)?, &directory).first() {
+    match mounts_below(&fs::read(MOUNT_TABLE)?, &directory).first() {
         None => Ok(found),
         Some(left) => Err(io::Error::other(format!(
             "{} is still mounted; unmount it as root with `umount -l`",
@@ -33,7 +33,7 @@ pub fn detach_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Unmounts as another user than root.
-fn ask_helper(point: &Path) {
+fn detach_with_fusermount(point: &Path) {
     // The table of mounts shows whether it worked.
     let _seen_later: io::Result<_> = Command::new("fusermount3")
         .args(["-u", "-z", "--"])
@@ -44,11 +44,11 @@ fn ask_helper(point: &Path) {
         .status();
 }
 
-fn below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
+fn mounts_below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
     let points = table.split(|byte| *byte == b'\n').filter_map(|line| {
         // 36 35 98:0 /root /point options ...
         let field = line.split(|byte| *byte == b' ').nth(4)?;
-        Some(PathBuf::from(OsString::from_vec(plain(field))))
+        Some(PathBuf::from(OsString::from_vec(unescape(field))))
     });
     points
         .filter(|point| point.starts_with(directory))
@@ -56,7 +56,7 @@ fn below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Decodes a path. The kernel encodes special characters as `\` and three octal digits.
-fn plain(field: &[u8]) -> Vec<u8> {
+fn unescape(field: &[u8]) -> Vec<u8> {
     let mut rest = field;
     let mut bytes = Vec::new();
     while let Some((byte, after)) = rest.split_first() {
@@ -85,9 +85,9 @@ mod tests {
 41 22 0:41 / /out/run-7/node\\0401/data rw - fuse.lossyfs lossyfs rw\n\
 42 22 0:42 / /out/run-77/data rw - fuse.lossyfs lossyfs rw\n\
 43 22 0:43 / /out/run-7\\134 rw - fuse.lossyfs lossyfs rw\n";
-        let found = below(table, Path::new("/out/run-7"));
+        let found = mounts_below(table, Path::new("/out/run-7"));
         assert_eq!(found, [PathBuf::from("/out/run-7/node 1/data")]);
-        assert_eq!(below(table, Path::new("/out")).len(), 3);
-        assert_eq!(below(table, Path::new("/out/run-7\\")).len(), 1);
+        assert_eq!(mounts_below(table, Path::new("/out")).len(), 3);
+        assert_eq!(mounts_below(table, Path::new("/out/run-7\\")).len(), 1);
     }
 }

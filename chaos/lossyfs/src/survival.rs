@@ -7,11 +7,11 @@ use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    image::{Births, Image},
+    convert::{to_u64, to_usize},
+    image::{Image, InitialInodes},
     inode::Ino,
     op::{Op, Owner},
     options::Order,
-    width::{index, wide},
 };
 
 /// The size of a sector. A disk writes it completely or not at all.
@@ -93,68 +93,68 @@ pub struct Reboot {
 }
 
 /// The state at a power cut.
-pub(crate) struct Loss<'a> {
+pub(crate) struct CrashState<'a> {
     pub(crate) durable: &'a Image,
     pub(crate) pending: Vec<&'a Op>,
-    pub(crate) births: &'a Births,
+    pub(crate) initial_inodes: &'a InitialInodes,
     pub(crate) order: Order,
 }
 
-impl Loss<'_> {
+impl CrashState<'_> {
     /// Returns the image after the power cut. The same changes, mode and seed give the same image.
     pub(crate) fn survivors(&self, survival: Survival, seed: u64) -> (Image, Reboot) {
-        let mut left = Left {
+        let mut left = Survivors {
             image: self.durable.clone(),
-            births: self.births,
+            initial_inodes: self.initial_inodes,
             report: Reboot {
                 survival,
                 seed,
-                pending_ops: wide(self.pending.len()),
+                pending_ops: to_u64(self.pending.len()),
                 kept_ops: 0,
                 torn_ops: 0,
                 dropped_ops: 0,
                 dropped_bytes: 0,
             },
         };
-        left.image.make_all(self.births);
+        left.image.create_missing_inodes(self.initial_inodes);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         match survival {
-            Survival::Drop => self.prefix(0, 0, &mut left),
-            Survival::Keep => self.prefix(self.pending.len(), 0, &mut left),
+            Survival::Drop => self.keep_prefix(0, 0, &mut left),
+            Survival::Keep => self.keep_prefix(self.pending.len(), 0, &mut left),
             Survival::Prefix => {
                 let point = random.random_range(0..=self.pending.len());
-                self.prefix(point, 0, &mut left);
+                self.keep_prefix(point, 0, &mut left);
             }
             Survival::Torn => {
-                let (point, sectors) = self.tear(&mut random);
-                self.prefix(point, sectors, &mut left);
+                let (point, sectors) = self.choose_tear(&mut random);
+                self.keep_prefix(point, sectors, &mut left);
             }
-            Survival::Random => self.scatter(&mut random, &mut left),
+            Survival::Random => self.keep_random(&mut random, &mut left),
         }
-        left.image.collect();
+        left.image.remove_unreachable();
         (left.image, left.report)
     }
 
     /// Keeps the changes before `point`, and some sectors of the next one.
-    fn prefix(&self, point: usize, sectors: usize, left: &mut Left<'_>) {
+    fn keep_prefix(&self, point: usize, sectors: usize, left: &mut Survivors<'_>) {
         for (at, op) in self.pending.iter().enumerate() {
             if at < point {
                 left.keep(op);
             } else if at == point {
                 let mut remaining = sectors;
-                left.sift(op, || {
+                left.keep_sectors(op, || {
                     let kept = remaining > 0;
                     remaining = remaining.saturating_sub(1);
                     kept
                 });
             } else {
-                left.drop(op);
+                left.discard(op);
             }
         }
     }
 
     /// Draws how many sectors of a write survive: some, but not all.
-    fn tear(&self, random: &mut ChaCha8Rng) -> (usize, usize) {
+    fn choose_tear(&self, random: &mut ChaCha8Rng) -> (usize, usize) {
         let writes: Vec<(usize, usize)> = self
             .pending
             .iter()
@@ -175,7 +175,7 @@ impl Loss<'_> {
         )
     }
 
-    fn scatter(&self, random: &mut ChaCha8Rng, left: &mut Left<'_>) {
+    fn keep_random(&self, random: &mut ChaCha8Rng, left: &mut Survivors<'_>) {
         let is_metadata = |op: &Op| !matches!(op.owner(), Owner::Content(_));
         let metadata = self.pending.iter().filter(|op| is_metadata(op)).count();
         let mut committed = match self.order {
@@ -188,50 +188,50 @@ impl Loss<'_> {
                     committed -= 1;
                     left.keep(op);
                 } else {
-                    left.drop(op);
+                    left.discard(op);
                 }
             } else {
-                left.sift(op, || random.random());
+                left.keep_sectors(op, || random.random());
             }
         }
     }
 }
 
 /// The surviving image while it is created.
-struct Left<'a> {
+struct Survivors<'a> {
     image: Image,
-    births: &'a Births,
+    initial_inodes: &'a InitialInodes,
     report: Reboot,
 }
 
-impl Left<'_> {
+impl Survivors<'_> {
     fn keep(&mut self, op: &Op) {
-        self.image.apply(op, self.births);
+        self.image.apply(op, self.initial_inodes);
         self.report.kept_ops += 1;
     }
 
-    fn drop(&mut self, op: &Op) {
+    fn discard(&mut self, op: &Op) {
         self.report.dropped_ops += 1;
         self.report.dropped_bytes += op.bytes();
     }
 
     /// Keeps the sectors of a write for which `keeps` returns true. Any other change is kept or
     /// lost as a whole.
-    fn sift(&mut self, op: &Op, mut keeps: impl FnMut() -> bool) {
+    fn keep_sectors(&mut self, op: &Op, mut keeps: impl FnMut() -> bool) {
         let Op::Write { ino, .. } = op else {
             return if keeps() {
                 self.keep(op)
             } else {
-                self.drop(op)
+                self.discard(op)
             };
         };
         let (mut kept, mut lost) = (0, 0);
         for (offset, bytes) in sectors(op) {
             if keeps() {
-                kept += wide(bytes.len());
+                kept += to_u64(bytes.len());
                 self.write(*ino, offset, bytes);
             } else {
-                lost += wide(bytes.len());
+                lost += to_u64(bytes.len());
             }
         }
         self.report.dropped_bytes += lost;
@@ -248,7 +248,7 @@ impl Left<'_> {
             offset,
             bytes: bytes.to_vec(),
         };
-        self.image.apply(&sector, self.births);
+        self.image.apply(&sector, self.initial_inodes);
     }
 }
 
@@ -269,10 +269,10 @@ fn sectors(op: &Op) -> impl Iterator<Item = (u64, &[u8])> {
         if rest.is_empty() {
             return None;
         }
-        let room = index(SECTOR - at % SECTOR);
+        let room = to_usize(SECTOR - at % SECTOR);
         let (sector, after) = rest.split_at(room.min(rest.len()));
         let offset = at;
-        at += wide(sector.len());
+        at += to_u64(sector.len());
         rest = after;
         Some((offset, sector))
     })

@@ -34,7 +34,7 @@ For a lossyfs that still starts it waits 5 seconds. Once it has answered, the di
 
 /// An invalid command.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BadCommand {
+pub(super) enum CommandError {
     #[error("unknown command {0:?}; see `lossyfs ctl --help`")]
     Unknown(String),
     #[error("not a number: {0}")]
@@ -46,43 +46,45 @@ pub(super) enum BadCommand {
     #[error(transparent)]
     Survival(#[from] ParseSurvivalError),
     #[error(transparent)]
-    Late(#[from] TimeoutError),
+    Timeout(#[from] TimeoutError),
 }
 
 /// The result of a command.
-pub(super) enum Answer {
+pub(super) enum Response {
     Text(String),
     Stop,
 }
 
 /// Runs a command.
-pub(super) fn execute(line: &str, control: &Control) -> Result<Answer, BadCommand> {
+pub(super) fn execute(line: &str, control: &Control) -> Result<Response, CommandError> {
     let text: Vec<&str> = line.split_whitespace().collect();
     match text.as_slice() {
         ["cut"] => return Ok(cut(control.cut())),
-        ["cut-at-fsync", n, "before"] => control.cut_at_fsync(count(n)?, When::Before),
-        ["cut-at-fsync", n, "after"] => control.cut_at_fsync(count(n)?, When::After),
-        ["cut-at-op", n] => control.cut_at_op(count(n)?),
+        ["cut-at-fsync", n, "before"] => control.cut_at_fsync(parse_positive(n)?, When::Before),
+        ["cut-at-fsync", n, "after"] => control.cut_at_fsync(parse_positive(n)?, When::After),
+        ["cut-at-op", n] => control.cut_at_op(parse_positive(n)?),
         ["wait-cut", seconds] => {
             let limit = Duration::from_secs(seconds.parse()?);
             return Ok(cut(control.wait_cut(limit)?));
         }
         ["reboot", survival, seed] => {
             let report = control.reboot(survival.parse::<Survival>()?, seed.parse()?);
-            return Ok(Answer::Text(json!(report).to_string()));
+            return Ok(Response::Text(json!(report).to_string()));
         }
-        ["eio-fsync", n] => control.eio_at_fsync(count(n)?),
-        ["eio-fsync", n, times] => control.eio_at_fsyncs(count(n)?, count(times)?),
+        ["eio-fsync", n] => control.eio_at_fsync(parse_positive(n)?),
+        ["eio-fsync", n, times] => {
+            control.eio_at_fsyncs(parse_positive(n)?, parse_positive(times)?)
+        }
         ["after-eio", "cached"] => control.after_eio(AfterEio::Cached),
         ["after-eio", "evicted"] => control.after_eio(AfterEio::Evicted),
         ["enospc", bytes] => control.enospc_after(bytes.parse()?),
         ["space"] => control.space(),
         ["slow", "0"] => control.slow(Slow::Not),
-        ["slow", delay] => control.slow(Slow::Fixed(milliseconds(delay)?)),
+        ["slow", delay] => control.slow(Slow::Fixed(parse_millis(delay)?)),
         ["slow", low, high] => {
-            let (low, high) = (milliseconds(low)?, milliseconds(high)?);
+            let (low, high) = (parse_millis(low)?, parse_millis(high)?);
             if low > high {
-                return Err(BadCommand::Bounds {
+                return Err(CommandError::Bounds {
                     low: low.as_millis(),
                     high: high.as_millis(),
                 });
@@ -90,36 +92,36 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Answer, BadComman
             control.slow(Slow::Between(low, high));
         }
         ["stalls", usual, rare, per_mille] => control.slow(Slow::Stalls {
-            usual: milliseconds(usual)?,
-            rare: milliseconds(rare)?,
+            usual: parse_millis(usual)?,
+            rare: parse_millis(rare)?,
             per_mille: per_mille.parse()?,
         }),
         ["lie", "on"] => control.lie(true),
         ["lie", "off"] => control.lie(false),
         ["heal"] => control.heal(),
-        ["stats"] => return Ok(Answer::Text(json!(control.stats()).to_string())),
-        ["stop"] => return Ok(Answer::Stop),
-        _ => return Err(BadCommand::Unknown(line.to_owned())),
+        ["stats"] => return Ok(Response::Text(json!(control.stats()).to_string())),
+        ["stop"] => return Ok(Response::Stop),
+        _ => return Err(CommandError::Unknown(line.to_owned())),
     }
-    Ok(Answer::Text("ok".to_owned()))
+    Ok(Response::Text("ok".to_owned()))
 }
 
-fn cut(cut: Cut) -> Answer {
+fn cut(cut: Cut) -> Response {
     let mut text = json!(cut.trigger);
     if let Some(fields) = text.as_object_mut() {
         fields.insert("ops".to_owned(), json!(cut.ops));
         fields.insert("fsyncs".to_owned(), json!(cut.fsyncs));
     }
-    Answer::Text(text.to_string())
+    Response::Text(text.to_string())
 }
 
-fn count(word: &str) -> Result<u64, BadCommand> {
+fn parse_positive(word: &str) -> Result<u64, CommandError> {
     match word.parse()? {
-        0 => Err(BadCommand::Zero),
+        0 => Err(CommandError::Zero),
         number => Ok(number),
     }
 }
 
-fn milliseconds(word: &str) -> Result<Duration, ParseIntError> {
+fn parse_millis(word: &str) -> Result<Duration, ParseIntError> {
     word.parse().map(Duration::from_millis)
 }

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use stop::{Signals, Stop};
+use stop::{Signals, StopReason};
 
 use crate::{
     mount::{self, Mount, MountError},
@@ -60,7 +60,7 @@ enum Command {
 
 /// An error of the command line.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum CliError {
     #[error(transparent)]
     Mount(#[from] MountError),
     #[error("{}: {error}", path.display())]
@@ -85,7 +85,7 @@ pub fn run(args: &Args) -> ExitCode {
     let result = match (&args.command, &args.mountpoint, &args.control) {
         (Some(Command::Ctl { socket, text }), _, _) => send(socket, &text.join(" ")),
         (None, Some(point), Some(control)) => serve(point, control, args),
-        (None, _, _) => Err(Failure::Refused(
+        (None, _, _) => Err(CliError::Refused(
             "a directory and --control are needed; see --help".to_owned(),
         )),
     };
@@ -99,25 +99,27 @@ pub fn run(args: &Args) -> ExitCode {
     }
 }
 
-fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, Failure> {
-    let at = |error| Failure::Socket {
+fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, CliError> {
+    let at = |error| CliError::Socket {
         path: control.to_owned(),
         error,
     };
-    let directory = mount::directory(point)?;
-    if lies_below(control, &directory) {
-        return Err(Failure::ControlInside {
+    let directory = mount::resolve_mount_point(point)?;
+    if is_inside(control, &directory) {
+        return Err(CliError::ControlInside {
             control: control.to_owned(),
             point: point.to_owned(),
         });
     }
-    let signals = Signals::hold().map_err(Failure::Signals)?;
+    let signals = Signals::block().map_err(CliError::Signals)?;
     // Both are dropped when this function returns: first the mount, then the socket.
     let bound = socket::listen(control).map_err(at)?;
     let mount = Mount::start(point, args.options())?;
     let (stop, stopped) = mpsc::channel();
-    signals.tell(stop.clone()).map_err(Failure::Signals)?;
-    socket::answer(&bound, mount.control(), stop).map_err(at)?;
+    signals
+        .forward_to(stop.clone())
+        .map_err(CliError::Signals)?;
+    socket::spawn_server(&bound, mount.control(), stop).map_err(at)?;
     writeln!(
         io::stdout(),
         "mounted on {}; commands on {}",
@@ -126,16 +128,16 @@ fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, Failure>
     )?;
     while !mount.has_ended() {
         match stopped.recv_timeout(Duration::from_millis(200)) {
-            Ok(why) => return Ok(why.code()),
+            Ok(why) => return Ok(why.exit_code()),
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {}
         }
     }
-    Ok(Stop::Command.code())
+    Ok(StopReason::Command.exit_code())
 }
 
 /// Returns whether a path, which may not exist yet, is inside a directory.
-fn lies_below(path: &Path, directory: &Path) -> bool {
+fn is_inside(path: &Path, directory: &Path) -> bool {
     let parent = match path.parent() {
         // A path without a parent is in the working directory.
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
@@ -148,13 +150,13 @@ fn lies_below(path: &Path, directory: &Path) -> bool {
         .is_ok_and(|parent| parent.starts_with(directory))
 }
 
-fn send(path: &Path, line: &str) -> Result<ExitCode, Failure> {
-    let answer = socket::ask(path, line).map_err(|error| Failure::Socket {
+fn send(path: &Path, line: &str) -> Result<ExitCode, CliError> {
+    let answer = socket::send_command(path, line).map_err(|error| CliError::Socket {
         path: path.to_owned(),
         error,
     })?;
     match answer.strip_prefix("error: ") {
-        Some(text) => Err(Failure::Refused(text.to_owned())),
+        Some(text) => Err(CliError::Refused(text.to_owned())),
         None => {
             writeln!(io::stdout(), "{answer}")?;
             Ok(ExitCode::SUCCESS)

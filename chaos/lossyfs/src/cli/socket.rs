@@ -14,24 +14,24 @@ use std::{
 };
 
 use super::{
-    command::{Answer, execute},
-    stop::Stop,
+    command::{Response, execute},
+    stop::StopReason,
 };
 use crate::control::Control;
 
 /// How long a command waits for the socket.
-const STARTS_WITHIN: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum length of a line, in bytes.
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// A socket that accepts commands. Dropping it removes its file.
-pub(super) struct Bound {
+pub(super) struct ControlSocket {
     listener: UnixListener,
     path: PathBuf,
 }
 
-impl Drop for Bound {
+impl Drop for ControlSocket {
     fn drop(&mut self) {
         // The file may have been removed already.
         let _gone: io::Result<()> = fs::remove_file(&self.path);
@@ -39,16 +39,16 @@ impl Drop for Bound {
 }
 
 /// Binds the socket, for this user only. Replaces a socket that no process uses, but no other file.
-pub(super) fn listen(path: &Path) -> io::Result<Bound> {
+pub(super) fn listen(path: &Path) -> io::Result<ControlSocket> {
     let listener = match UnixListener::bind(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             if !fs::symlink_metadata(path)?.file_type().is_socket() {
-                return Err(taken(
+                return Err(address_in_use(
                     "it exists and is not a socket; use another path for --control",
                 ));
             }
             if UnixStream::connect(path).is_ok() {
-                return Err(taken(
+                return Err(address_in_use(
                     "another lossyfs uses it; stop that one, or use another path for --control",
                 ));
             }
@@ -57,7 +57,7 @@ pub(super) fn listen(path: &Path) -> io::Result<Bound> {
         }
         bound => bound?,
     };
-    let bound = Bound {
+    let bound = ControlSocket {
         listener,
         path: path.to_owned(),
     };
@@ -65,17 +65,21 @@ pub(super) fn listen(path: &Path) -> io::Result<Bound> {
     Ok(bound)
 }
 
-fn taken(text: &str) -> io::Error {
+fn address_in_use(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::AddrInUse, text)
 }
 
 /// Answers commands in separate threads until the process ends.
-pub(super) fn answer(bound: &Bound, control: Control, stop: Sender<Stop>) -> io::Result<()> {
+pub(super) fn spawn_server(
+    bound: &ControlSocket,
+    control: Control,
+    stop: Sender<StopReason>,
+) -> io::Result<()> {
     let listener = bound.listener.try_clone()?;
     let accept = move || {
         for stream in listener.incoming().flatten() {
             let (control, stop) = (control.clone(), stop.clone());
-            thread::spawn(move || converse(&stream, &control, &stop));
+            thread::spawn(move || serve_connection(&stream, &control, &stop));
         }
     };
     thread::Builder::new()
@@ -85,7 +89,7 @@ pub(super) fn answer(bound: &Bound, control: Control, stop: Sender<Stop>) -> io:
 }
 
 /// Sends a command and waits for the answer.
-pub(super) fn ask(path: &Path, line: &str) -> io::Result<String> {
+pub(super) fn send_command(path: &Path, line: &str) -> io::Result<String> {
     let mut stream = connect(path)?;
     writeln!(stream, "{line}")?;
     let mut answer = String::new();
@@ -111,10 +115,10 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
         if !may_come {
             return Err(error);
         }
-        if started.elapsed() > STARTS_WITHIN {
+        if started.elapsed() > STARTUP_TIMEOUT {
             let text = format!(
                 "no answer for {} s ({error}); start `lossyfs MOUNTPOINT --control {}` first",
-                STARTS_WITHIN.as_secs(),
+                STARTUP_TIMEOUT.as_secs(),
                 path.display()
             );
             return Err(io::Error::new(error.kind(), text));
@@ -124,7 +128,11 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
 }
 
 /// Answers commands until the client closes the connection or sends an invalid line.
-fn converse(stream: &UnixStream, control: &Control, stop: &Sender<Stop>) -> io::Result<()> {
+fn serve_connection(
+    stream: &UnixStream,
+    control: &Control,
+    stop: &Sender<StopReason>,
+) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
     let mut writer = stream;
     loop {
@@ -134,10 +142,10 @@ fn converse(stream: &UnixStream, control: &Control, stop: &Sender<Stop>) -> io::
             return Ok(());
         }
         match execute(line.trim_end(), control) {
-            Ok(Answer::Text(text)) => writeln!(writer, "{text}")?,
-            Ok(Answer::Stop) => {
+            Ok(Response::Text(text)) => writeln!(writer, "{text}")?,
+            Ok(Response::Stop) => {
                 writeln!(writer, "ok")?;
-                stop.send(Stop::Command).map_err(io::Error::other)?;
+                stop.send(StopReason::Command).map_err(io::Error::other)?;
             }
             Err(error) => writeln!(writer, "error: {error}")?,
         }

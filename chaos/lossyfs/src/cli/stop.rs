@@ -6,7 +6,7 @@ use nix::sys::signal::{SigSet, Signal};
 
 /// The reason for the end.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Stop {
+pub(super) enum StopReason {
     /// The command `stop`.
     Command,
     /// Ctrl-C.
@@ -15,9 +15,9 @@ pub(super) enum Stop {
     Terminated,
 }
 
-impl Stop {
+impl StopReason {
     /// Returns the usual exit code.
-    pub(super) fn code(self) -> ExitCode {
+    pub(super) fn exit_code(self) -> ExitCode {
         match self {
             Self::Command => ExitCode::SUCCESS,
             Self::Interrupted => ExitCode::from(130),
@@ -31,18 +31,18 @@ pub(super) struct Signals(SigSet);
 
 impl Signals {
     /// Blocks the signals. Call it before any other thread starts.
-    pub(super) fn hold() -> io::Result<Self> {
+    pub(super) fn block() -> io::Result<Self> {
         let signals: SigSet = [Signal::SIGINT, Signal::SIGTERM].into_iter().collect();
         signals.thread_block()?;
         Ok(Self(signals))
     }
 
     /// Reports the first signal, from a separate thread.
-    pub(super) fn tell(self, stop: Sender<Stop>) -> io::Result<()> {
+    pub(super) fn forward_to(self, stop: Sender<StopReason>) -> io::Result<()> {
         let wait = move || {
             let why = match self.0.wait() {
-                Ok(Signal::SIGINT) => Stop::Interrupted,
-                Ok(_) | Err(_) => Stop::Terminated,
+                Ok(Signal::SIGINT) => StopReason::Interrupted,
+                Ok(_) | Err(_) => StopReason::Terminated,
             };
             // The mount may end at the same time.
             let _late: Result<(), _> = stop.send(why);

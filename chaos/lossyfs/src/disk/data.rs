@@ -4,10 +4,10 @@ use fuser::Errno;
 
 use super::{Disk, now};
 use crate::{
-    content::{FILE_BYTES_MAX, PAGE},
+    content::{FILE_BYTES_MAX, PAGE_SIZE},
+    convert::{to_u64, to_usize},
     inode::{Access, Ino, Kind, Times},
     op::Op,
-    width::{index, wide},
 };
 
 /// A request of `fallocate`.
@@ -39,17 +39,17 @@ impl Disk {
     }
 
     /// Returns an error if there is no power, or if it was cut since the file was opened.
-    pub(crate) fn check(&mut self, handle: u64) -> Result<(), Errno> {
-        self.opened(handle).map(|_| ())
+    pub(crate) fn check_handle(&mut self, handle: u64) -> Result<(), Errno> {
+        self.handle_inode(handle).map(|_| ())
     }
 
     pub(crate) fn read(&mut self, handle: u64, offset: u64, length: u64) -> Result<Vec<u8>, Errno> {
-        let ino = self.opened(handle)?;
+        let ino = self.handle_inode(handle)?;
         let inode = self.live.get(ino).ok_or(Errno::EIO)?;
         Ok(inode.content.read(offset, length))
     }
 
-    pub(crate) fn target(&mut self, ino: Ino) -> Result<Vec<u8>, Errno> {
+    pub(crate) fn read_link(&mut self, ino: Ino) -> Result<Vec<u8>, Errno> {
         match &self.inode(ino)?.kind {
             Kind::Symlink(target) => Ok(target.to_vec()),
             Kind::File | Kind::Directory | Kind::Socket | Kind::Fifo => Err(Errno::EINVAL),
@@ -58,24 +58,24 @@ impl Disk {
 
     /// Writes bytes. Returns how many of them had space.
     pub(crate) fn write(&mut self, handle: u64, offset: u64, bytes: &[u8]) -> Result<u64, Errno> {
-        let ino = self.opened(handle)?;
-        let end = offset.saturating_add(wide(bytes.len()));
+        let ino = self.handle_inode(handle)?;
+        let end = offset.saturating_add(to_u64(bytes.len()));
         if end > FILE_BYTES_MAX {
             return Err(Errno::EFBIG);
         }
-        let length = self.fitting(ino, offset, wide(bytes.len()));
+        let length = self.writable_length(ino, offset, to_u64(bytes.len()));
         if length == 0 && !bytes.is_empty() {
             self.stats.enospcs += 1;
             return Err(Errno::ENOSPC);
         }
-        let fitting = bytes.get(..index(length)).unwrap_or(bytes);
-        self.change(Op::Write {
+        let fitting = bytes.get(..to_usize(length)).unwrap_or(bytes);
+        self.apply(Op::Write {
             ino,
             offset,
             bytes: fitting.to_vec(),
         })?;
         self.stats.written_bytes += length;
-        self.modified(ino);
+        self.mark_modified(ino);
         Ok(length)
     }
 
@@ -86,8 +86,8 @@ impl Disk {
         if size > FILE_BYTES_MAX {
             return Err(Errno::EFBIG);
         }
-        self.change(Op::Truncate { ino, size })?;
-        self.modified(ino);
+        self.apply(Op::Truncate { ino, size })?;
+        self.mark_modified(ino);
         Ok(())
     }
 
@@ -98,7 +98,7 @@ impl Disk {
         length: u64,
         allocation: Allocation,
     ) -> Result<(), Errno> {
-        let ino = self.opened(handle)?;
+        let ino = self.handle_inode(handle)?;
         let end = offset.saturating_add(length);
         if length == 0 {
             return Err(Errno::EINVAL);
@@ -107,36 +107,36 @@ impl Disk {
             return Err(Errno::EFBIG);
         }
         if allocation == Allocation::Punch {
-            self.change(Op::Punch {
+            self.apply(Op::Punch {
                 ino,
                 offset,
                 length,
             })?;
-            self.modified(ino);
+            self.mark_modified(ino);
             return Ok(());
         }
         let inode = self.live.get(ino).ok_or(Errno::EIO)?;
         let size = inode.content.size();
-        if inode.content.missing(offset, length) > self.pages_free() {
+        if inode.content.missing_pages(offset, length) > self.pages_free() {
             self.stats.enospcs += 1;
             return Err(Errno::ENOSPC);
         }
-        self.change(Op::Reserve {
+        self.apply(Op::Reserve {
             ino,
             offset,
             length,
         })?;
         if allocation == Allocation::Extend && end > size {
             // A longer file keeps its reserved pages.
-            self.change(Op::Truncate { ino, size: end })?;
-            self.modified(ino);
+            self.apply(Op::Truncate { ino, size: end })?;
+            self.mark_modified(ino);
         }
         Ok(())
     }
 
     pub(crate) fn set_access(&mut self, ino: Ino, access: Access) -> Result<(), Errno> {
         self.inode(ino)?;
-        self.change(Op::Access { ino, access })?;
+        self.apply(Op::Access { ino, access })?;
         self.update_times(ino, |inode| inode.times.changed = now());
         Ok(())
     }
@@ -148,18 +148,18 @@ impl Disk {
     }
 
     /// Returns how many bytes of a write have space.
-    fn fitting(&self, ino: Ino, offset: u64, length: u64) -> u64 {
+    fn writable_length(&self, ino: Ino, offset: u64, length: u64) -> u64 {
         let Some(inode) = self.live.get(ino) else {
             return 0;
         };
         let free = self.pages_free();
-        let fits = |length| inode.content.missing(offset, length) <= free;
+        let fits = |length| inode.content.missing_pages(offset, length) <= free;
         if fits(length) {
             return length;
         }
         let mut end = offset;
         loop {
-            let next = (end / PAGE + 1) * PAGE;
+            let next = (end / PAGE_SIZE + 1) * PAGE_SIZE;
             if next >= offset + length || !fits(next - offset) {
                 return end - offset;
             }
@@ -167,7 +167,7 @@ impl Disk {
         }
     }
 
-    fn modified(&mut self, ino: Ino) {
+    fn mark_modified(&mut self, ino: Ino) {
         self.update_times(ino, |inode| {
             inode.times.modified = now();
             inode.times.changed = inode.times.modified;

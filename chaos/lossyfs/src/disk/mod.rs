@@ -4,7 +4,7 @@
 //! power, all requests fail.
 
 mod data;
-mod names;
+mod directories;
 mod sync;
 
 use std::{
@@ -15,18 +15,18 @@ use std::{
 
 use fuser::Errno;
 
-pub(crate) use self::{data::Allocation, names::Wanted, sync::Ticket};
+pub(crate) use self::{data::Allocation, directories::RemoveKind, sync::PendingSync};
 use crate::{
-    content::PAGE,
+    content::PAGE_SIZE,
+    convert::to_u64,
     fault::{Cut, Faults, Trigger},
-    image::{Births, Image},
-    inode::{Access, Birth, Ino, Inode, Kind},
+    image::{Image, InitialInodes},
+    inode::{Access, InitialInode, Ino, Inode, Kind},
     op::Op,
     options::Options,
     pending::Pending,
     stats::Stats,
-    survival::{Loss, Reboot, Survival},
-    width::wide,
+    survival::{CrashState, Reboot, Survival},
 };
 
 /// The maximum number of inodes, for `statfs`.
@@ -40,12 +40,12 @@ pub(crate) const NAME_BYTES_MAX: usize = 255;
 struct Handle {
     ino: Ino,
     /// The names in a directory when it was opened.
-    listing: Vec<Listed>,
+    listing: Vec<DirEntry>,
 }
 
 /// An entry of an open directory.
 #[derive(Clone, Debug)]
-pub(crate) struct Listed {
+pub(crate) struct DirEntry {
     pub(crate) name: OsString,
     pub(crate) ino: Ino,
     pub(crate) kind: Kind,
@@ -58,11 +58,11 @@ pub(crate) struct Disk {
     live: Image,
     durable: Image,
     pending: Pending,
-    births: Births,
+    initial_inodes: InitialInodes,
     pub(crate) faults: Faults,
     handles: BTreeMap<u64, Handle>,
-    handle_next: u64,
-    ino_next: u64,
+    next_handle: u64,
+    next_ino: u64,
     /// How often the power was restored. It lets the kernel distinguish old inodes from new ones.
     boot: u64,
     cut: Option<Cut>,
@@ -71,7 +71,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(options: Options, access: Access) -> Self {
-        let root = Birth {
+        let root = InitialInode {
             kind: Kind::Directory,
             access,
             at: now(),
@@ -82,11 +82,11 @@ impl Disk {
             durable: image.clone(),
             live: image,
             pending: Pending::default(),
-            births: BTreeMap::from([(Ino::ROOT, root)]),
+            initial_inodes: BTreeMap::from([(Ino::ROOT, root)]),
             faults: Faults::new(options.seed),
             handles: BTreeMap::new(),
-            handle_next: 1,
-            ino_next: 2,
+            next_handle: 1,
+            next_ino: 2,
             boot: 0,
             cut: None,
             stats: Stats::default(),
@@ -104,10 +104,10 @@ impl Disk {
 
     pub(crate) fn stats(&self) -> Stats {
         Stats {
-            pending_ops: wide(self.pending.len()),
+            pending_ops: to_u64(self.pending.len()),
             pending_bytes: self.pending.bytes(),
-            used_bytes: self.live.pages() * PAGE,
-            free_bytes: self.pages_free() * PAGE,
+            used_bytes: self.live.pages() * PAGE_SIZE,
+            free_bytes: self.pages_free() * PAGE_SIZE,
             is_cut: self.cut.is_some(),
             ..self.stats
         }
@@ -132,10 +132,10 @@ impl Disk {
     /// Restores the power, after a power cut if necessary.
     pub(crate) fn reboot(&mut self, survival: Survival, seed: u64) -> Reboot {
         self.power_off(Trigger::Command);
-        let loss = Loss {
+        let loss = CrashState {
             durable: &self.durable,
             pending: self.pending.ops().collect(),
-            births: &self.births,
+            initial_inodes: &self.initial_inodes,
             order: self.options.order,
         };
         let (mut image, report) = loss.survivors(survival, seed);
@@ -145,7 +145,8 @@ impl Disk {
             }
         }
         self.pending = Pending::default();
-        self.births.retain(|ino, _| image.get(*ino).is_some());
+        self.initial_inodes
+            .retain(|ino, _| image.get(*ino).is_some());
         self.durable = image.clone();
         self.live = image;
         self.handles.clear();
@@ -163,7 +164,7 @@ impl Disk {
         self.live = Image::default();
         self.durable = Image::default();
         self.pending = Pending::default();
-        self.births.clear();
+        self.initial_inodes.clear();
         self.handles.clear();
     }
 
@@ -174,19 +175,20 @@ impl Disk {
     }
 
     /// Returns the number of all pages, free pages and free inodes.
-    pub(crate) fn space(&mut self) -> Result<(u64, u64, u64), Errno> {
+    pub(crate) fn capacity(&mut self) -> Result<(u64, u64, u64), Errno> {
         self.check_power()?;
-        let inodes = INODES_MAX.saturating_sub(wide(self.live.inodes()));
+        let inodes = INODES_MAX.saturating_sub(to_u64(self.live.inode_count()));
         Ok((self.pages_total(), self.pages_free(), inodes))
     }
 
     /// Limits the remaining space, or removes the limit.
     pub(crate) fn limit_space(&mut self, bytes: Option<u64>) {
-        self.faults.pages_max = bytes.map(|bytes| self.live.pages().saturating_add(bytes / PAGE));
+        self.faults.pages_max =
+            bytes.map(|bytes| self.live.pages().saturating_add(bytes / PAGE_SIZE));
     }
 
     fn pages_total(&self) -> u64 {
-        self.options.capacity_bytes / PAGE
+        self.options.capacity_bytes / PAGE_SIZE
     }
 
     fn pages_free(&self) -> u64 {
@@ -206,7 +208,7 @@ impl Disk {
     }
 
     /// Counts an operation, or cuts the power instead if that was planned.
-    fn step(&mut self) -> Result<(), Errno> {
+    fn count_op(&mut self) -> Result<(), Errno> {
         self.check_power()?;
         self.stats.ops += 1;
         if self.faults.cut_at_op == Some(self.stats.ops) {
@@ -219,9 +221,9 @@ impl Disk {
     }
 
     /// Applies a change to the live image. A power cut may lose it.
-    fn change(&mut self, op: Op) -> Result<(), Errno> {
-        self.step()?;
-        self.live.apply(&op, &self.births);
+    fn apply(&mut self, op: Op) -> Result<(), Errno> {
+        self.count_op()?;
+        self.live.apply(&op, &self.initial_inodes);
         self.pending.push(op);
         if self.pending.bytes() > self.options.pending_bytes_max {
             self.write_back();
@@ -239,19 +241,19 @@ impl Disk {
         }
         if self.live.get(ino).is_none()
             && self.durable.get(ino).is_none_or(|inode| inode.links == 0)
-            && !self.pending.names(ino)
+            && !self.pending.has_link_changes(ino)
         {
             self.durable.remove(ino);
-            self.births.remove(&ino);
-            let dropped = self.pending.forget(ino);
-            for ino in dropped.iter().flat_map(Op::named) {
+            self.initial_inodes.remove(&ino);
+            let dropped = self.pending.take_unreachable(ino);
+            for ino in dropped.iter().flat_map(Op::linked_inodes) {
                 self.release_inode(ino);
             }
         }
     }
 
     /// Returns the inode of an open file. Files from before a power cut return errors.
-    fn opened(&mut self, handle: u64) -> Result<Ino, Errno> {
+    fn handle_inode(&mut self, handle: u64) -> Result<Ino, Errno> {
         self.check_power()?;
         if let Some(open) = self.handles.get(&handle) {
             return Ok(open.ino);
@@ -260,9 +262,9 @@ impl Disk {
         Err(Errno::EIO)
     }
 
-    fn open_handle(&mut self, ino: Ino, listing: Vec<Listed>) -> u64 {
-        let number = self.handle_next;
-        self.handle_next += 1;
+    fn open_handle(&mut self, ino: Ino, listing: Vec<DirEntry>) -> u64 {
+        let number = self.next_handle;
+        self.next_handle += 1;
         self.handles.insert(number, Handle { ino, listing });
         number
     }

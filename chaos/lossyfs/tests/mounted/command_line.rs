@@ -32,7 +32,7 @@ fn lossyfs() -> Command {
 
 impl Program {
     fn start() -> Self {
-        crate::rig::require_fuse();
+        crate::test_mount::require_fuse();
         Self::start_in(tempfile::tempdir().unwrap(), "control")
     }
 
@@ -126,7 +126,7 @@ fn a_command_without_a_mount_fails() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_command_waits_for_the_mount() {
-    crate::rig::require_fuse();
+    crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let early = lossyfs()
         .arg("ctl")
@@ -144,7 +144,7 @@ fn a_command_waits_for_the_mount() {
 #[test]
 #[ignore = "needs FUSE"]
 fn the_example_in_the_readme_works() {
-    crate::rig::require_fuse();
+    crate::test_mount::require_fuse();
     let manual = include_str!("../../README.md");
     let block = manual
         .split("```sh\n")
@@ -187,7 +187,7 @@ fn refused(point: &Path, control: &Path) -> String {
 #[test]
 #[ignore = "needs FUSE"]
 fn another_file_is_not_replaced_by_the_socket() {
-    crate::rig::require_fuse();
+    crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir(&data).unwrap();
@@ -207,7 +207,7 @@ fn another_file_is_not_replaced_by_the_socket() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_file_is_not_a_mount_point() {
-    crate::rig::require_fuse();
+    crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "here").unwrap();
@@ -227,7 +227,7 @@ fn a_file_is_not_a_mount_point() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_socket_on_the_mount_is_an_error() {
-    crate::rig::require_fuse();
+    crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir_all(data.join("sub")).unwrap();

@@ -10,9 +10,9 @@
     reason = "a test fails by panicking, and does on purpose what loses data"
 )]
 
-mod rig;
+mod test_mount;
 
-mod applog;
+mod append_log;
 mod command_line;
 mod faults;
 mod posix;

@@ -14,7 +14,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::rig::Rig;
+use crate::test_mount::TestMount;
 use lossyfs::{Mount, Options, Survival};
 use rustix::{
     fs::{FallocateFlags, Mode, OFlags, RenameFlags, fallocate, renameat_with},
@@ -25,37 +25,37 @@ use test_kit::wait_for_blocking;
 #[test]
 #[ignore = "needs FUSE"]
 fn open_flags_work() {
-    let rig = Rig::start(Options::default());
-    rig.create("file").write_all(b"first").unwrap();
+    let disk = TestMount::start(Options::default());
+    disk.create("file").write_all(b"first").unwrap();
     let again = OpenOptions::new()
         .write(true)
         .create_new(true)
-        .open(rig.path("file"));
+        .open(disk.path("file"));
     assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
     let mut log = OpenOptions::new()
         .append(true)
-        .open(rig.path("file"))
+        .open(disk.path("file"))
         .unwrap();
     let mut other = OpenOptions::new()
         .append(true)
-        .open(rig.path("file"))
+        .open(disk.path("file"))
         .unwrap();
     log.write_all(b" second").unwrap();
     other.write_all(b" third").unwrap();
-    assert_eq!(rig.read("file").unwrap(), b"first second third");
-    File::create(rig.path("file")).unwrap();
-    assert_eq!(rig.read("file").unwrap(), b"");
-    let missing = File::open(rig.path("missing")).unwrap_err();
+    assert_eq!(disk.read("file").unwrap(), b"first second third");
+    File::create(disk.path("file")).unwrap();
+    assert_eq!(disk.read("file").unwrap(), b"");
+    let missing = File::open(disk.path("missing")).unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::NotFound);
-    let before = rig.control.stats().fsyncs;
+    let before = disk.control.stats().fsyncs;
     let mut synced = OpenOptions::new()
         .write(true)
         .custom_flags(i32::try_from(OFlags::DSYNC.bits()).unwrap())
-        .open(rig.path("file"))
+        .open(disk.path("file"))
         .unwrap();
     synced.write_all(b"durable").unwrap();
     assert_eq!(
-        rig.control.stats().fsyncs,
+        disk.control.stats().fsyncs,
         before + 1,
         "O_DSYNC is an fsync"
     );
@@ -64,8 +64,8 @@ fn open_flags_work() {
 #[test]
 #[ignore = "needs FUSE"]
 fn files_work_at_any_offset() {
-    let rig = Rig::start(Options::default());
-    let file = rig.create("file");
+    let disk = TestMount::start(Options::default());
+    let file = disk.create("file");
     file.write_all_at(b"end", 10_000).unwrap();
     file.write_all_at(b"start", 0).unwrap();
     let mut bytes = [1; 12];
@@ -86,7 +86,7 @@ fn files_work_at_any_offset() {
     assert_eq!(file.metadata().unwrap().len(), 2 << 20);
     let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     fallocate(&file, punch, 0, 1 << 20).unwrap();
-    assert_eq!(rig.read("file").unwrap(), vec![0; 2 << 20]);
+    assert_eq!(disk.read("file").unwrap(), vec![0; 2 << 20]);
     let error = fallocate(&file, FallocateFlags::COLLAPSE_RANGE, 0, 4096).unwrap_err();
     assert_eq!(error, Errno::OPNOTSUPP);
 }
@@ -94,26 +94,26 @@ fn files_work_at_any_offset() {
 #[test]
 #[ignore = "needs FUSE"]
 fn rename_works_with_all_flags() {
-    let rig = Rig::start(Options::default());
-    let rename = |from: &str, to: &str| fs::rename(rig.path(from), rig.path(to));
+    let disk = TestMount::start(Options::default());
+    let rename = |from: &str, to: &str| fs::rename(disk.path(from), disk.path(to));
     for (name, bytes) in [("a", b"a"), ("b", b"b")] {
-        rig.create(name).write_all(bytes).unwrap();
+        disk.create(name).write_all(bytes).unwrap();
     }
-    let root = File::open(rig.root()).unwrap();
+    let root = File::open(disk.root()).unwrap();
     let error = renameat_with(&root, "a", &root, "b", RenameFlags::NOREPLACE).unwrap_err();
     assert_eq!(error, Errno::EXIST);
     renameat_with(&root, "a", &root, "c", RenameFlags::NOREPLACE).unwrap();
     let error = renameat_with(&root, "b", &root, "c", RenameFlags::EXCHANGE).unwrap_err();
     assert_eq!(error, Errno::INVAL);
-    let mut replaced = File::open(rig.path("b")).unwrap();
+    let mut replaced = File::open(disk.path("b")).unwrap();
     rename("c", "b").unwrap();
-    assert_eq!(rig.read("b").unwrap(), b"a");
+    assert_eq!(disk.read("b").unwrap(), b"a");
     let mut bytes = String::new();
     replaced.read_to_string(&mut bytes).unwrap();
     assert_eq!(bytes, "b", "the replaced file lives on with its handle");
 
-    fs::create_dir_all(rig.path("empty")).unwrap();
-    fs::create_dir_all(rig.path("full/inner")).unwrap();
+    fs::create_dir_all(disk.path("empty")).unwrap();
+    fs::create_dir_all(disk.path("full/inner")).unwrap();
     assert_eq!(
         rename("empty", "full").unwrap_err().kind(),
         ErrorKind::DirectoryNotEmpty
@@ -128,29 +128,29 @@ fn rename_works_with_all_flags() {
     );
     assert!(rename("full", "full/inner/itself").is_err());
     rename("full", "empty").unwrap();
-    assert!(rig.path("empty/inner").is_dir());
-    assert!(!rig.path("full").exists());
+    assert!(disk.path("empty/inner").is_dir());
+    assert!(!disk.path("full").exists());
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn a_file_exists_while_it_has_a_name_or_is_open() {
-    let rig = Rig::start(Options::default());
-    let mut file = rig.create("one");
-    fs::hard_link(rig.path("one"), rig.path("two")).unwrap();
+    let disk = TestMount::start(Options::default());
+    let mut file = disk.create("one");
+    fs::hard_link(disk.path("one"), disk.path("two")).unwrap();
     assert_eq!(file.metadata().unwrap().nlink(), 2);
-    fs::remove_file(rig.path("one")).unwrap();
+    fs::remove_file(disk.path("one")).unwrap();
     assert_eq!(file.metadata().unwrap().nlink(), 1);
-    fs::remove_file(rig.path("two")).unwrap();
+    fs::remove_file(disk.path("two")).unwrap();
     file.write_all(&[7; 9000]).unwrap();
     file.sync_all().unwrap();
     let mut bytes = [0; 10];
     file.read_exact_at(&mut bytes, 8990).unwrap();
     assert_eq!(bytes, [7; 10]);
-    assert_eq!(rig.control.stats().used_bytes, 3 * 4096);
+    assert_eq!(disk.control.stats().used_bytes, 3 * 4096);
     drop(file);
     // The kernel reports the last close with a delay.
-    let is_freed = || rig.control.stats().used_bytes == 0;
+    let is_freed = || disk.control.stats().used_bytes == 0;
     wait_for_blocking(
         "the file's space to be freed",
         std::time::Duration::from_secs(60),
@@ -162,15 +162,15 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
 #[test]
 #[ignore = "needs FUSE"]
 fn directories_and_links_work() {
-    let rig = Rig::start(Options::default());
-    fs::create_dir(rig.path("directory")).unwrap();
+    let disk = TestMount::start(Options::default());
+    fs::create_dir(disk.path("directory")).unwrap();
     for number in 0..1500 {
-        rig.create(&format!("directory/a-rather-long-name-for-a-file-{number}"));
+        disk.create(&format!("directory/a-rather-long-name-for-a-file-{number}"));
     }
-    let error = fs::remove_dir(rig.path("directory")).unwrap_err();
+    let error = fs::remove_dir(disk.path("directory")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
     let mut names = BTreeSet::new();
-    for entry in fs::read_dir(rig.path("directory")).unwrap() {
+    for entry in fs::read_dir(disk.path("directory")).unwrap() {
         let entry = entry.unwrap();
         assert!(entry.file_type().unwrap().is_file());
         fs::remove_file(entry.path()).unwrap();
@@ -181,60 +181,60 @@ fn directories_and_links_work() {
         1500,
         "each once, though they are removed meanwhile"
     );
-    fs::remove_dir(rig.path("directory")).unwrap();
-    assert!(fs::remove_file(rig.path("directory")).is_err());
-    symlink("target", rig.path("link")).unwrap();
+    fs::remove_dir(disk.path("directory")).unwrap();
+    assert!(fs::remove_file(disk.path("directory")).is_err());
+    symlink("target", disk.path("link")).unwrap();
     assert_eq!(
-        fs::read_link(rig.path("link")).unwrap().to_str(),
+        fs::read_link(disk.path("link")).unwrap().to_str(),
         Some("target")
     );
-    rig.create("target").write_all(b"through").unwrap();
-    assert_eq!(rig.read("link").unwrap(), b"through");
+    disk.create("target").write_all(b"through").unwrap();
+    assert_eq!(disk.read("link").unwrap(), b"through");
     let long = "x".repeat(256);
-    assert!(File::create(rig.path(&long)).is_err());
-    File::create(rig.path(&long[1..])).unwrap();
+    assert!(File::create(disk.path(&long)).is_err());
+    File::create(disk.path(&long[1..])).unwrap();
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn modes_and_times_are_kept() {
-    let rig = Rig::start(Options::default());
+    let disk = TestMount::start(Options::default());
     let file = OpenOptions::new()
         .create_new(true)
         .write(true)
         .mode(0o700) // not the default, and no usual umask changes it
-        .open(rig.path("file"))
+        .open(disk.path("file"))
         .unwrap();
     assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o700);
-    fs::set_permissions(rig.path("file"), Permissions::from_mode(0o400)).unwrap();
+    fs::set_permissions(disk.path("file"), Permissions::from_mode(0o400)).unwrap();
     file.sync_all().unwrap();
-    rig.sync_root();
-    rig.control.reboot(Survival::Drop, 0);
-    let metadata = fs::metadata(rig.path("file")).unwrap();
+    disk.sync_root();
+    disk.control.reboot(Survival::Drop, 0);
+    let metadata = fs::metadata(disk.path("file")).unwrap();
     assert_eq!(metadata.mode() & 0o7777, 0o400);
     let then = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
     File::options()
         .append(true)
-        .open(rig.path("file"))
-        .or_else(|_| File::open(rig.path("file")))
+        .open(disk.path("file"))
+        .or_else(|_| File::open(disk.path("file")))
         .unwrap()
         .set_modified(then)
         .unwrap();
     assert_eq!(
-        fs::metadata(rig.path("file")).unwrap().modified().unwrap(),
+        fs::metadata(disk.path("file")).unwrap().modified().unwrap(),
         then
     );
     // Otherwise only root would get as far as the file system.
-    fs::set_permissions(rig.path("file"), Permissions::from_mode(0o600)).unwrap();
+    fs::set_permissions(disk.path("file"), Permissions::from_mode(0o600)).unwrap();
     let error = rustix::fs::setxattr(
-        rig.path("file"),
+        disk.path("file"),
         "user.name",
         b"value",
         rustix::fs::XattrFlags::empty(),
     );
     assert_eq!(error.unwrap_err(), Errno::OPNOTSUPP);
     let device = rustix::fs::mknodat(
-        File::open(rig.root()).unwrap(),
+        File::open(disk.root()).unwrap(),
         "device",
         rustix::fs::FileType::BlockDevice,
         Mode::from_raw_mode(0o600),
@@ -246,9 +246,9 @@ fn modes_and_times_are_kept() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_file_lock_ends_with_its_process() {
-    let rig = Rig::start(Options::default());
-    for target in [rig.root().to_owned(), rig.path("lock")] {
-        if target != rig.root() {
+    let disk = TestMount::start(Options::default());
+    for target in [disk.root().to_owned(), disk.path("lock")] {
+        if target != disk.root() {
             File::create(&target).unwrap();
         }
         // It prints a line when it has the lock, and holds it until its input ends.
@@ -281,8 +281,8 @@ fn a_file_lock_ends_with_its_process() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_unix_socket_works() {
-    let rig = Rig::start(Options::default());
-    let path = rig.path("admin.sock");
+    let disk = TestMount::start(Options::default());
+    let path = disk.path("admin.sock");
     let listener = UnixListener::bind(&path).unwrap();
     fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
     let metadata = fs::symlink_metadata(&path).unwrap();
@@ -292,10 +292,10 @@ fn a_unix_socket_works() {
     client.write_all(b"x").unwrap();
     let (mut server, _) = listener.accept().unwrap();
     server.read_exact(&mut [0]).unwrap();
-    rig.sync_root();
+    disk.sync_root();
     drop((listener, client, server));
     // As on a real disk, the socket file survives a power cut, but its listener does not.
-    rig.control.reboot(Survival::Drop, 0);
+    disk.control.reboot(Survival::Drop, 0);
     let refused = UnixStream::connect(&path).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     fs::remove_file(&path).unwrap();
@@ -306,10 +306,10 @@ fn a_unix_socket_works() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
-    let rig = Rig::start(Options::default());
+    let disk = TestMount::start(Options::default());
     let run = || {
         loop {
-            match Command::new(rig.path("program")).status() {
+            match Command::new(disk.path("program")).status() {
                 // A child process of another test may still have the new file open for writing.
                 Err(busy) if busy.kind() == ErrorKind::ExecutableFileBusy => {}
                 ran => return ran,
@@ -317,15 +317,18 @@ fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
         }
     };
     for (source, expected) in [("/bin/true", 0), ("/bin/false", 1)] {
-        fs::copy(source, rig.path("program")).unwrap();
-        fs::set_permissions(rig.path("program"), Permissions::from_mode(0o755)).unwrap();
+        fs::copy(source, disk.path("program")).unwrap();
+        fs::set_permissions(disk.path("program"), Permissions::from_mode(0o755)).unwrap();
         assert_eq!(run().unwrap().code(), Some(expected));
         if expected == 0 {
-            File::open(rig.path("program")).unwrap().sync_all().unwrap();
-            rig.sync_root();
+            File::open(disk.path("program"))
+                .unwrap()
+                .sync_all()
+                .unwrap();
+            disk.sync_root();
         }
     }
-    rig.control.reboot(Survival::Drop, 0);
+    disk.control.reboot(Survival::Drop, 0);
     assert_eq!(
         run().unwrap().code(),
         Some(0),
@@ -336,7 +339,7 @@ fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
 #[test]
 #[ignore = "needs FUSE"]
 fn open_files_return_errors_after_the_mount_has_ended() {
-    let rig = Rig::start(Options::default());
+    let disk = TestMount::start(Options::default());
     let directory = tempfile::tempdir().unwrap();
     let mount = Mount::start(directory.path(), Options::default()).unwrap();
     let mut file = File::create(directory.path().join("file")).unwrap();
@@ -352,7 +355,7 @@ fn open_files_return_errors_after_the_mount_has_ended() {
     directory
         .close()
         .expect("nothing is mounted on it any more");
-    rig.create("others")
+    disk.create("others")
         .write_all(b"are not concerned")
         .unwrap();
 }

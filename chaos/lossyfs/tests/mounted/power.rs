@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::rig::Rig;
+use crate::test_mount::TestMount;
 use lossyfs::{Options, Order, SECTOR, Survival, Trigger, When};
 
 /// Returns all combinations of order and mode, with four seeds each.
@@ -32,16 +32,16 @@ fn options(order: Order) -> Options {
 #[ignore = "needs FUSE"]
 fn fsynced_data_survives_in_every_mode() {
     for (order, survival, seed) in modes() {
-        let rig = Rig::start(options(order));
+        let disk = TestMount::start(options(order));
         let bytes: Vec<u8> = (0..9000_u32).flat_map(u32::to_le_bytes).collect();
-        let file = rig.durable("kept", &bytes);
-        rig.create("later").write_all(&[7; 5000]).unwrap();
+        let file = disk.create_durable("kept", &bytes);
+        disk.create("later").write_all(&[7; 5000]).unwrap();
         file.write_all_at(&[9; 700], 40_000).unwrap();
-        rig.control.cut();
+        disk.control.cut();
         assert!(file.write_at(&[1], 0).is_err(), "a write after the cut");
-        assert!(fs::read(rig.path("kept")).is_err(), "a read after the cut");
-        let report = rig.control.reboot(survival, seed);
-        let read = rig.read("kept").expect("its name was fsynced too");
+        assert!(fs::read(disk.path("kept")).is_err(), "a read after the cut");
+        let report = disk.control.reboot(survival, seed);
+        let read = disk.read("kept").expect("its name was fsynced too");
         assert_eq!(read[..bytes.len()], bytes, "{order:?} {survival} {seed}");
         assert_eq!(
             report.pending_ops,
@@ -50,12 +50,12 @@ fn fsynced_data_survives_in_every_mode() {
         match survival {
             Survival::Drop => {
                 assert_eq!(read.len(), bytes.len());
-                assert_eq!(rig.read("later"), None);
+                assert_eq!(disk.read("later"), None);
                 assert_eq!(report.dropped_bytes, 5700);
             }
             Survival::Keep => {
                 assert_eq!(read[40_000..], [9; 700]);
-                assert_eq!(rig.read("later").unwrap(), [7; 5000]);
+                assert_eq!(disk.read("later").unwrap(), [7; 5000]);
                 assert_eq!(report.dropped_bytes, 0);
             }
             Survival::Prefix | Survival::Torn | Survival::Random => {}
@@ -65,17 +65,22 @@ fn fsynced_data_survives_in_every_mode() {
 
 /// Writes 40 numbers to three files in turn. Returns the numbers that survived.
 fn numbered(order: Order, survival: Survival, seed: u64) -> BTreeSet<u8> {
-    let rig = Rig::start(options(order));
-    let files = ["a", "b", "c"].map(|name| rig.durable(name, &[]));
+    let disk = TestMount::start(options(order));
+    let files = ["a", "b", "c"].map(|name| disk.create_durable(name, &[]));
     for number in 0..40_u8 {
         let file = &files[usize::from(number) % 3];
         let at = u64::from(number / 3) * 8;
         file.write_all_at(&[number + 1; 8], at).unwrap();
     }
-    rig.control.reboot(survival, seed);
+    disk.control.reboot(survival, seed);
     let mut survived = BTreeSet::new();
     for name in ["a", "b", "c"] {
-        survived.extend(rig.read(name).unwrap().into_iter().filter(|byte| *byte > 0));
+        survived.extend(
+            disk.read(name)
+                .unwrap()
+                .into_iter()
+                .filter(|byte| *byte > 0),
+        );
     }
     survived
 }
@@ -107,13 +112,13 @@ fn random_may_keep_later_changes_only() {
 
 /// Writes many sectors at once, from the middle of one. Returns whether each sector survived.
 fn sectors(survival: Survival, seed: u64) -> Vec<bool> {
-    let rig = Rig::start(Options::strict());
-    let file = rig.durable("file", &[1; 20 * 512]);
+    let disk = TestMount::start(Options::strict());
+    let file = disk.create_durable("file", &[1; 20 * 512]);
     // The kernel splits a write where the memory is not present, as that of a constant may be.
     file.write_all_at(&std::hint::black_box(vec![2; 9000]), 300)
         .unwrap();
-    rig.control.reboot(survival, seed);
-    let read = rig.read("file").unwrap();
+    disk.control.reboot(survival, seed);
+    let read = disk.read("file").unwrap();
     assert_eq!(read.len(), 20 * 512);
     assert!(
         read[..300]
@@ -162,62 +167,62 @@ fn a_random_loss_keeps_whole_sectors() {
 #[ignore = "needs FUSE"]
 fn only_a_journal_keeps_names_without_an_fsync() {
     for (order, kept) in [(Order::Strict, None), (Order::Journal, Some(vec![5; 10]))] {
-        let rig = Rig::start(options(order));
-        let mut file = rig.create("file");
+        let disk = TestMount::start(options(order));
+        let mut file = disk.create("file");
         file.write_all(&[5; 10]).unwrap();
         file.sync_all().unwrap();
-        rig.control.reboot(Survival::Drop, 0);
-        assert_eq!(rig.read("file"), kept, "{order:?}");
+        disk.control.reboot(Survival::Drop, 0);
+        assert_eq!(disk.read("file"), kept, "{order:?}");
     }
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn strict_keeps_only_names_in_fsynced_directories() {
-    let rig = Rig::start(Options::strict());
-    let sync = |name: &str| File::open(rig.path(name)).unwrap().sync_all().unwrap();
+    let disk = TestMount::start(Options::strict());
+    let sync = |name: &str| File::open(disk.path(name)).unwrap().sync_all().unwrap();
     for tree in ["lost", "kept"] {
-        fs::create_dir_all(rig.path(tree).join("in")).unwrap();
-        rig.create(&format!("{tree}/in/file")).sync_all().unwrap();
+        fs::create_dir_all(disk.path(tree).join("in")).unwrap();
+        disk.create(&format!("{tree}/in/file")).sync_all().unwrap();
         sync(&format!("{tree}/in"));
     }
     sync("kept");
-    rig.sync_root();
-    rig.control.reboot(Survival::Drop, 0);
-    assert_eq!(rig.read("kept/in/file"), Some(vec![]));
-    assert!(rig.path("lost").exists(), "the root was fsynced");
-    assert!(!rig.path("lost/in").exists(), "and `lost` itself was not");
+    disk.sync_root();
+    disk.control.reboot(Survival::Drop, 0);
+    assert_eq!(disk.read("kept/in/file"), Some(vec![]));
+    assert!(disk.path("lost").exists(), "the root was fsynced");
+    assert!(!disk.path("lost/in").exists(), "and `lost` itself was not");
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn a_moved_name_survives_an_fsync_of_either_directory() {
     for synced in ["from", "to"] {
-        let rig = Rig::start(Options::strict());
+        let disk = TestMount::start(Options::strict());
         for name in ["from", "to"] {
-            fs::create_dir(rig.path(name)).unwrap();
+            fs::create_dir(disk.path(name)).unwrap();
         }
-        rig.sync_root();
-        let mut file = rig.create("from/file");
+        disk.sync_root();
+        let mut file = disk.create("from/file");
         file.write_all(b"moved").unwrap();
         file.sync_all().unwrap();
-        fs::rename(rig.path("from/file"), rig.path("to/file")).unwrap();
-        File::open(rig.path(synced)).unwrap().sync_all().unwrap();
-        rig.control.reboot(Survival::Drop, 0);
-        assert_eq!(rig.read("to/file").as_deref(), Some(&b"moved"[..]));
-        assert_eq!(rig.read("from/file"), None);
+        fs::rename(disk.path("from/file"), disk.path("to/file")).unwrap();
+        File::open(disk.path(synced)).unwrap().sync_all().unwrap();
+        disk.control.reboot(Survival::Drop, 0);
+        assert_eq!(disk.read("to/file").as_deref(), Some(&b"moved"[..]));
+        assert_eq!(disk.read("from/file"), None);
     }
 }
 
 /// Replaces a file, with or without the fsync that is necessary before the rename.
-fn replace(rig: &Rig, bytes: &[u8], is_careful: bool) -> io::Result<()> {
-    let mut new = File::create(rig.path("file.new"))?;
+fn replace(disk: &TestMount, bytes: &[u8], is_careful: bool) -> io::Result<()> {
+    let mut new = File::create(disk.path("file.new"))?;
     new.write_all(bytes)?;
     if is_careful {
         new.sync_all()?;
     }
-    fs::rename(rig.path("file.new"), rig.path("file"))?;
-    File::open(rig.root())?.sync_all()
+    fs::rename(disk.path("file.new"), disk.path("file"))?;
+    File::open(disk.root())?.sync_all()
 }
 
 #[test]
@@ -225,15 +230,15 @@ fn replace(rig: &Rig, bytes: &[u8], is_careful: bool) -> io::Result<()> {
 fn a_safe_replacement_survives_a_power_cut_at_any_operation() {
     for (order, survival, seed) in modes() {
         for operation in 1.. {
-            let rig = Rig::start(options(order));
+            let disk = TestMount::start(options(order));
             let (old, new) = (vec![1; 3000], vec![2; 5000]);
-            rig.durable("file", &old);
-            rig.control.cut_at_op(operation);
-            let replaced = replace(&rig, &new, true);
-            let done = rig.control.is_cut().is_none();
+            disk.create_durable("file", &old);
+            disk.control.cut_at_op(operation);
+            let replaced = replace(&disk, &new, true);
+            let done = disk.control.is_cut().is_none();
             assert_eq!(replaced.is_ok(), done, "what was cut is not acknowledged");
-            rig.control.reboot(survival, seed);
-            let read = rig.read("file").expect("never without a name");
+            disk.control.reboot(survival, seed);
+            let read = disk.read("file").expect("never without a name");
             let (is_old, is_new) = (read == old, read == new);
             assert!(
                 if done { is_new } else { is_old || is_new },
@@ -251,12 +256,12 @@ fn a_safe_replacement_survives_a_power_cut_at_any_operation() {
 #[test]
 #[ignore = "needs FUSE"]
 fn an_unsafe_replacement_loses_both_versions() {
-    let rig = Rig::start(Options::default());
-    rig.durable("file", &[1; 3000]);
-    replace(&rig, &[2; 5000], false).unwrap();
-    rig.control.reboot(Survival::Drop, 0);
+    let disk = TestMount::start(Options::default());
+    disk.create_durable("file", &[1; 3000]);
+    replace(&disk, &[2; 5000], false).unwrap();
+    disk.control.reboot(Survival::Drop, 0);
     assert_eq!(
-        rig.read("file").unwrap(),
+        disk.read("file").unwrap(),
         b"",
         "the name was committed, the bytes were not"
     );
@@ -266,44 +271,44 @@ fn an_unsafe_replacement_loses_both_versions() {
 #[ignore = "needs FUSE"]
 fn an_fsync_fails_if_the_power_is_cut_before_or_after_it() {
     for (when, kept) in [(When::Before, &b""[..]), (When::After, b"data")] {
-        let rig = Rig::start(Options::strict());
-        let mut file = rig.durable("file", &[]);
-        let before = rig.control.stats().fsyncs;
-        rig.control.cut_at_fsync(2, when);
+        let disk = TestMount::start(Options::strict());
+        let mut file = disk.create_durable("file", &[]);
+        let before = disk.control.stats().fsyncs;
+        disk.control.cut_at_fsync(2, when);
         file.sync_all().unwrap();
         file.write_all(b"data").unwrap();
         assert!(file.sync_all().is_err(), "the second fsync is cut");
-        let cut = rig.control.wait_cut(Duration::ZERO).unwrap();
+        let cut = disk.control.wait_cut(Duration::ZERO).unwrap();
         let number = before + 2;
         assert_eq!(cut.trigger, Trigger::Fsync { number, when });
         assert_eq!(cut.fsyncs, number);
-        rig.control.reboot(Survival::Drop, 0);
-        assert_eq!(rig.read("file").unwrap(), kept, "{when:?}");
+        disk.control.reboot(Survival::Drop, 0);
+        assert_eq!(disk.read("file").unwrap(), kept, "{when:?}");
     }
 }
 
 /// Changes names and contents, with overlapping writes and a few fsyncs.
-fn busy(rig: &Rig) {
+fn busy(disk: &TestMount) {
     for round in 0..60_u8 {
         let name = format!("file{}", round % 7);
         let mut file = OpenOptions::new()
             .create(true)
             .append(true)
-            .open(rig.path(&name))
+            .open(disk.path(&name))
             .unwrap();
         file.write_all(&[round; 1300]).unwrap();
         match round % 5 {
             0 => file.sync_data().unwrap(),
-            1 => fs::rename(rig.path(&name), rig.path(&format!("moved{round}"))).unwrap(),
+            1 => fs::rename(disk.path(&name), disk.path(&format!("moved{round}"))).unwrap(),
             2 => file.set_len(900).unwrap(),
-            3 if round % 2 == 0 => fs::remove_file(rig.path(&name)).unwrap(),
+            3 if round % 2 == 0 => fs::remove_file(disk.path(&name)).unwrap(),
             _ => {}
         }
     }
 }
 
-fn tree(rig: &Rig) -> Vec<(String, Vec<u8>)> {
-    let mut files: Vec<_> = fs::read_dir(rig.root())
+fn tree(disk: &TestMount) -> Vec<(String, Vec<u8>)> {
+    let mut files: Vec<_> = fs::read_dir(disk.root())
         .unwrap()
         .map(|entry| entry.unwrap())
         .map(|entry| {
@@ -321,10 +326,10 @@ fn tree(rig: &Rig) -> Vec<(String, Vec<u8>)> {
 fn a_seed_leaves_the_same_bytes() {
     for (order, survival, seed) in modes() {
         let run = |seed| {
-            let rig = Rig::start(options(order));
-            busy(&rig);
-            let report = rig.control.reboot(survival, seed);
-            (tree(&rig), report)
+            let disk = TestMount::start(options(order));
+            busy(&disk);
+            let report = disk.control.reboot(survival, seed);
+            (tree(&disk), report)
         };
         let first = run(seed);
         assert_eq!(run(seed), first, "{order:?} {survival} {seed}");
@@ -338,68 +343,68 @@ fn a_seed_leaves_the_same_bytes() {
 #[ignore = "needs FUSE"]
 fn keep_leaves_everything() {
     for order in [Order::Journal, Order::Strict] {
-        let rig = Rig::start(options(order));
-        busy(&rig);
-        let seen = tree(&rig);
-        rig.control.reboot(Survival::Keep, 0);
-        assert_eq!(tree(&rig), seen, "{order:?}");
+        let disk = TestMount::start(options(order));
+        busy(&disk);
+        let seen = tree(&disk);
+        disk.control.reboot(Survival::Keep, 0);
+        assert_eq!(tree(&disk), seen, "{order:?}");
         // Surviving changes are durable after the reboot.
-        rig.control.reboot(Survival::Drop, 0);
-        assert_eq!(tree(&rig), seen, "{order:?}, a second time");
+        disk.control.reboot(Survival::Drop, 0);
+        assert_eq!(tree(&disk), seen, "{order:?}, a second time");
     }
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn open_files_fail_permanently_after_a_power_cut() {
-    let rig = Rig::start(Options::default());
-    let file = rig.durable("file", b"old");
+    let disk = TestMount::start(Options::default());
+    let file = disk.create_durable("file", b"old");
     let mut cached = [0; 3];
     file.read_exact_at(&mut cached, 0).unwrap();
-    rig.control.cut();
+    disk.control.cut();
     let errors = [
         file.read_at(&mut cached, 0).err(),
         file.write_at(b"x", 0).err(),
         file.sync_all().err(),
         file.set_len(0).err(),
         file.metadata().err(),
-        File::open(rig.path("file")).err(),
-        fs::create_dir(rig.path("directory")).err(),
-        fs::remove_file(rig.path("file")).err(),
-        fs::rename(rig.path("file"), rig.path("other")).err(),
-        fs::read_dir(rig.root()).err(),
+        File::open(disk.path("file")).err(),
+        fs::create_dir(disk.path("directory")).err(),
+        fs::remove_file(disk.path("file")).err(),
+        fs::rename(disk.path("file"), disk.path("other")).err(),
+        fs::read_dir(disk.root()).err(),
     ];
     for (number, error) in errors.into_iter().enumerate() {
         let error = error.unwrap_or_else(|| panic!("request {number} succeeded in the dark"));
         assert_eq!(error.raw_os_error(), Some(5), "request {number}: {error}");
     }
-    assert!(rig.control.stats().dark >= 10);
-    rig.control.reboot(Survival::Drop, 0);
+    assert!(disk.control.stats().dark >= 10);
+    disk.control.reboot(Survival::Drop, 0);
     assert!(file.write_at(b"x", 0).is_err());
     assert!(file.read_at(&mut cached, 0).is_err());
     assert!(file.sync_all().is_err());
-    assert_eq!(rig.read("file").unwrap(), b"old");
-    rig.durable("file in the new life", b"new");
-    rig.control.reboot(Survival::Drop, 0);
-    assert_eq!(rig.read("file in the new life").unwrap(), b"new");
+    assert_eq!(disk.read("file").unwrap(), b"old");
+    disk.create_durable("file in the new life", b"new");
+    disk.control.reboot(Survival::Drop, 0);
+    assert_eq!(disk.read("file in the new life").unwrap(), b"new");
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn the_oldest_pending_data_is_written() {
-    let rig = Rig::start(Options {
+    let disk = TestMount::start(Options {
         pending_bytes_max: 1 << 20,
         ..Options::strict()
     });
-    let mut file = rig.durable("file", &[]);
+    let mut file = disk.create_durable("file", &[]);
     for number in 0..80_u8 {
         file.write_all(&[number; 65_536]).unwrap();
-        assert!(rig.control.stats().pending_bytes <= 1 << 20);
+        assert!(disk.control.stats().pending_bytes <= 1 << 20);
     }
-    rig.control.reboot(Survival::Drop, 0);
-    let read = rig.read("file").unwrap();
+    disk.control.reboot(Survival::Drop, 0);
+    let read = disk.read("file").unwrap();
     assert!(read.len() >= 64 * 65_536, "all but the last MiB");
-    let stats = rig.control.stats();
+    let stats = disk.control.stats();
     assert_eq!(
         stats.written_back_bytes + stats.dropped_bytes,
         80 * 65_536,

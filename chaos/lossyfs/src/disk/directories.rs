@@ -4,16 +4,16 @@ use std::ffi::OsStr;
 
 use fuser::Errno;
 
-use super::{Disk, INODES_MAX, Listed, NAME_BYTES_MAX, now};
+use super::{DirEntry, Disk, INODES_MAX, NAME_BYTES_MAX, now};
 use crate::{
-    inode::{Access, Birth, Ino, Inode, Kind},
+    convert::to_u64,
+    inode::{Access, InitialInode, Ino, Inode, Kind},
     op::{DirEntryKey, Op},
-    width::wide,
 };
 
 /// What a name must belong to, so that it can be removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Wanted {
+pub(crate) enum RemoveKind {
     File,
     Directory,
 }
@@ -32,28 +32,28 @@ impl Disk {
         kind: Kind,
         access: Access,
     ) -> Result<Ino, Errno> {
-        self.vacant(directory, name)?;
-        if wide(self.live.inodes()) >= INODES_MAX {
+        self.check_vacant(directory, name)?;
+        if to_u64(self.live.inode_count()) >= INODES_MAX {
             self.stats.enospcs += 1;
             return Err(Errno::ENOSPC);
         }
-        let ino = Ino(self.ino_next);
-        let birth = Birth {
+        let ino = Ino(self.next_ino);
+        let initial = InitialInode {
             kind,
             access,
             at: now(),
         };
-        self.births.insert(ino, birth);
+        self.initial_inodes.insert(ino, initial);
         self.rename_at(directory, |place| Op::Add { place, ino }, name)
             .inspect_err(|_| {
-                self.births.remove(&ino);
+                self.initial_inodes.remove(&ino);
             })?;
-        self.ino_next += 1;
+        self.next_ino += 1;
         Ok(ino)
     }
 
     pub(crate) fn link(&mut self, ino: Ino, directory: Ino, name: &OsStr) -> Result<(), Errno> {
-        self.vacant(directory, name)?;
+        self.check_vacant(directory, name)?;
         let inode = self.inode(ino)?;
         if inode.is_directory() {
             return Err(Errno::EPERM);
@@ -62,7 +62,7 @@ impl Disk {
             return Err(Errno::ENOENT);
         }
         self.rename_at(directory, |place| Op::Add { place, ino }, name)?;
-        self.touch(ino);
+        self.mark_changed(ino);
         Ok(())
     }
 
@@ -70,20 +70,20 @@ impl Disk {
         &mut self,
         directory: Ino,
         name: &OsStr,
-        wanted: Wanted,
+        wanted: RemoveKind,
     ) -> Result<(), Errno> {
         let ino = self.lookup(directory, name)?;
         let inode = self.inode(ino)?;
         match (wanted, inode.is_directory()) {
-            (Wanted::File, true) => return Err(Errno::EISDIR),
-            (Wanted::Directory, false) => return Err(Errno::ENOTDIR),
-            (Wanted::Directory, true) if !inode.entries.is_empty() => {
+            (RemoveKind::File, true) => return Err(Errno::EISDIR),
+            (RemoveKind::Directory, false) => return Err(Errno::ENOTDIR),
+            (RemoveKind::Directory, true) if !inode.entries.is_empty() => {
                 return Err(Errno::ENOTEMPTY);
             }
-            (Wanted::File, false) | (Wanted::Directory, true) => {}
+            (RemoveKind::File, false) | (RemoveKind::Directory, true) => {}
         }
         self.rename_at(directory, |place| Op::Remove { place, ino }, name)?;
-        self.touch(ino);
+        self.mark_changed(ino);
         self.release_inode(ino);
         Ok(())
     }
@@ -124,7 +124,7 @@ impl Disk {
         };
         self.rename_at(to.0, moved, to.1)?;
         self.touch_names(source);
-        self.touch(ino);
+        self.mark_changed(ino);
         if let Some(other) = replaced {
             self.release_inode(other);
         }
@@ -138,7 +138,7 @@ impl Disk {
             return Err(Errno::ENOTDIR);
         }
         let names = inode.entries.clone();
-        let here = |name: &str| Listed {
+        let here = |name: &str| DirEntry {
             name: name.into(),
             ino,
             kind: Kind::Directory,
@@ -146,14 +146,14 @@ impl Disk {
         let mut listing = vec![here("."), here("..")];
         for (name, ino) in names {
             let kind = self.inode(ino)?.kind.clone();
-            listing.push(Listed { name, ino, kind });
+            listing.push(DirEntry { name, ino, kind });
         }
         Ok(self.open_handle(ino, listing))
     }
 
     /// Returns the names of an open directory from a position on.
-    pub(crate) fn list(&mut self, handle: u64, from: usize) -> Result<&[Listed], Errno> {
-        self.opened(handle)?;
+    pub(crate) fn list(&mut self, handle: u64, from: usize) -> Result<&[DirEntry], Errno> {
+        self.handle_inode(handle)?;
         let open = self.handles.get(&handle).ok_or(Errno::EIO)?;
         Ok(open.listing.get(from..).unwrap_or_default())
     }
@@ -169,7 +169,7 @@ impl Disk {
         Ok(inode.entries.get(name).copied())
     }
 
-    fn vacant(&mut self, directory: Ino, name: &OsStr) -> Result<(), Errno> {
+    fn check_vacant(&mut self, directory: Ino, name: &OsStr) -> Result<(), Errno> {
         self.check_power()?;
         match self.entry(directory, name)? {
             Some(_) => Err(Errno::EEXIST),
@@ -187,7 +187,7 @@ impl Disk {
         if self.inode(directory)?.links == 0 {
             return Err(Errno::ENOENT);
         }
-        self.change(op(place(directory, name)))?;
+        self.apply(op(place(directory, name)))?;
         self.touch_names(directory);
         Ok(())
     }
@@ -199,7 +199,7 @@ impl Disk {
         });
     }
 
-    fn touch(&mut self, ino: Ino) {
+    fn mark_changed(&mut self, ino: Ino) {
         self.update_times(ino, |inode| inode.times.changed = now());
     }
 

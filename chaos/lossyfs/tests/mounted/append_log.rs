@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use crate::rig::Rig;
+use crate::test_mount::TestMount;
 use lossyfs::{Options, Survival};
 
 /// When the program fsyncs its records.
@@ -53,20 +53,20 @@ fn recovered(log: &[u8]) -> u32 {
 }
 
 /// Cuts the power after `ops` operations. Returns how many records were acknowledged and recovered.
-fn run(rig: &Rig, saves: Saves, ops: u64, survival: Survival, seed: u64) -> (u32, u32) {
+fn run(disk: &TestMount, saves: Saves, ops: u64, survival: Survival, seed: u64) -> (u32, u32) {
     let log = OpenOptions::new()
         .create(true)
         .append(true)
-        .open(rig.path("log"))
+        .open(disk.path("log"))
         .unwrap();
     log.sync_all().unwrap();
-    rig.sync_root();
-    rig.control.cut_at_op(ops);
+    disk.sync_root();
+    disk.control.cut_at_op(ops);
     let program = program(log, saves);
-    rig.control.wait_cut(Duration::from_secs(60)).unwrap();
+    disk.control.wait_cut(Duration::from_secs(60)).unwrap();
     let acknowledged = program.join().unwrap();
-    rig.control.reboot(survival, seed);
-    (acknowledged, recovered(&rig.read("log").unwrap()))
+    disk.control.reboot(survival, seed);
+    (acknowledged, recovered(&disk.read("log").unwrap()))
 }
 
 #[test]
@@ -74,9 +74,9 @@ fn run(rig: &Rig, saves: Saves, ops: u64, survival: Survival, seed: u64) -> (u32
 fn a_log_with_fsyncs_loses_nothing_acknowledged() {
     for survival in Survival::ALL {
         for seed in 0..6 {
-            let rig = Rig::start(Options::strict());
+            let disk = TestMount::start(Options::strict());
             let ops = 150 + seed * 37;
-            let (acknowledged, recovered) = run(&rig, Saves::Each, ops, survival, seed);
+            let (acknowledged, recovered) = run(&disk, Saves::Each, ops, survival, seed);
             assert!(acknowledged >= 74);
             assert!(
                 (acknowledged..=acknowledged + 1).contains(&recovered),
@@ -94,26 +94,26 @@ fn a_log_without_fsyncs_loses_acknowledged_records() {
         (Survival::Prefix, 1),
         (Survival::Random, 2),
     ] {
-        let rig = Rig::start(Options::default());
-        let (acknowledged, recovered) = run(&rig, Saves::Never, 300, survival, seed);
+        let disk = TestMount::start(Options::default());
+        let (acknowledged, recovered) = run(&disk, Saves::Never, 300, survival, seed);
         // The kernel splits a record that crosses a page into two writes.
         assert!((280..300).contains(&acknowledged), "{acknowledged}");
         assert!(
             recovered < acknowledged,
             "{survival}: {recovered} recovered"
         );
-        assert!(rig.control.stats().dropped_bytes > 0);
+        assert!(disk.control.stats().dropped_bytes > 0);
     }
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn a_lying_disk_loses_fsynced_data() {
-    let rig = Rig::start(Options::default());
-    rig.durable("log", &[]);
-    rig.control.lie(true);
-    let (acknowledged, recovered) = run(&rig, Saves::Each, 200, Survival::Drop, 0);
+    let disk = TestMount::start(Options::default());
+    disk.create_durable("log", &[]);
+    disk.control.lie(true);
+    let (acknowledged, recovered) = run(&disk, Saves::Each, 200, Survival::Drop, 0);
     assert!(acknowledged > 90, "{acknowledged}");
     assert_eq!(recovered, 0);
-    assert!(rig.control.stats().lies >= u64::from(acknowledged));
+    assert!(disk.control.stats().lies >= u64::from(acknowledged));
 }

@@ -1,7 +1,7 @@
 //! Converts between 64-bit numbers and `usize`.
 
 /// Converts an offset or length. Larger numbers than any file needs become the maximum.
-pub(crate) fn index(number: u64) -> usize {
+pub(crate) fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
@@ -10,6 +10,6 @@ pub(crate) fn index(number: u64) -> usize {
     clippy::expect_used,
     reason = "Rust has no target whose usize is wider than 64 bits"
 )]
-pub(crate) fn wide(number: usize) -> u64 {
+pub(crate) fn to_u64(number: usize) -> u64 {
     u64::try_from(number).expect("a usize has at most 64 bits")
 }

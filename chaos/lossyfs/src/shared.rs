@@ -10,12 +10,12 @@ use std::{
 use fuser::ReplyEmpty;
 
 use crate::{
-    disk::{Disk, Ticket},
+    disk::{Disk, PendingSync},
     stats::Stats,
 };
 
 /// The state that the server, the controls and the thread for slow fsyncs share.
-pub(crate) struct Power {
+pub(crate) struct Shared {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -23,14 +23,14 @@ pub(crate) struct Power {
 /// The state behind the lock.
 pub(crate) struct State {
     pub(crate) disk: Disk,
-    slow: BTreeMap<(Instant, u64), (Ticket, ReplyEmpty)>,
+    slow: BTreeMap<(Instant, u64), (PendingSync, ReplyEmpty)>,
     slow_next: u64,
     ended: bool,
     /// Until when no request is answered.
     pub(crate) hangs_until: Instant,
 }
 
-impl fmt::Debug for Power {
+impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Power").finish_non_exhaustive()
     }
@@ -38,19 +38,20 @@ impl fmt::Debug for Power {
 
 impl State {
     /// A slow fsync that is complete, or was interrupted by a power cut.
-    fn take_due(&mut self, now: Instant) -> Option<(Ticket, ReplyEmpty)> {
+    fn take_due(&mut self, now: Instant) -> Option<(PendingSync, ReplyEmpty)> {
         let disk = &self.disk;
-        let is_due = |due: Instant, ticket: &Ticket| due <= now || !disk.is_lit_since(ticket);
+        let is_due =
+            |due: Instant, sync: &PendingSync| due <= now || !disk.has_had_power_since(sync);
         let key = self
             .slow
             .iter()
-            .find(|((due, _), (ticket, _))| is_due(*due, ticket))
+            .find(|((due, _), (sync, _))| is_due(*due, sync))
             .map(|(key, _)| *key)?;
         self.slow.remove(&key)
     }
 }
 
-impl Power {
+impl Shared {
     pub(crate) fn new(disk: Disk) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
@@ -70,7 +71,7 @@ impl Power {
     }
 
     /// Locks the disk once it does not hang.
-    pub(crate) fn lock_unless_hanging(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock_after_hang(&self) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         loop {
             let left = state.hangs_until.saturating_duration_since(Instant::now());
@@ -82,28 +83,34 @@ impl Power {
     }
 
     /// Wakes the threads that wait for an event.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn notify(&self) {
         self.changed.notify_all();
     }
 
     /// Delays the answer to an fsync.
-    pub(crate) fn delay(&self, state: &mut State, due: Instant, ticket: Ticket, reply: ReplyEmpty) {
+    pub(crate) fn delay(
+        &self,
+        state: &mut State,
+        due: Instant,
+        sync: PendingSync,
+        reply: ReplyEmpty,
+    ) {
         state.slow_next += 1;
-        state.slow.insert((due, state.slow_next), (ticket, reply));
-        self.tell();
+        state.slow.insert((due, state.slow_next), (sync, reply));
+        self.notify();
     }
 
     /// Answers slow fsyncs, each at its time, or all of them when the power is cut.
-    pub(crate) fn answer_slow_fsyncs(&self) {
+    pub(crate) fn complete_delayed_syncs(&self) {
         let mut state = self.lock();
         loop {
             let now = Instant::now();
-            if let Some((ticket, reply)) = state.take_due(now) {
-                match state.disk.finish_sync(&ticket) {
+            if let Some((sync, reply)) = state.take_due(now) {
+                match state.disk.finish_sync(&sync) {
                     Ok(()) => reply.ok(),
                     Err(error) => reply.error(error),
                 }
-                self.tell();
+                self.notify();
                 continue;
             }
             match state.slow.first_key_value().map(|((due, _), _)| *due) {
@@ -125,7 +132,7 @@ impl Power {
         limit: Duration,
         mut happened: impl FnMut(&Disk) -> Option<T>,
     ) -> Result<T, Box<Stats>> {
-        let end = later(limit);
+        let end = deadline_after(limit);
         let mut state = self.lock();
         loop {
             if let Some(found) = happened(&state.disk) {
@@ -140,11 +147,11 @@ impl Power {
     }
 
     /// Ends the mount: all requests fail, and the memory is freed.
-    pub(crate) fn end(&self) {
+    pub(crate) fn shut_down(&self) {
         let mut state = self.lock();
         state.disk.discard();
         state.ended = true;
-        self.tell();
+        self.notify();
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>, limit: Duration) -> MutexGuard<'a, State> {
@@ -156,7 +163,7 @@ impl Power {
 }
 
 /// Returns a time from now on. If the clock cannot represent it, returns a time far away.
-pub(crate) fn later(delay: Duration) -> Instant {
+pub(crate) fn deadline_after(delay: Duration) -> Instant {
     const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
     let now = Instant::now();
     now.checked_add(delay).unwrap_or_else(|| now + NEVER)
@@ -170,8 +177,8 @@ mod tests {
     fn a_time_beyond_the_clock_does_not_panic() {
         let year = Duration::from_secs(365 * 86_400);
         for delay in [Duration::from_secs(u64::MAX), Duration::MAX] {
-            assert!(later(delay) > Instant::now() + year);
+            assert!(deadline_after(delay) > Instant::now() + year);
         }
-        assert!(later(Duration::ZERO) <= Instant::now());
+        assert!(deadline_after(Duration::ZERO) <= Instant::now());
     }
 }

@@ -11,13 +11,13 @@ use lossyfs::{Control, Mount, Options};
 use tempfile::TempDir;
 
 /// A mount on a temporary directory. **Invariant:** the mount is dropped before the directory.
-pub(crate) struct Rig {
+pub(crate) struct TestMount {
     pub(crate) mount: Mount,
     pub(crate) control: Control,
     directory: TempDir,
 }
 
-impl Rig {
+impl TestMount {
     /// Mounts a file system. Without FUSE, prints a message and returns `None`.
     pub(crate) fn start(options: Options) -> Self {
         require_fuse();
@@ -48,7 +48,7 @@ impl Rig {
     }
 
     /// Creates a file whose content and name are durable in every mode.
-    pub(crate) fn durable(&self, name: &str, bytes: &[u8]) -> File {
+    pub(crate) fn create_durable(&self, name: &str, bytes: &[u8]) -> File {
         let mut file = self.create(name);
         file.write_all(bytes).unwrap();
         file.sync_all().unwrap();
