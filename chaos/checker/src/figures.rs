@@ -1,4 +1,5 @@
-//! The figures of a run: requests, the longest gap, and the impact of each fault.
+//! Availability figures for a run: request counts, the longest outage, and how long the cluster
+//! took to recover from each fault. They are informational and never cause a violation.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Event, Line};
 
-/// The figures of a run. Times are microseconds of the history.
+/// Availability figures for one run. Times are in microseconds on the history's clock.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Figures {
-    /// All requests.
+    /// The total number of requests.
     pub asked: u64,
     /// Requests with status 200.
     pub signed: u64,
@@ -17,53 +18,46 @@ pub struct Figures {
     pub refused: u64,
     /// Requests with another status, or a broken connection.
     pub failed: u64,
-    /// Requests without an answer.
+    /// Requests that were still pending at the end of the run.
     pub unanswered: u64,
-    /// The longest time without a signature while a baker was waiting.
     pub longest_gap: Gap,
     /// The impact of each fault, in the order in which they started.
     pub faults: Vec<FaultImpact>,
 }
 
-/// A time without a signature while a baker was waiting.
+/// A period during which a baker wanted a signature and none was delivered.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Gap {
-    /// Its start.
     pub from_us: u64,
-    /// Its end.
     pub to_us: u64,
 }
 
 impl Gap {
-    /// Returns its length.
     pub const fn duration_us(self) -> u64 {
         self.to_us.saturating_sub(self.from_us)
     }
 }
 
-/// How long a fault had an impact.
+/// How long the cluster took to sign again after a fault.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct FaultImpact {
-    /// The number of the fault.
+    /// The ID from the fault's [`Event::Fault`].
     pub fault: u64,
-    /// Its name.
     pub name: String,
     /// The affected nodes.
     pub nodes: Vec<u64>,
-    /// Its start.
     pub from_us: u64,
-    /// Its end.
+    /// When the fault was cleared, if it ever was.
     pub to_us: Option<u64>,
-    /// From its start to the next signature for a new request.
+    /// The time from the start of the fault until a request sent after that was signed.
     pub until_signed_us: Option<u64>,
-    /// From its end to the next signature for a new request.
+    /// The time from the end of the fault until a request sent after that was signed.
     pub after_end_us: Option<u64>,
-    /// The proof that it had an effect.
+    /// Evidence that the fault had an effect.
     pub proof: String,
 }
 
 impl Figures {
-    /// Computes the figures of a history.
     pub fn from_history(lines: &[Line]) -> Self {
         let mut collector = Collector::default();
         for line in lines {
@@ -76,13 +70,13 @@ impl Figures {
 #[derive(Default)]
 struct Collector {
     figures: Figures,
-    /// The start of each request without an answer.
+    /// When each unanswered request was sent, by request ID.
     pending_requests: BTreeMap<u64, u64>,
     /// The start of the current gap.
     gap_from_us: Option<u64>,
-    /// The index of each fault in the figures.
+    /// Maps a fault's ID to its index in `figures.faults`.
     fault_indexes: BTreeMap<u64, usize>,
-    /// The indexes of the faults whose times are not complete.
+    /// The indexes of the faults whose recovery times are still being measured.
     open_faults: Vec<usize>,
 }
 
@@ -122,8 +116,9 @@ impl Collector {
                 });
             }
             Event::FaultEnded { fault } => {
-                let index = self.fault_indexes.get(fault).copied();
-                if let Some(impact) = index.and_then(|at| self.figures.faults.get_mut(at)) {
+                if let Some(index) = self.fault_indexes.get(fault)
+                    && let Some(impact) = self.figures.faults.get_mut(*index)
+                {
                     impact.to_us = Some(at_us);
                 }
             }
@@ -168,19 +163,26 @@ impl Collector {
         }
     }
 
-    /// Ends the gap, and completes the times of faults that started or ended before the request.
+    /// Ends the current gap, and records the recovery time of every fault that started or ended
+    /// before the request was sent.
     fn on_signature(&mut self, sent_us: u64, at_us: u64) {
         self.close_gap(at_us);
-        self.gap_from_us = (!self.pending_requests.is_empty()).then_some(at_us);
+        if !self.pending_requests.is_empty() {
+            self.gap_from_us = Some(at_us);
+        }
+
         let faults = &mut self.figures.faults;
         self.open_faults.retain(|index| {
             let Some(impact) = faults.get_mut(*index) else {
                 return false;
             };
+
             if sent_us >= impact.from_us && impact.until_signed_us.is_none() {
                 impact.until_signed_us = Some(at_us.saturating_sub(impact.from_us));
             }
-            if let Some(to_us) = impact.to_us.filter(|to_us| sent_us >= *to_us) {
+            if let Some(to_us) = impact.to_us
+                && sent_us >= to_us
+            {
                 impact.after_end_us = Some(at_us.saturating_sub(to_us));
             }
             impact.after_end_us.is_none()
@@ -191,6 +193,7 @@ impl Collector {
         let Some(from_us) = self.gap_from_us.take() else {
             return;
         };
+
         let gap = Gap {
             from_us,
             to_us: at_us,

@@ -1,22 +1,25 @@
-//! The format of a history: one JSON object per line, in order of time.
+//! The history format: one JSON object per line, in chronological order.
 //!
-//! Keys and chains are base58 and messages are hexadecimal, so people can read and write them.
+//! A history merges the nodes' audit events with events from the test harness, which plays the
+//! bakers and operators and injects the faults. These fields mean the same everywhere:
+//!
+//! - `node` is the ID of the node that acted or was affected.
+//! - `key` is a public key hash (`tz1...` to `tz4...`), and `chain` is a chain ID (`Net...`).
+//! - `bytes` is the message to sign, in hexadecimal, and `signature` is in Base58.
+//! - `request`, `command` and `fault` are unique IDs that link the start of something to its end.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::strict::present;
-
-/// A line of a history.
+/// An event and the time at which it occurred.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Line {
     /// Microseconds on a monotonic clock that all processes of the run share.
     pub at_us: u64,
-    /// The event.
     #[serde(flatten)]
     pub event: Event,
 }
 
-/// The kind of a consensus message.
+/// The type of a consensus message. Each type has its own high watermark.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -32,366 +35,267 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SignatureMode {
-    /// After the high watermark is committed. A message always has the same signature.
+    /// Once the high watermark is committed, because a message always yields the same signature.
     Deterministic,
-    /// After the signature itself is committed.
+    /// Once the signature itself is committed.
     Recorded,
     /// Either of these, chosen for each message.
     Auto,
 }
 
-/// The ID of a log entry.
+/// The ID of a Raft log entry.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Entry {
-    /// The term of the leader that created it.
     pub term: u64,
-    /// Its index.
     pub index: u64,
 }
 
-/// The high watermark of a key, chain and kind.
+/// The highest level and round authorized for a key, chain and message type.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct HighWatermark {
-    /// The key hash: `tz1...` to `tz4...`.
     pub key: String,
-    /// The chain ID: `Net...`.
     pub chain: String,
-    /// The kind of message.
     pub kind: Kind,
-    /// The level.
     pub level: i64,
-    /// The round.
     pub round: i64,
-    /// BLAKE2b-256 of the message, hexadecimal. Empty if the level and round is closed.
+    /// The BLAKE2b-256 hash of the authorized message, in hexadecimal. It's empty if the watermark
+    /// is *closed*, meaning that no message can be signed at this level and round.
     pub digest: String,
 }
 
-/// An enrolled key.
+/// A key and the settings that it was enrolled with.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Key {
-    /// The key hash: `tz1...` to `tz4...`.
     pub key: String,
     /// The public key: `edpk...`, `sppk...`, `p2pk...` or `BLpk...`.
     pub public_key: String,
-    /// When its signatures may be released.
     pub signatures: SignatureMode,
-    /// The first level that may be signed, for each chain.
+    /// The lowest level that can be signed, by chain ID. `*` stands for any other chain.
     pub first_levels: Vec<(String, i64)>,
-    /// Levels and rounds that another signer may have signed, so that this cluster must not.
+    /// Watermarks that another signer may have reached. This cluster must sign only above them.
     pub closed: Vec<HighWatermark>,
 }
 
-/// A command of an operator.
+/// What an operator command does.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 pub enum Action {
-    /// Enroll or change a key.
+    /// Enrolls a key, or changes the settings of an enrolled one.
     Enroll(Key),
-    /// Disable a key.
     Disable {
-        /// The key.
         key: String,
     },
-    /// Enable a key.
     Enable {
-        /// The key.
         key: String,
     },
-    /// Raise the high watermarks of a key on a chain to a level.
+    /// Raises a key's high watermarks on one chain, so that nothing up to `level` can be signed.
     Raise {
-        /// The key.
         key: String,
-        /// The chain.
         chain: String,
-        /// The level.
         level: i64,
     },
 }
 
-/// The reply to an operator.
+/// What the cluster told the operator about a command. `Drained` can follow `Committed`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorReply {
-    /// The command is committed.
+    /// The command is committed, but earlier grants may still produce signatures.
     Committed,
     /// The command is committed, and no earlier grant is outstanding.
     Drained,
-    /// The command was refused.
+    /// The command was refused and had no effect.
     Refused,
-    /// The result is unknown.
+    /// The command may or may not have been committed.
     Unknown,
 }
 
-/// An event.
+/// Something that happened during a run.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
-    /// The run starts. This is the first line.
+    /// Begins the history of a cluster. It occurs again if a new cluster recovers the keys.
     Run {
-        /// The name of the scenario.
         scenario: String,
-        /// The seed that repeats the run.
+        /// The seed that reproduces the run.
         seed: Option<u64>,
-        /// The IDs of the first nodes.
+        /// The initial voters.
         nodes: Vec<u64>,
         /// The keys that are enrolled before the first request.
         keys: Vec<Key>,
     },
-    /// A process of a node started.
+    /// A node's process started.
     Boot {
-        /// The node.
         node: u64,
         /// How many processes have used this data directory.
         counter: u64,
     },
-    /// A process of a node ended.
+    /// A node's process exited or was killed.
     Ended {
-        /// The node.
         node: u64,
-        /// Its exit code, if it exited by itself.
+        /// The exit code, unless the process was killed.
         code: Option<i32>,
     },
-    /// A node sends a vote, or has stored the vote for itself.
+    /// A node sent its vote to a candidate, or stored a vote for itself.
     Vote {
-        /// The node that votes.
         node: u64,
-        /// The term.
         term: u64,
-        /// The node that gets the vote.
         candidate: u64,
     },
-    /// A vote is durable. Only simulated disks report this. If they do, a node must not send a vote
-    /// before this event.
+    /// A vote became durable. Only simulated disks report this event, in which case it must precede
+    /// the matching [`Event::Vote`].
     VoteDurable {
-        /// The node that votes.
         node: u64,
-        /// The term.
         term: u64,
-        /// The node that gets the vote.
         candidate: u64,
     },
-    /// A node became the leader, as far as it knows.
-    BecameLeader {
-        /// The node.
-        node: u64,
-        /// The term.
-        term: u64,
-    },
-    /// A log entry is durable on a node.
+    /// A node believes that it won an election.
+    BecameLeader { node: u64, term: u64 },
+    /// A log entry became durable on a node.
     Durable {
-        /// The node.
         node: u64,
-        /// The entry.
         entry: Entry,
-        /// The high watermark that it grants, if any.
-        #[serde(deserialize_with = "present")]
+        /// The high watermark that the entry grants, if any.
+        #[serde(deserialize_with = "nullable_but_required")]
         watermark: Option<HighWatermark>,
     },
-    /// A snapshot is durable on a node, and with it all entries that it covers. Only simulated
-    /// disks report this.
-    SnapshotDurable {
-        /// The node.
-        node: u64,
-        /// The last entry that it covers.
-        upto: Entry,
-    },
-    /// A node has removed log entries, or a fault has.
-    Truncated {
-        /// The node.
-        node: u64,
-        /// The index of the first removed entry.
-        from: u64,
-    },
-    /// A node applied an entry that changed a high watermark.
+    /// A snapshot of the entries up to and including `upto` became durable on a node. Only
+    /// simulated disks report this event.
+    SnapshotDurable { node: u64, upto: Entry },
+    /// A node discarded its log from index `from` onward, or lost that part to a fault.
+    Truncated { node: u64, from: u64 },
+    /// A node applied an entry that set a new high watermark.
     Applied {
-        /// The node.
         node: u64,
-        /// The entry.
         entry: Entry,
-        /// The new high watermark.
         watermark: HighWatermark,
     },
-    /// A node applied a membership.
+    /// A node applied a membership entry.
     Membership {
-        /// The node.
         node: u64,
-        /// The entry.
         entry: Entry,
-        /// The sets of voters: two while one replaces the other.
+        /// One set of voters, or the old and the new set during joint consensus.
         voters: Vec<Vec<u64>>,
-        /// The key of each node, also of those that do not vote.
+        /// The ID and node key of every member, including learners.
         keys: Vec<(u64, String)>,
     },
-    /// The hash of a node's state after an entry.
-    StateHash {
-        /// The node.
-        node: u64,
-        /// The index of the entry.
-        index: u64,
-        /// The hash.
-        hash: String,
-    },
-    /// A fault replaced the disk of a node. The node's earlier watermarks count no longer.
-    OtherDisk {
-        /// The node.
-        node: u64,
-    },
+    /// A node hashed its state after applying the entry at `index`.
+    StateHash { node: u64, index: u64, hash: String },
+    /// A fault replaced a node's disk, so the node can't be held to its earlier watermarks.
+    OtherDisk { node: u64 },
     /// A baker sent a request.
     Asked {
-        /// The unique number of the request.
         request: u64,
-        /// The number of the baker.
+        /// Identifies the baker.
         client: u64,
-        /// The node that got the request; 0 for a node of a lost cluster.
+        /// The node that received the request, or 0 if it belongs to a lost cluster.
         node: u64,
-        /// The key.
         key: String,
-        /// The message, hexadecimal.
         bytes: String,
     },
-    /// A baker got an answer. Requests without this event got none.
+    /// A baker's request completed. Some requests never do.
     Answered {
-        /// The request.
         request: u64,
-        /// The HTTP status; 0 without a response.
+        /// The HTTP status, or 0 if there was no response.
         status: u16,
-        /// The signature, if there is one.
         signature: Option<String>,
         /// The error message.
         text: String,
     },
-    /// A signer made a signature. It may never be released.
+    /// A keystore produced a signature, which the node may or may not release.
     Signed {
-        /// The node.
         node: u64,
-        /// The key.
         key: String,
-        /// The message, hexadecimal.
         bytes: String,
-        /// The signature.
         signature: String,
     },
-    /// A node signed a message with its share of a key.
+    /// A node produced a partial signature with its share of a threshold key.
     Part {
-        /// The node.
         node: u64,
-        /// The key.
         key: String,
-        /// The message, hexadecimal.
         bytes: String,
     },
-    /// Each client of a key has a separate request key. This comes before their first request.
-    Bakers {
-        /// The key.
-        key: String,
-    },
-    /// The test has taken over a node. Only the promises of shared keys count in such a run.
-    Traitor {
-        /// The node.
-        node: u64,
-    },
-    /// The traitor has got a valid signature.
-    Combined {
-        /// The key.
-        key: String,
-        /// The message, hexadecimal.
-        bytes: String,
-    },
-    /// The node that decided released a signature.
+    /// Declares that a key has redundant bakers, each with its own authorized key. This event
+    /// precedes their first request.
+    Bakers { key: String },
+    /// The test made a node Byzantine, so only the guarantees of threshold keys apply to this run.
+    Traitor { node: u64 },
+    /// The Byzantine node obtained a valid full signature.
+    Combined { key: String, bytes: String },
+    /// The node that authorized a signature handed it out for delivery to a client.
     Released {
-        /// The node.
         node: u64,
-        /// The entry that allowed it; `null` for a signature that was recorded before.
-        #[serde(deserialize_with = "present")]
+        /// The entry that authorized the release, or `null` if a recorded signature is replayed.
+        #[serde(deserialize_with = "nullable_but_required")]
         entry: Option<Entry>,
-        /// The key.
         key: String,
-        /// The message, hexadecimal.
         bytes: String,
-        /// The signature.
         signature: String,
     },
     /// A node refused to sign.
     Refused {
-        /// The node.
         node: u64,
-        /// The entry that decided; `null` if the node refused before it proposed one.
+        /// The entry whose outcome was the refusal, or `null` if the node didn't propose one.
         entry: Option<Entry>,
-        /// The key.
         key: String,
-        /// The message, hexadecimal.
         bytes: String,
-        /// The reason, as in the metrics.
+        /// The reason's label in the metrics, such as `conflict`.
         reason: String,
     },
-    /// A node released a proof of possession, which is not a signature of a message.
+    /// A node released a proof of possession, which `entry` permitted.
     Proved {
-        /// The node.
         node: u64,
-        /// The key.
         key: String,
-        /// The entry that permitted it.
         entry: Entry,
     },
-    /// A node took a signature for that of another signer.
+    /// A node's chain monitor concluded that another signer had signed a message.
     OtherSigner {
-        /// The node.
         node: u64,
-        /// The key.
         key: String,
-        /// The signed message, hexadecimal.
         bytes: String,
     },
     /// An operator sent a command.
     OperatorAsked {
-        /// The unique number of the command.
         command: u64,
-        /// What it does.
         #[serde(flatten)]
         action: Action,
     },
-    /// A command is committed and was applied.
-    Decided {
-        /// The command.
-        command: u64,
-        /// Its entry.
-        entry: Entry,
-    },
-    /// An operator got a reply.
-    OperatorReplied {
-        /// The command.
-        command: u64,
-        /// The reply.
-        reply: OperatorReply,
-    },
-    /// A fault started.
+    /// An operator's command was committed as `entry` and applied.
+    Decided { command: u64, entry: Entry },
+    /// An operator received a reply.
+    OperatorReplied { command: u64, reply: OperatorReply },
+    /// The test injected a fault.
     Fault {
-        /// The unique number of the fault.
         fault: u64,
-        /// Its name, as in the results.
+        /// The name under which the fault is reported. If it contains `clone`, `swap` or `copy`,
+        /// the checker expects that several processes may share each affected node's ID.
         name: String,
-        /// The affected nodes.
         nodes: Vec<u64>,
-        /// The proof that it had an effect.
+        /// Evidence that the fault had an effect.
         proof: String,
     },
-    /// A fault ended.
-    FaultEnded {
-        /// The fault.
-        fault: u64,
-    },
-    /// All faults have ended. The cluster must sign a new level within the bound.
+    /// The test cleared a fault.
+    FaultEnded { fault: u64 },
+    /// The test cleared all faults.
     Healed {
-        /// The bound, in microseconds.
+        /// The time within which the cluster must now sign a new level.
         bound_us: u64,
-        /// The nodes that must have the same state at the end. A fault may have stopped the others.
+        /// The nodes that must catch up. A fault may have stopped the others permanently.
         nodes: Vec<u64>,
     },
-    /// The high watermarks of a node at the end.
+    /// A node reported all of its high watermarks at the end of the run.
     State {
-        /// The node.
         node: u64,
-        /// All its high watermarks.
         watermarks: Vec<HighWatermark>,
     },
+}
+
+/// Deserializes a field that can be `null` but can't be omitted. Serde treats a missing `Option` as
+/// `None` unless the field has a `deserialize_with` attribute.
+fn nullable_but_required<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    Option::deserialize(deserializer)
 }

@@ -1,4 +1,7 @@
-//! Checks the history of a run: which promises did the signer break?
+//! Checks the history of a test run for violations of the signer's guarantees.
+//!
+//! A [`history`] records the requests, faults and audit events of a run. [`check`] tests it against
+//! every [`Invariant`], and lists the lines that prove each violation.
 //!
 //! ```
 //! use checker::{Invariant, check};
@@ -12,7 +15,7 @@
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "an invariant reads some of the events, and a new event concerns few invariants"
+    reason = "each check looks at only a few event types"
 )]
 
 mod base58;
@@ -39,49 +42,54 @@ use invariant::Scope;
 use parsed::ParsedHistory;
 use violations::Violations;
 
-/// Checks a whole history. Takes nearly linear time.
+/// Checks a history against all invariants, in roughly linear time.
 ///
-/// The lines must be in order of time, and those of one process in the order in which it wrote
-/// them. The nodes of the first line are the voters until a node reports another membership.
+/// The lines must be in chronological order, and each process's lines must be in the order in which
+/// it wrote them.
 ///
-/// After a recovery, the history of the new cluster follows that of the old one. Each must keep all
-/// promises. Together, they may sign only one message for each key, chain, kind, level and round.
+/// After a recovery, the new cluster's history follows the old one's. Each cluster must satisfy the
+/// invariants on its own, and together they must not double sign.
 #[must_use]
 pub fn check(lines: &[Line]) -> CheckResult {
-    let mut found = Violations::default();
-    let is_same = |_: &Line, next: &Line| !matches!(next.event, Event::Run { .. });
-    let clusters: Vec<&[Line]> = lines.chunk_by(is_same).collect();
-    if lines
+    let has_byzantine_node = lines
         .iter()
-        .any(|line| matches!(line.event, Event::Traitor { .. }))
-    {
-        check_lines(lines, 1, Scope::Traitor, &mut found);
+        .any(|line| matches!(line.event, Event::Traitor { .. }));
+    let clusters: Vec<&[Line]> = lines
+        .chunk_by(|_, next| !matches!(next.event, Event::Run { .. }))
+        .collect();
+
+    let mut violations = Violations::default();
+    if has_byzantine_node {
+        run_checks(lines, 1, Scope::Byzantine, &mut violations);
     } else if clusters.len() > 1 {
-        let mut first: usize = 1;
+        let mut first_line: usize = 1;
         for cluster in clusters {
-            check_lines(cluster, first, Scope::OneCluster, &mut found);
-            first = first.saturating_add(cluster.len());
+            run_checks(cluster, first_line, Scope::WithinCluster, &mut violations);
+            first_line = first_line.saturating_add(cluster.len());
         }
-        check_lines(lines, 1, Scope::AllClusters, &mut found);
+        run_checks(lines, 1, Scope::AcrossClusters, &mut violations);
     } else {
-        check_lines(lines, 1, Scope::OnlyCluster, &mut found);
+        run_checks(lines, 1, Scope::Full, &mut violations);
     }
+
     CheckResult {
-        violations: found.into_sorted(),
+        violations: violations.into_sorted(),
         figures: Figures::from_history(lines),
     }
 }
 
-/// Checks lines, the first of which has the number `first`.
-fn check_lines(lines: &[Line], first: usize, scope: Scope, found: &mut Violations) {
-    let history = ParsedHistory::parse(lines, first);
+/// Runs the checks in `scope` on `lines`, which are numbered from `first_line`.
+fn run_checks(lines: &[Line], first_line: usize, scope: Scope, violations: &mut Violations) {
+    let history = ParsedHistory::parse(lines, first_line);
     let mut checks = invariant::checks(scope);
-    for parsed in &history.lines {
+
+    for line in &history.lines {
         for check in &mut checks {
-            check.on_line(parsed, &history, found);
+            check.on_line(line, &history, violations);
         }
     }
+
     for check in &mut checks {
-        check.finish(&history, found);
+        check.finish(&history, violations);
     }
 }

@@ -1,13 +1,12 @@
-//! Decodes messages, without the signer's code.
+//! Decodes consensus messages independently of the signer, to find their level and round.
 //!
-//! The formats are in Octez: `block_header_repr.ml` and `fitness_repr.ml` for blocks,
-//! `operation_repr.ml` for attestations. Those of tz4 keys have no committee slot (module
-//! `Bls_mode`). Integers are big-endian.
+//! Octez defines the formats in `block_header_repr.ml` and `fitness_repr.ml` for blocks, and in
+//! `operation_repr.ml` for preattestations and attestations. All integers are big-endian.
 
 use crate::base58;
 use crate::history::Kind;
 
-/// A level and a round.
+/// A position in consensus, ordered by level and then by round.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct LevelRound {
     pub(crate) level: i64,
@@ -15,33 +14,33 @@ pub(crate) struct LevelRound {
 }
 
 impl std::fmt::Display for LevelRound {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "level {} round {}", self.level, self.round)
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "level {} round {}", self.level, self.round)
     }
 }
 
-/// The content of a message.
+/// What the checks need to know about a message.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Content {
-    /// A consensus message.
+    /// A block, preattestation or attestation.
     Consensus {
         kind: Kind,
         chain: String,
         level_round: LevelRound,
     },
-    /// An operation or a proof of possession.
+    /// A message without a watermark, such as a generic operation or a proof of possession.
     Other,
-    /// An invalid consensus message.
+    /// An invalid consensus message, and what's wrong with it.
     Malformed(&'static str),
 }
 
 impl Content {
-    /// Decodes a message. `key` is the prefix or the hash of the key that signs it.
+    /// Decodes a message. The format of a vote depends on the type of `key`, the public key hash
+    /// that signs it.
     pub(crate) fn decode(bytes: &[u8], key: &str) -> Self {
         let Some((magic, rest)) = bytes.split_first() else {
             return Self::Malformed("it is empty");
         };
-        let mut reader = Reader(rest);
         let kind = match magic {
             0x11 => Kind::Block,
             0x12 => Kind::Preattestation,
@@ -49,27 +48,32 @@ impl Content {
             0x01 | 0x02 => return Self::Malformed("it is older than Tenderbake"),
             _ => return Self::Other,
         };
-        let read = reader.chain().and_then(|chain| {
-            let level_round = match kind {
-                Kind::Block => reader.block()?,
-                Kind::Preattestation | Kind::Attestation => {
-                    reader.vote(kind, key.starts_with("tz4"))?
-                }
-            };
-            Ok((chain, level_round))
-        });
-        match read {
-            Ok((chain, level_round)) if reader.0.is_empty() => Self::Consensus {
-                kind,
-                chain,
-                level_round,
-            },
-            Ok(_) => Self::Malformed("it has additional bytes"),
-            Err(why) => Self::Malformed(why),
+
+        Self::decode_consensus(kind, rest, key).unwrap_or_else(Self::Malformed)
+    }
+
+    fn decode_consensus(kind: Kind, bytes: &[u8], key: &str) -> DecodeResult<Self> {
+        let mut reader = Reader(bytes);
+        let chain = reader.chain()?;
+        let level_round = match kind {
+            Kind::Block => reader.block()?,
+            Kind::Preattestation | Kind::Attestation => {
+                reader.vote(kind, key.starts_with("tz4"))?
+            }
+        };
+
+        if !reader.0.is_empty() {
+            return Err("it has additional bytes");
         }
+        Ok(Self::Consensus {
+            kind,
+            chain,
+            level_round,
+        })
     }
 }
 
+// Operation tags.
 const PREATTESTATION: u8 = 20;
 const ATTESTATION: u8 = 21;
 const ATTESTATION_WITH_DAL: u8 = 23;
@@ -78,7 +82,7 @@ const BLS_ATTESTATION: u8 = 41;
 
 type DecodeResult<T> = Result<T, &'static str>;
 
-/// The rest of a message.
+/// A cursor over the unread part of a message.
 struct Reader<'bytes>(&'bytes [u8]);
 
 impl Reader<'_> {
@@ -92,7 +96,7 @@ impl Reader<'_> {
         self.take::<1>().map(|[byte]| byte)
     }
 
-    /// Reads a level or round: a signed number that is not negative.
+    /// Reads a level or round, which is encoded as a signed integer.
     fn non_negative(&mut self) -> DecodeResult<i64> {
         let number = i32::from_be_bytes(self.take()?);
         if number < 0 {
@@ -105,58 +109,68 @@ impl Reader<'_> {
         self.take().map(base58::encode_chain_id)
     }
 
-    /// Reads level, protocol, predecessor, timestamp, passes, operations hash, fitness, context,
-    /// payload hash, payload round, proof of work, an optional seed nonce hash, and votes.
     fn block(&mut self) -> DecodeResult<LevelRound> {
         let level = self.non_negative()?;
-        self.byte()?;
-        self.take::<32>()?;
-        self.take::<8>()?;
-        self.byte()?;
-        self.take::<32>()?;
+        let _protocol = self.byte()?;
+        let _predecessor = self.take::<32>()?;
+        let _timestamp = self.take::<8>()?;
+        let _validation_passes = self.byte()?;
+        let _operations_hash = self.take::<32>()?;
         let round = self.fitness(level)?;
-        self.take::<32>()?;
-        self.take::<32>()?;
-        if self.non_negative()? > round {
+        let _context = self.take::<32>()?;
+
+        let _payload_hash = self.take::<32>()?;
+        let payload_round = self.non_negative()?;
+        if payload_round > round {
             return Err("its payload is newer than the block");
         }
-        self.take::<8>()?;
+
+        let _proof_of_work_nonce = self.take::<8>()?;
         match self.byte()? {
             0x00 => {}
             0xff => {
-                self.take::<32>()?;
+                let _seed_nonce_hash = self.take::<32>()?;
             }
             _ => return Err("its seed nonce flag is invalid"),
         }
-        self.byte()?;
+        let _per_block_votes = self.byte()?;
+
         Ok(LevelRound { level, round })
     }
 
-    /// Reads version, level, locked round, predecessor round and round, each with its length. This
-    /// round is the round of the block. The payload may be from an earlier round.
+    /// Reads a block's fitness and returns the block's round, which can be later than its
+    /// payload's.
+    ///
+    /// The fitness is a list of length-prefixed items: the version, the level, an optional locked
+    /// round, the predecessor's round and the block's round.
     fn fitness(&mut self, level: i64) -> DecodeResult<i64> {
         let length = u32::from_be_bytes(self.take()?);
+
         self.expect_length(1)?;
         if self.byte()? != 2 {
             return Err("its fitness is older than Tenderbake");
         }
+
         self.expect_length(4)?;
         if self.non_negative()? != level {
             return Err("its fitness has another level");
         }
-        let locked = match (u32::from_be_bytes(self.take()?), length) {
+
+        let locked_round = match (u32::from_be_bytes(self.take()?), length) {
             (0, 33) => None,
             (4, 37) => Some(self.non_negative()?),
             _ => return Err("the length of its fitness is wrong"),
         };
+
         self.expect_length(4)?;
         // The predecessor's round is encoded as -1 - round.
         if i32::from_be_bytes(self.take()?) >= 0 {
             return Err("the round of its predecessor is invalid");
         }
+
         self.expect_length(4)?;
         let round = self.non_negative()?;
-        if locked.is_some_and(|locked| locked >= round) {
+        if locked_round.is_some_and(|locked_round| locked_round >= round) {
             return Err("its locked round is not below its round");
         }
         Ok(round)
@@ -170,14 +184,15 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads branch, tag, committee slot (not for tz4), level, round, payload hash and DAL.
+    /// Reads a preattestation or attestation. Those of tz4 keys have their own tags and omit the
+    /// committee slot (see `Bls_mode` in Octez).
     fn vote(&mut self, kind: Kind, is_bls: bool) -> DecodeResult<LevelRound> {
-        self.take::<32>()?;
+        let _branch = self.take::<32>()?;
         let tag = self.byte()?;
         match (kind, is_bls, tag) {
             (Kind::Preattestation, false, PREATTESTATION)
             | (Kind::Attestation, false, ATTESTATION | ATTESTATION_WITH_DAL) => {
-                self.take::<2>()?;
+                let _slot = self.take::<2>()?;
             }
             (Kind::Preattestation, true, BLS_PREATTESTATION)
             | (Kind::Attestation, true, BLS_ATTESTATION) => {}
@@ -185,31 +200,29 @@ impl Reader<'_> {
                 return Err("its tag does not match its magic byte and key");
             }
         }
+
         let level_round = LevelRound {
             level: self.non_negative()?,
             round: self.non_negative()?,
         };
-        self.take::<32>()?;
+        let _payload_hash = self.take::<32>()?;
         if tag == ATTESTATION_WITH_DAL {
-            self.zarith()?;
+            self.skip_dal_bitset()?;
         }
         Ok(level_round)
     }
 
-    /// Reads a number of variable length. The top bit of each byte shows whether another follows.
-    fn zarith(&mut self) -> DecodeResult<()> {
-        let mut first = true;
-        loop {
-            let byte = self.byte()?;
-            if byte & 0x80 == 0 {
-                return if byte == 0 && !first {
-                    Err("its DAL bits have leading zeros")
-                } else {
-                    Ok(())
-                };
+    /// Skips the DAL bitset, a variable-length integer in which the top bit of each byte says
+    /// whether another byte follows.
+    fn skip_dal_bitset(&mut self) -> DecodeResult<()> {
+        let mut byte = self.byte()?;
+        while byte & 0x80 != 0 {
+            byte = self.byte()?;
+            if byte == 0 {
+                return Err("its DAL bits have leading zeros");
             }
-            first = false;
         }
+        Ok(())
     }
 }
 
@@ -240,10 +253,12 @@ mod tests {
     }
 
     fn messages() -> Vec<(Vec<u8>, Case)> {
-        let all: Vec<Case> = test_vectors::load("consensus");
-        assert!(all.len() > 10);
-        let read = |case: Case| (hex::decode(&case.message_hex).unwrap(), case);
-        all.into_iter().map(read).collect()
+        let cases: Vec<Case> = test_vectors::load("consensus");
+        assert!(cases.len() > 10);
+        cases
+            .into_iter()
+            .map(|case| (hex::decode(&case.message_hex).unwrap(), case))
+            .collect()
     }
 
     #[test]
@@ -270,13 +285,17 @@ mod tests {
     fn a_message_of_the_wrong_length_is_invalid() {
         for (bytes, case) in messages() {
             for length in 0..bytes.len() {
-                let cut = Content::decode(&bytes[..length], case.key());
-                assert!(matches!(cut, Content::Malformed(_)), "{length}: {cut:?}");
+                let truncated = Content::decode(&bytes[..length], case.key());
+                assert!(
+                    matches!(truncated, Content::Malformed(_)),
+                    "{length}: {truncated:?}"
+                );
             }
-            let mut long = bytes.clone();
-            long.push(1);
-            let long = Content::decode(&long, case.key());
-            assert_eq!(long, Content::Malformed("it has additional bytes"));
+
+            let mut extended = bytes.clone();
+            extended.push(1);
+            let extended = Content::decode(&extended, case.key());
+            assert_eq!(extended, Content::Malformed("it has additional bytes"));
         }
     }
 
@@ -287,18 +306,18 @@ mod tests {
             match Content::decode(&bytes, other) {
                 // Blocks have the same format for all keys.
                 Content::Consensus { kind, .. } => assert_eq!(kind, Kind::Block),
-                Content::Malformed(why) => assert!(why.contains("tag"), "{why}"),
+                Content::Malformed(reason) => assert!(reason.contains("tag"), "{reason}"),
                 Content::Other => panic!("a consensus message"),
             }
         }
     }
 
     #[test]
-    fn an_operation_is_other_and_an_old_message_is_invalid() {
+    fn generic_operations_pass_but_pre_tenderbake_messages_are_invalid() {
         assert_eq!(Content::decode(&[0x03, 0x12, 0x34], "tz1"), Content::Other);
         for old in [0x01, 0x02] {
-            let read = Content::decode(&[old, 0, 0, 0, 0], "tz1");
-            assert_eq!(read, Content::Malformed("it is older than Tenderbake"));
+            let content = Content::decode(&[old, 0, 0, 0, 0], "tz1");
+            assert_eq!(content, Content::Malformed("it is older than Tenderbake"));
         }
     }
 }

@@ -1,5 +1,7 @@
-//! A history in the form that the invariants need: each message and signature is decoded once, and
-//! each line refers to them.
+//! Prepares a history for the checks.
+//!
+//! A message or signature appears on many lines, so it's decoded once and given an ID. Parsing also
+//! links responses to their requests and collects facts about the whole run, such as its keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +13,17 @@ use crate::memberships::Memberships;
 use crate::message::{Content, LevelRound};
 use crate::signature::{self, Signature};
 
-/// The key, chain and kind of a high watermark.
+/// Identifies a high watermark: there is one per key, chain and message type.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct WatermarkKey<'c> {
-    pub(crate) key: &'c str,
-    pub(crate) chain: &'c str,
+pub(crate) struct WatermarkKey<'h> {
+    pub(crate) key: &'h str,
+    pub(crate) chain: &'h str,
     pub(crate) kind: Kind,
 }
 
-impl<'c> WatermarkKey<'c> {
-    /// Returns what a high watermark is for, and its level and round.
-    pub(crate) fn split(watermark: &'c HighWatermark) -> (Self, LevelRound) {
+impl<'h> WatermarkKey<'h> {
+    /// Splits a high watermark into its identity and its position.
+    pub(crate) fn split(watermark: &'h HighWatermark) -> (Self, LevelRound) {
         let watermark_key = Self {
             key: &watermark.key,
             chain: &watermark.chain,
@@ -36,25 +38,26 @@ impl<'c> WatermarkKey<'c> {
 }
 
 impl std::fmt::Display for WatermarkKey<'_> {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "{:?} of {} on {}", self.kind, self.key, self.chain)
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?} of {} on {}", self.kind, self.key, self.chain)
     }
 }
 
-/// A message. Lines with the same key and bytes share it.
+/// A message for a particular key.
 #[derive(Debug)]
 pub(crate) struct Message<'h> {
     pub(crate) key: &'h str,
     pub(crate) bytes: Vec<u8>,
-    /// BLAKE2b-256, hexadecimal, as in high watermarks.
+    /// The BLAKE2b-256 hash in hexadecimal, as in [`HighWatermark::digest`].
     pub(crate) digest: String,
     pub(crate) content: Content,
-    /// The line of the first request for it.
+    /// `None` if no baker requests the message anywhere in the history.
     pub(crate) first_request_line: Option<usize>,
 }
 
 impl Message<'_> {
-    /// Returns what a consensus message is for.
+    /// Returns the watermark that covers this message and the message's position, or `None` if it
+    /// isn't a valid consensus message.
     pub(crate) fn consensus(&self) -> Option<(WatermarkKey<'_>, LevelRound)> {
         match &self.content {
             Content::Consensus {
@@ -73,38 +76,36 @@ impl Message<'_> {
         }
     }
 
-    /// Returns whether the first request for it came after `line`.
     pub(crate) fn is_first_requested_after(&self, line: usize) -> bool {
         self.first_request_line.is_some_and(|first| first > line)
     }
 }
 
-/// The ID of a message.
+/// Two messages have the same ID if their keys and bytes are equal.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct MessageId(usize);
 
-/// The ID of a signature. Equal bytes have the same ID, also in different encodings.
+/// Two signatures have the same ID if their bytes are equal, whatever their Base58 prefixes.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct SignatureId(usize);
 
-/// A line with its message and signature.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ParsedLine<'h> {
-    /// The line number, from 1.
-    pub(crate) line: usize,
+    /// The line number, starting at 1.
+    pub(crate) number: usize,
     pub(crate) at_us: u64,
     pub(crate) event: &'h Event,
-    /// The message of a request, answer or signature, if it could be decoded.
+    /// The message that the event is about, unless it isn't valid hexadecimal.
     pub(crate) message: Option<MessageId>,
     pub(crate) signature: Option<SignatureId>,
-    /// For an answer: the line of its request.
-    pub(crate) asked: Option<usize>,
+    /// If the event is a response, the line of its request.
+    pub(crate) request_line: Option<usize>,
 }
 
-/// How far a signature got.
+/// How far a signature has traveled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Stage {
-    /// A signer made it.
+    /// A keystore produced it.
     Signed,
     /// A node released it.
     Released,
@@ -112,71 +113,82 @@ pub(crate) enum Stage {
     Answered,
 }
 
-/// A message with a signature.
+/// A uniform view of the three events that carry a signature.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SignedMessage<'c> {
+pub(crate) struct SignedMessage<'h> {
     pub(crate) stage: Stage,
     pub(crate) id: MessageId,
-    pub(crate) message: &'c Message<'c>,
+    pub(crate) message: &'h Message<'h>,
     pub(crate) signature: Option<SignatureId>,
+    /// The request that led to the signature. Only responses identify their request, so the other
+    /// stages use the first request for the message, which gives the signer the benefit of the
+    /// doubt.
+    pub(crate) request_line: Option<usize>,
 }
 
-/// A parsed history.
 #[derive(Debug)]
 pub(crate) struct ParsedHistory<'h> {
     pub(crate) lines: Vec<ParsedLine<'h>>,
-    /// The first nodes.
-    pub(crate) nodes: &'h [u64],
+    pub(crate) initial_nodes: &'h [u64],
     pub(crate) memberships: Memberships<'h>,
     /// The nodes that started at least once.
-    pub(crate) started: BTreeSet<u64>,
+    pub(crate) booted_nodes: BTreeSet<u64>,
+    /// The nodes whose disk a fault replaced, copied or swapped. Several processes with unrelated
+    /// state can report events under the ID of such a node.
+    pub(crate) duplicated_nodes: BTreeSet<u64>,
     /// The keys that are enrolled before the first request.
-    pub(crate) keys: &'h [Key],
+    pub(crate) initial_keys: &'h [Key],
+    /// The public key for each public key hash.
+    pub(crate) public_keys: BTreeMap<&'h str, &'h str>,
+    /// Whether the history contains [`Event::VoteDurable`], as only simulated runs do.
+    pub(crate) disks_report_votes: bool,
     messages: Vec<Message<'h>>,
     signatures: Vec<Signature>,
-    /// The public keys of all key hashes.
-    pub(crate) public_keys: BTreeMap<&'h str, &'h str>,
-    /// The keys that were enrolled with each signature mode.
-    deterministic: BTreeSet<&'h str>,
-    recorded: BTreeSet<&'h str>,
-    /// Whether the disks report durable votes.
-    pub(crate) disks_report_votes: bool,
+    deterministic_keys: BTreeSet<&'h str>,
+    recorded_keys: BTreeSet<&'h str>,
 }
 
 impl<'h> ParsedHistory<'h> {
-    /// Parses the history of a cluster, which starts at the line with the number `first`.
-    pub(crate) fn parse(lines: &'h [Line], first: usize) -> Self {
+    /// Parses `lines`, numbering them from `first_line`.
+    pub(crate) fn parse(lines: &'h [Line], first_line: usize) -> Self {
         let mut parser = Parser::default();
-        let parsed = lines
+        let mut parsed_lines = Vec::with_capacity(lines.len());
+        for (line, number) in lines.iter().zip(first_line..) {
+            parsed_lines.push(parser.parse_line(line, number));
+        }
+
+        let (initial_nodes, initial_keys) = lines
             .iter()
-            .zip(first..)
-            .map(|(line, number)| parser.line(line, number))
+            .find_map(initial_nodes_and_keys)
+            .unwrap_or_default();
+        let enrollments: Vec<&Key> = initial_keys
+            .iter()
+            .chain(lines.iter().filter_map(|line| enrolled_key(&line.event)))
             .collect();
-        let (nodes, keys) = lines.iter().find_map(run).unwrap_or_default();
-        let described = || keys.iter().chain(lines.iter().filter_map(enrolled));
-        let public_keys = described().map(|key| (&*key.key, &*key.public_key));
-        let with_mode = |mode| {
-            let keys = described().filter(move |key| key.signatures == mode);
-            keys.map(|key| &*key.key).collect()
-        };
+
         Self {
-            lines: parsed,
-            nodes,
-            memberships: Memberships::from_history(nodes, lines),
-            started: lines.iter().filter_map(started).collect(),
-            keys,
+            lines: parsed_lines,
+            initial_nodes,
+            memberships: Memberships::from_history(initial_nodes, lines),
+            booted_nodes: lines.iter().filter_map(booted_node).collect(),
+            duplicated_nodes: duplicated_nodes(lines),
+            initial_keys,
+            public_keys: enrollments
+                .iter()
+                .map(|key| (key.key.as_str(), key.public_key.as_str()))
+                .collect(),
+            disks_report_votes: lines
+                .iter()
+                .any(|line| matches!(line.event, Event::VoteDurable { .. })),
             messages: parser.messages,
             signatures: parser.signatures,
-            public_keys: public_keys.collect(),
-            deterministic: with_mode(SignatureMode::Deterministic),
-            recorded: with_mode(SignatureMode::Recorded),
-            disks_report_votes: lines.iter().any(is_vote_durable),
+            deterministic_keys: keys_with_mode(&enrollments, SignatureMode::Deterministic),
+            recorded_keys: keys_with_mode(&enrollments, SignatureMode::Recorded),
         }
     }
 
-    /// Returns the message of a line.
-    pub(crate) fn message(&self, parsed: &ParsedLine<'_>) -> Option<(MessageId, &Message<'h>)> {
-        let id = parsed.message?;
+    pub(crate) fn message(&self, line: &ParsedLine<'_>) -> Option<(MessageId, &Message<'h>)> {
+        let id = line.message?;
         self.messages.get(id.0).map(|message| (id, message))
     }
 
@@ -184,56 +196,93 @@ impl<'h> ParsedHistory<'h> {
         self.signatures.get(id.0)
     }
 
-    /// Returns the signed message of a line.
-    pub(crate) fn signed_message(&self, parsed: &ParsedLine<'_>) -> Option<SignedMessage<'_>> {
-        let stage = match parsed.event {
+    /// Returns the message whose signature was produced, released or delivered at `line`.
+    pub(crate) fn signed_message(&self, line: &ParsedLine<'_>) -> Option<SignedMessage<'_>> {
+        let stage = match line.event {
             Event::Signed { .. } => Stage::Signed,
             Event::Released { .. } => Stage::Released,
             Event::Answered { status: 200, .. } => Stage::Answered,
             _ => return None,
         };
-        let (id, message) = self.message(parsed)?;
+
+        let (id, message) = self.message(line)?;
+        let request_line = match stage {
+            Stage::Answered => line.request_line,
+            Stage::Signed | Stage::Released => message.first_request_line,
+        };
         Some(SignedMessage {
             stage,
             id,
             message,
-            signature: parsed.signature,
+            signature: line.signature,
+            request_line,
         })
     }
 
-    /// Returns the signature mode of a key; `None` if it changed.
+    /// Returns the message whose signature was released or delivered at `line`.
+    pub(crate) fn released_message(&self, line: &ParsedLine<'_>) -> Option<SignedMessage<'_>> {
+        self.signed_message(line)
+            .filter(|signed| signed.stage != Stage::Signed)
+    }
+
+    /// Returns whether a key was enrolled as `Deterministic` or as `Recorded`, or `None` if the run
+    /// uses both modes or neither.
     pub(crate) fn signature_mode(&self, key: &str) -> Option<SignatureMode> {
-        match (
-            self.deterministic.contains(key),
-            self.recorded.contains(key),
-        ) {
+        let is_deterministic = self.deterministic_keys.contains(key);
+        let is_recorded = self.recorded_keys.contains(key);
+        match (is_deterministic, is_recorded) {
             (true, false) => Some(SignatureMode::Deterministic),
             (false, true) => Some(SignatureMode::Recorded),
             (true, true) | (false, false) => None,
         }
     }
+
+    /// Returns whether the cluster may have recorded signatures of `key` in its log.
+    pub(crate) fn may_record_signatures(&self, key: &str) -> bool {
+        self.signature_mode(key) != Some(SignatureMode::Deterministic)
+    }
 }
 
-fn run(line: &Line) -> Option<(&[u64], &[Key])> {
+fn initial_nodes_and_keys(line: &Line) -> Option<(&[u64], &[Key])> {
     match &line.event {
         Event::Run { nodes, keys, .. } => Some((nodes, keys)),
         _ => None,
     }
 }
 
-const fn started(line: &Line) -> Option<u64> {
+const fn booted_node(line: &Line) -> Option<u64> {
     match line.event {
         Event::Boot { node, .. } => Some(node),
         _ => None,
     }
 }
 
-const fn is_vote_durable(line: &Line) -> bool {
-    matches!(line.event, Event::VoteDurable { .. })
+fn duplicated_nodes(lines: &[Line]) -> BTreeSet<u64> {
+    let mut duplicated = BTreeSet::new();
+    for line in lines {
+        match &line.event {
+            Event::OtherDisk { node } => {
+                duplicated.insert(*node);
+            }
+            Event::Fault { name, nodes, .. } if duplicates_disk(name) => duplicated.extend(nodes),
+            _ => {}
+        }
+    }
+    duplicated
 }
 
-fn enrolled(line: &Line) -> Option<&Key> {
-    enrolled_key(&line.event)
+fn duplicates_disk(fault_name: &str) -> bool {
+    ["clone", "swap", "copy"]
+        .iter()
+        .any(|word| fault_name.contains(word))
+}
+
+fn keys_with_mode<'h>(enrollments: &[&'h Key], mode: SignatureMode) -> BTreeSet<&'h str> {
+    enrollments
+        .iter()
+        .filter(|key| key.signatures == mode)
+        .map(|key| key.key.as_str())
+        .collect()
 }
 
 /// Returns the key that an operator enrolls or changes.
@@ -247,26 +296,28 @@ pub(crate) const fn enrolled_key(event: &Event) -> Option<&Key> {
     }
 }
 
+/// Assigns IDs to messages and signatures, and matches responses with requests.
 #[derive(Default)]
 struct Parser<'h> {
     messages: Vec<Message<'h>>,
-    ids: BTreeMap<(&'h str, Vec<u8>), MessageId>,
+    message_ids: BTreeMap<(&'h str, Vec<u8>), MessageId>,
     signatures: Vec<Signature>,
     signature_ids: BTreeMap<Signature, SignatureId>,
-    /// The line and message of each request.
+    /// The line number and message of each request, by request ID.
     requests: BTreeMap<u64, (usize, Option<MessageId>)>,
 }
 
 impl<'h> Parser<'h> {
-    fn line(&mut self, line: &'h Line, number: usize) -> ParsedLine<'h> {
+    fn parse_line(&mut self, line: &'h Line, number: usize) -> ParsedLine<'h> {
         let mut parsed = ParsedLine {
-            line: number,
+            number,
             at_us: line.at_us,
             event: &line.event,
             message: None,
             signature: None,
-            asked: None,
+            request_line: None,
         };
+
         match &line.event {
             Event::Asked {
                 request,
@@ -274,7 +325,7 @@ impl<'h> Parser<'h> {
                 bytes,
                 ..
             } => {
-                parsed.message = self.message(key, bytes);
+                parsed.message = self.intern_message(key, bytes);
                 if let Some(message) = parsed.message.and_then(|id| self.messages.get_mut(id.0)) {
                     message.first_request_line.get_or_insert(number);
                 }
@@ -285,11 +336,11 @@ impl<'h> Parser<'h> {
             Event::Answered {
                 request, signature, ..
             } => {
-                if let Some((asked, message)) = self.requests.get(request) {
-                    parsed.asked = Some(*asked);
+                if let Some((request_line, message)) = self.requests.get(request) {
+                    parsed.request_line = Some(*request_line);
                     parsed.message = *message;
                 }
-                parsed.signature = signature.as_ref().map(|text| self.signature(text));
+                parsed.signature = signature.as_ref().map(|text| self.intern_signature(text));
             }
             Event::Signed {
                 key,
@@ -303,42 +354,44 @@ impl<'h> Parser<'h> {
                 signature,
                 ..
             } => {
-                parsed.message = self.message(key, bytes);
-                parsed.signature = Some(self.signature(signature));
+                parsed.message = self.intern_message(key, bytes);
+                parsed.signature = Some(self.intern_signature(signature));
             }
             Event::Part { key, bytes, .. }
             | Event::Combined { key, bytes }
             | Event::Refused { key, bytes, .. } => {
-                parsed.message = self.message(key, bytes);
+                parsed.message = self.intern_message(key, bytes);
             }
             _ => {}
         }
         parsed
     }
 
-    fn message(&mut self, key: &'h str, bytes: &str) -> Option<MessageId> {
-        let bytes = hex::decode(bytes).ok()?;
-        let watermark_key = (key, bytes);
-        if let Some(id) = self.ids.get(&watermark_key) {
+    fn intern_message(&mut self, key: &'h str, hex_bytes: &str) -> Option<MessageId> {
+        let bytes = hex::decode(hex_bytes).ok()?;
+        let identity = (key, bytes.clone());
+        if let Some(id) = self.message_ids.get(&identity) {
             return Some(*id);
         }
+
         let id = MessageId(self.messages.len());
         self.messages.push(Message {
             key,
-            digest: hex::encode(Blake2b::<U32>::digest(&watermark_key.1)),
-            content: Content::decode(&watermark_key.1, key),
-            bytes: watermark_key.1.clone(),
+            digest: hex::encode(Blake2b::<U32>::digest(&bytes)),
+            content: Content::decode(&bytes, key),
+            bytes,
             first_request_line: None,
         });
-        self.ids.insert(watermark_key, id);
+        self.message_ids.insert(identity, id);
         Some(id)
     }
 
-    fn signature(&mut self, text: &str) -> SignatureId {
+    fn intern_signature(&mut self, text: &str) -> SignatureId {
         let signature = signature::decode(text);
         if let Some(id) = self.signature_ids.get(&signature) {
             return *id;
         }
+
         let id = SignatureId(self.signatures.len());
         self.signatures.push(signature.clone());
         self.signature_ids.insert(signature, id);

@@ -1,4 +1,4 @@
-//! The result of a check.
+//! The list of invariants, and the types that report violations of them.
 
 use std::fmt;
 
@@ -6,63 +6,73 @@ use serde::{Deserialize, Serialize};
 
 use crate::figures::Figures;
 
-/// An invariant: a promise that a history can break.
+/// A property that every history must have.
+///
+/// A signature is *released* when the leader hands it out for delivery to a client.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Invariant {
-    /// Only one message is signed for each key, chain, kind, level and round.
+    /// At most one message is signed per key, chain, message type, level and round.
     I1,
-    /// High watermarks never go down.
+    /// High watermarks never decrease.
     I2,
-    /// A signature is released only after a majority has stored the entry that allows it.
+    /// A signature is released only after the entry that authorizes it is durable on a quorum of
+    /// disks.
     I3,
-    /// After healing, every node has the high watermarks of all released signatures.
+    /// After the faults are healed, every node knows about every released signature.
     I4,
-    /// After healing, a new level is signed within the bound.
+    /// After the faults are healed, a new level is signed within the deadline.
     I5,
-    /// Each node votes once in a term, and each term has one leader.
+    /// Each node votes at most once per term, and each term has at most one leader.
     I6,
-    /// Only one signature of a consensus message is released.
+    /// At most one signature is released per consensus message.
     I7,
-    /// Nothing is released below a message that was released before the request.
+    /// No signature is released below a message that was already released when the request was
+    /// sent.
     I8,
     /// Every released signature is valid.
     I9,
-    /// Disabled keys and raised watermarks take effect before the operator gets the reply.
+    /// Disabling a key or raising a watermark takes effect before the operator receives the reply.
     I10,
-    /// Nothing is signed below the first level, where it is closed, or with an unknown key.
+    /// Nothing is signed below the first level, at a closed level and round, or with an unknown
+    /// key.
     I11,
-    /// A log entry has the same content on all nodes.
+    /// A log entry has the same content on every node.
     I12,
-    /// Only valid requests are signed, and only the leader releases signatures.
+    /// Only requested messages are signed, and only the leader releases signatures.
     I13,
-    /// Every refusal has a reason. A failure is not a refusal.
+    /// Every refusal is justified, and a failure is never reported as a refusal.
     I14,
-    /// Each node has one key, and each key one node, permanently.
+    /// Node IDs and node keys map one to one, permanently.
     I15,
-    /// There are 1, 3 or 5 voters. Others replace them only through a membership with both sets.
+    /// There are one, three or five voters, and they change only through joint consensus.
     I16,
-    /// A new voter has everything on disk that was committed before.
+    /// A new voter has all previously committed entries on disk.
     I17,
-    /// A removed node releases nothing for an entry after its removal.
+    /// A removed node releases no signature for an entry that follows its removal.
     I18,
-    /// After a change of the voters, one of them may fail.
+    /// After a membership change, the cluster signs a new level in time even if one voter fails.
     I19,
-    /// All nodes have the same state after the same entry.
+    /// All nodes have the same state after applying the same entry.
     I20,
-    /// The cluster never takes its own signature for that of another signer.
+    /// The cluster never mistakes its own signature for another signer's.
     I21,
-    /// An honest node makes its part for only one message of each key, chain, kind, level and round.
+    /// An honest node partially signs at most one message per key, chain, message type, level and
+    /// round.
     I22,
-    /// An honest node makes no part that no baker has requested, and none for an operation.
+    /// An honest node never partially signs a generic operation, or a message that no baker
+    /// requested.
     I23,
-    /// A traitor gets no signature that no baker has requested, and none of an operation.
+    /// A Byzantine node never obtains a full signature that I23 forbids, so it can't double sign if
+    /// a single baker makes one request per round.
     I24,
-    /// If a baker gets an attestation, no preattestation of a later round of that level is released unless it has asked for it.
+    /// Once a redundant baker receives an attestation, no preattestation for a later round of that
+    /// level is released unless that baker requested it.
     I25,
-    /// A block is refused as `other_baker` only because of another baker, and as `conflict` only because of the same one.
+    /// A block is refused as `other_baker` only because of another baker, and as `conflict` only
+    /// because of the same baker.
     I26,
-    /// The history proves nothing: it is incomplete or contradictory, or nothing was signed. This
-    /// says nothing about the signer.
+    /// The history is complete, is consistent and contains a signature. A violation means that the
+    /// run proves nothing, not that the signer misbehaved.
     Evidence,
 }
 
@@ -98,7 +108,7 @@ impl Invariant {
         Self::Evidence,
     ];
 
-    /// Returns the promise as text.
+    /// Returns a one-line summary of the invariant.
     pub const fn promise(self) -> &'static str {
         match self {
             Self::I1 => "one message per key, chain, kind, level and round",
@@ -133,66 +143,63 @@ impl Invariant {
 }
 
 impl fmt::Display for Invariant {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Evidence => out.write_str("evidence"),
-            promise => write!(out, "{promise:?}"),
+            Self::Evidence => f.write_str("evidence"),
+            numbered => write!(f, "{numbered:?}"),
         }
     }
 }
 
-/// A broken invariant.
+/// A place where a history violates an invariant.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Violation {
-    /// The invariant.
     pub invariant: Invariant,
     /// The time in the history, in microseconds.
     pub at_us: u64,
     /// What happened.
     pub text: String,
-    /// The lines that prove it, from 1. The last one is where it happened.
+    /// The line numbers that prove the violation, starting at 1. The last is where it occurred.
     pub lines: Vec<usize>,
 }
 
 impl fmt::Display for Violation {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
-            out,
+            f,
             "{} at {} us, lines {:?}: {}",
             self.invariant, self.at_us, self.lines, self.text
         )
     }
 }
 
-/// The result of a check.
+/// The checker's verdict on a history.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CheckResult {
     /// The violations, sorted by line.
     pub violations: Vec<Violation>,
-    /// The figures of the run.
     pub figures: Figures,
 }
 
 impl CheckResult {
-    /// Returns whether no invariant was broken.
+    /// Returns whether every invariant held.
     #[must_use]
     pub const fn is_ok(&self) -> bool {
         self.violations.is_empty()
     }
 
-    /// Returns whether an invariant was broken.
     #[must_use]
-    pub fn breaks(&self, invariant: Invariant) -> bool {
+    pub fn violates(&self, invariant: Invariant) -> bool {
         self.violations
             .iter()
-            .any(|found| found.invariant == invariant)
+            .any(|violation| violation.invariant == invariant)
     }
 
-    /// Returns the broken invariants, in the order of their numbers.
+    /// Returns the violated invariants in numerical order.
     pub fn broken(&self) -> Vec<Invariant> {
         Invariant::ALL
             .into_iter()
-            .filter(|invariant| self.breaks(*invariant))
+            .filter(|invariant| self.violates(*invariant))
             .collect()
     }
 }

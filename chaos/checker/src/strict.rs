@@ -1,35 +1,29 @@
-//! Parses a line strictly. By default, serde ignores unknown fields and accepts missing ones as
-//! `None`, so the checker could misread a misspelled field.
+//! Parses a history line and rejects unknown fields.
+//!
+//! Serde ignores unknown fields by default, so a misspelled optional field would silently become
+//! `None`. Its `deny_unknown_fields` attribute doesn't work with the flattened fields of a
+//! [`Line`].
 
 use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
 use serde_json::{Error, Value};
 
 use crate::history::Line;
 
-/// Parses a line. Returns an error if it has unknown fields.
 pub(crate) fn parse_line(text: &str) -> Result<Line, Error> {
     let line: Line = serde_json::from_str(text)?;
-    let given: Value = serde_json::from_str(text)?;
-    // A field was understood if it is written again.
-    let understood = serde_json::to_value(&line)?;
-    let event = given.get("event").and_then(Value::as_str).unwrap_or("");
-    match find_unknown_field(&given, &understood, audit_only_fields(event)) {
+
+    // Only the known fields survive a round trip through `Line`.
+    let input: Value = serde_json::from_str(text)?;
+    let known = serde_json::to_value(&line)?;
+
+    let event = input.get("event").and_then(Value::as_str).unwrap_or("");
+    match find_unknown_field(&input, &known, audit_only_fields(event)) {
         Some(field) => Err(Error::custom(format!("unknown field `{field}`"))),
         None => Ok(line),
     }
 }
 
-/// Requires an optional field to be present. Use it with `#[serde(deserialize_with = "present")]`.
-pub(crate) fn present<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    Option::deserialize(from)
-}
-
-/// Returns the fields that the audit file has in addition. The checker does not need them.
+/// Returns the extra fields that `event` has in an audit file, which the checker doesn't need.
 fn audit_only_fields(event: &str) -> &'static [&'static str] {
     match event {
         "applied" => &["time", "recorded"],
@@ -40,20 +34,21 @@ fn audit_only_fields(event: &str) -> &'static [&'static str] {
     }
 }
 
-/// Finds the first unknown field.
-fn find_unknown_field(given: &Value, understood: &Value, besides: &[&str]) -> Option<String> {
-    match (given, understood) {
-        (Value::Object(given), Value::Object(understood)) => given
+/// Searches `input` recursively for a field that `known` lacks. The `ignored` fields are allowed,
+/// but only at the top level.
+fn find_unknown_field(input: &Value, known: &Value, ignored: &[&str]) -> Option<String> {
+    match (input, known) {
+        (Value::Object(input), Value::Object(known)) => input
             .iter()
-            .filter(|(name, _)| !besides.contains(&name.as_str()))
-            .find_map(|(name, inside)| match understood.get(name) {
-                Some(understood) => find_unknown_field(inside, understood, &[]),
+            .filter(|(name, _)| !ignored.contains(&name.as_str()))
+            .find_map(|(name, value)| match known.get(name) {
+                Some(known) => find_unknown_field(value, known, &[]),
                 None => Some(name.clone()),
             }),
-        (Value::Array(given), Value::Array(understood)) => given
+        (Value::Array(input), Value::Array(known)) => input
             .iter()
-            .zip(understood)
-            .find_map(|(given, understood)| find_unknown_field(given, understood, &[])),
+            .zip(known)
+            .find_map(|(input, known)| find_unknown_field(input, known, &[])),
         _ => None,
     }
 }

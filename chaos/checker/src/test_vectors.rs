@@ -1,12 +1,13 @@
-//! Reads the cases that no code of this crate has made. See `tests/taquito/README.md`.
+//! Loads test vectors that were generated independently of this crate, as described in
+//! `tests/taquito/README.md`.
 
 use serde::de::DeserializeOwned;
 
-/// Returns all cases of a group.
+/// Returns the test vectors in `group`, which must not be empty.
 pub(crate) fn load<T: DeserializeOwned>(group: &str) -> Vec<T> {
     let text = include_str!("../../../tests/taquito/cases.json");
-    let all: serde_json::Value = serde_json::from_str(text).unwrap();
-    let cases: Vec<T> = serde_json::from_value(all[group].clone()).unwrap();
+    let groups: serde_json::Value = serde_json::from_str(text).unwrap();
+    let cases: Vec<T> = serde_json::from_value(groups[group].clone()).unwrap();
     assert!(!cases.is_empty(), "no cases under {group}");
     cases
 }

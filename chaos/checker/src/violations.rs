@@ -1,57 +1,68 @@
-//! Collects the violations.
+//! Collects the violations that the individual checks report.
 
 use std::collections::BTreeMap;
 
-use crate::parsed::ParsedLine;
+use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::{Invariant, Violation};
 
-/// The maximum number of violations to report for each invariant. The first ones matter most.
-const LISTED_MAX: usize = 100;
+/// One bug can violate an invariant on every following line, so only the first reports are kept.
+const MAX_PER_INVARIANT: usize = 100;
 
 #[derive(Debug, Default)]
 pub(crate) struct Violations {
-    found: Vec<Violation>,
+    reported: Vec<Violation>,
     counts: BTreeMap<Invariant, usize>,
 }
 
 impl Violations {
-    /// Adds a violation at a line, which also concerns `earlier` lines.
-    pub(crate) fn add(
+    /// Reports a violation at `line`. `related` lists the other lines that are needed to prove it.
+    pub(crate) fn report(
         &mut self,
         invariant: Invariant,
-        parsed: &ParsedLine<'_>,
-        earlier: &[usize],
+        line: &ParsedLine<'_>,
+        related: &[usize],
         text: String,
     ) {
-        self.add_at(invariant, (parsed.line, parsed.at_us), earlier, text);
-    }
-
-    /// Adds a violation that was found at the end. `at` is the last line that matters.
-    pub(crate) fn add_at(
-        &mut self,
-        invariant: Invariant,
-        at: (usize, u64),
-        earlier: &[usize],
-        text: String,
-    ) {
-        let count = self.counts.entry(invariant).or_default();
-        *count = count.saturating_add(1);
-        if *count > LISTED_MAX {
-            return;
-        }
-        let mut lines = earlier.to_vec();
-        lines.push(at.0);
-        self.found.push(Violation {
+        self.push(Violation {
             invariant,
-            at_us: at.1,
+            at_us: line.at_us,
             text,
-            lines,
+            lines: [related, &[line.number]].concat(),
         });
     }
 
-    /// Returns all violations, sorted by line.
+    /// Reports that something never happened. The violation is placed on the last line, or on line
+    /// 0 if the history is empty.
+    pub(crate) fn report_at_end(
+        &mut self,
+        invariant: Invariant,
+        history: &ParsedHistory<'_>,
+        related: &[usize],
+        text: String,
+    ) {
+        match history.lines.last() {
+            Some(last) => self.report(invariant, last, related, text),
+            None => self.push(Violation {
+                invariant,
+                at_us: 0,
+                text,
+                lines: vec![0],
+            }),
+        }
+    }
+
+    /// Returns the violations, sorted by the line at which they occurred.
     pub(crate) fn into_sorted(mut self) -> Vec<Violation> {
-        self.found.sort_by_key(|found| found.lines.last().copied());
-        self.found
+        self.reported
+            .sort_by_key(|violation| violation.lines.last().copied());
+        self.reported
+    }
+
+    fn push(&mut self, violation: Violation) {
+        let count = self.counts.entry(violation.invariant).or_default();
+        *count = count.saturating_add(1);
+        if *count <= MAX_PER_INVARIANT {
+            self.reported.push(violation);
+        }
     }
 }

@@ -1,5 +1,8 @@
-//! I12: a log entry has the same content on all disks, and all nodes that apply it get the same
-//! high watermark (R37). Raft would lose this if a leader resumed its term after a restart.
+//! I12: a log entry has the same content on every disk, and sets the same high watermark on every
+//! node that applies it (R37).
+//!
+//! Raft would lose this property if, for example, a leader resumed its term after a restart and
+//! reused an index.
 
 use std::collections::BTreeMap;
 
@@ -9,78 +12,103 @@ use crate::parsed::{ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
+/// Remembers the first report about each entry, which all later reports must match.
 #[derive(Default)]
-pub(super) struct Agreement<'c> {
-    durable: BTreeMap<Entry, (&'c HighWatermark, usize)>,
-    applied: BTreeMap<u64, (u64, usize)>,
-    watermarks: BTreeMap<(u64, WatermarkKey<'c>), (&'c HighWatermark, usize)>,
+pub(super) struct Agreement<'h> {
+    stored: BTreeMap<Entry, FirstSeen<&'h HighWatermark>>,
+    /// The term of the entry that was applied at each index.
+    applied_terms: BTreeMap<u64, FirstSeen<u64>>,
+    /// The watermarks that were set at each index. One entry can set several.
+    applied_watermarks: BTreeMap<(u64, WatermarkKey<'h>), FirstSeen<&'h HighWatermark>>,
 }
 
-impl<'c> Check<'c> for Agreement<'c> {
+struct FirstSeen<T> {
+    value: T,
+    line: usize,
+}
+
+impl<'h> Check<'h> for Agreement<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        _history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        _history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::Durable {
                 node,
                 entry,
                 watermark: Some(watermark),
-            } => {
-                let (first, line) = self
-                    .durable
-                    .entry(*entry)
-                    .or_insert((watermark, parsed.line));
-                if *first != watermark {
-                    let text = format!(
-                        "entry {} of term {} has another content on node {node} than on another node",
-                        entry.index, entry.term
-                    );
-                    found.add(Invariant::I12, parsed, &[*line], text);
-                }
-            }
+            } => self.check_stored(*node, *entry, watermark, line, violations),
             Event::Applied {
                 node,
                 entry,
                 watermark,
-            } => self.applied(*node, *entry, watermark, parsed, found),
+            } => self.check_applied(*node, *entry, watermark, line, violations),
             _ => {}
         }
     }
 }
 
-impl<'c> Agreement<'c> {
-    fn applied(
+impl<'h> Agreement<'h> {
+    fn check_stored(
         &mut self,
         node: u64,
         entry: Entry,
-        watermark: &'c HighWatermark,
-        parsed: &ParsedLine<'_>,
-        found: &mut Violations,
+        watermark: &'h HighWatermark,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
     ) {
-        let index = entry.index;
-        let (term, line) = self
-            .applied
-            .entry(index)
-            .or_insert((entry.term, parsed.line));
-        if *term != entry.term {
+        let first = self.stored.entry(entry).or_insert(FirstSeen {
+            value: watermark,
+            line: line.number,
+        });
+        if first.value != watermark {
             let text = format!(
-                "node {node} applies entry {index} of term {}, but another node applied term {term}",
-                entry.term
+                "entry {} of term {} has another content on node {node} than on another node",
+                entry.index, entry.term
             );
-            found.add(Invariant::I12, parsed, &[*line], text);
+            violations.report(Invariant::I12, line, &[first.line], text);
+        }
+    }
+
+    fn check_applied(
+        &mut self,
+        node: u64,
+        entry: Entry,
+        watermark: &'h HighWatermark,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
+    ) {
+        let Entry { term, index } = entry;
+
+        let first = self.applied_terms.entry(index).or_insert(FirstSeen {
+            value: term,
+            line: line.number,
+        });
+        if first.value != term {
+            let text = format!(
+                "node {node} applies entry {index} of term {term}, but another node applied term \
+                 {}",
+                first.value
+            );
+            violations.report(Invariant::I12, line, &[first.line], text);
             return;
         }
+
         let (watermark_key, _) = WatermarkKey::split(watermark);
-        let first = self.watermarks.entry((index, watermark_key));
-        let (first, line) = first.or_insert((watermark, parsed.line));
-        if *first != watermark {
+        let first = self
+            .applied_watermarks
+            .entry((index, watermark_key))
+            .or_insert(FirstSeen {
+                value: watermark,
+                line: line.number,
+            });
+        if first.value != watermark {
             let text = format!(
                 "entry {index} sets another high watermark of {watermark_key} on node {node}"
             );
-            found.add(Invariant::I12, parsed, &[*line], text);
+            violations.report(Invariant::I12, line, &[first.line], text);
         }
     }
 }

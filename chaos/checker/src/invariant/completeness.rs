@@ -1,7 +1,8 @@
-//! Checks that the nodes reported their starts and high watermarks. Otherwise, a part of the
-//! history is missing.
+//! Checks that the history contains the nodes' boots and applied watermarks.
+//!
+//! Other checks depend on these events, and would pass trivially if they were never recorded.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::Check;
 use crate::history::Event;
@@ -11,54 +12,51 @@ use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Completeness {
-    /// The first release of a consensus message.
-    released: Option<usize>,
-    has_applied: bool,
-    /// Whether each active node reported a start.
-    started: BTreeMap<u64, bool>,
+    /// The first release of a consensus signature.
+    first_release_line: Option<usize>,
+    has_applied_watermark: bool,
+    /// The nodes that voted, led or released a signature.
+    active_nodes: BTreeSet<u64>,
 }
 
-impl<'c> Check<'c> for Completeness {
+impl<'h> Check<'h> for Completeness {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        _found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        _violations: &mut Violations,
     ) {
-        match parsed.event {
-            Event::Boot { node, .. } => {
-                self.started.insert(*node, true);
-            }
-            Event::Applied { .. } => self.has_applied = true,
+        match line.event {
+            Event::Applied { .. } => self.has_applied_watermark = true,
             Event::Released { node, .. } => {
-                self.started.entry(*node).or_insert(false);
-                let message = history.message(parsed);
-                if message.is_some_and(|(_, message)| message.consensus().is_some()) {
-                    self.released.get_or_insert(parsed.line);
+                self.active_nodes.insert(*node);
+                if let Some((_, message)) = history.message(line)
+                    && message.consensus().is_some()
+                {
+                    self.first_release_line.get_or_insert(line.number);
                 }
             }
             Event::Vote { node, .. } | Event::BecameLeader { node, .. } => {
-                self.started.entry(*node).or_insert(false);
+                self.active_nodes.insert(*node);
             }
             _ => {}
         }
     }
 
-    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        let Some(last) = history.lines.last() else {
-            return;
-        };
-        if let Some(released) = self.released.filter(|_| !self.has_applied) {
-            let text = "a signature was released, but no node applied a watermark".to_owned();
-            found.add(Invariant::Evidence, last, &[released], text);
-        }
-        for (node, _) in self
-            .started
-            .iter()
-            .filter(|(node, started)| !**started && history.nodes.contains(node))
+    fn finish(&mut self, history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        if let Some(release_line) = self.first_release_line
+            && !self.has_applied_watermark
         {
-            let text = format!("node {node} is active but never started");
-            found.add(Invariant::Evidence, last, &[], text);
+            let text = "a signature was released, but no node applied a watermark".to_owned();
+            violations.report_at_end(Invariant::Evidence, history, &[release_line], text);
+        }
+
+        for node in self.active_nodes.difference(&history.booted_nodes) {
+            // The `evidence` check has already reported any other node as unknown.
+            if history.initial_nodes.contains(node) {
+                let text = format!("node {node} is active but never started");
+                violations.report_at_end(Invariant::Evidence, history, &[], text);
+            }
         }
     }
 }

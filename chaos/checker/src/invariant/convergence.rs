@@ -1,130 +1,139 @@
-//! I4: after healing, every node has high watermarks at or above all released signatures, and for
-//! the same messages.
+//! I4: after the faults are healed, every node knows about every released signature.
+//!
+//! Each of a node's final watermarks must be at or above the highest release. If it's at the same
+//! level and round, it must be closed or name the released message.
 
 use std::collections::BTreeMap;
 
 use super::Check;
 use crate::history::{Event, HighWatermark};
 use crate::message::LevelRound;
-use crate::parsed::{ParsedHistory, ParsedLine, Stage, WatermarkKey};
+use crate::parsed::{ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Convergence<'c> {
-    /// The highest released level and round.
-    highest: BTreeMap<WatermarkKey<'c>, Highest<'c>>,
-    /// What each healed node lacks. Its last state counts.
-    lacking: Option<BTreeMap<u64, Vec<Lacking>>>,
+pub(super) struct Convergence<'h> {
+    highest_releases: BTreeMap<WatermarkKey<'h>, Release<'h>>,
+    /// The releases that were missing from each healed node's latest state report.
+    missing: BTreeMap<u64, Vec<MissingRelease<'h>>>,
 }
 
 #[derive(Clone, Copy)]
-struct Highest<'c> {
+struct Release<'h> {
     level_round: LevelRound,
-    digest: &'c str,
+    digest: &'h str,
     line: usize,
 }
 
-struct Lacking {
-    released: usize,
-    reported: (usize, u64),
+struct MissingRelease<'h> {
+    release_line: usize,
+    state_line: ParsedLine<'h>,
     text: String,
 }
 
-impl<'c> Check<'c> for Convergence<'c> {
+impl<'h> Check<'h> for Convergence<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        _found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        _violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::Healed { nodes, .. } => {
-                self.lacking = Some(nodes.iter().map(|node| (*node, Vec::new())).collect());
+                self.missing = nodes.iter().map(|node| (*node, Vec::new())).collect();
             }
-            Event::State { node, watermarks } => {
-                let lacks = self.lacks(*node, watermarks, parsed);
-                if let Some(of_node) = self.lacking.as_mut().and_then(|all| all.get_mut(node)) {
-                    *of_node = lacks;
-                }
+            Event::State { node, watermarks } if self.missing.contains_key(node) => {
+                // The node may still be catching up, so a later report replaces this one.
+                let missing = self.find_missing(*node, watermarks, line);
+                self.missing.insert(*node, missing);
             }
-            _ => self.released(parsed, history),
+            _ => self.track_release(line, history),
         }
     }
 
-    fn finish(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        for lacks in self
-            .lacking
-            .take()
-            .into_iter()
-            .flatten()
-            .flat_map(|(_, lacks)| lacks)
-        {
-            found.add_at(Invariant::I4, lacks.reported, &[lacks.released], lacks.text);
+    fn finish(&mut self, _history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        for missing in self.missing.values().flatten() {
+            violations.report(
+                Invariant::I4,
+                &missing.state_line,
+                &[missing.release_line],
+                missing.text.clone(),
+            );
         }
     }
 }
 
-impl<'c> Convergence<'c> {
-    fn released(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>) {
-        let Some(signed) = history
-            .signed_message(parsed)
-            .filter(|signed| signed.stage != Stage::Signed)
-        else {
+impl<'h> Convergence<'h> {
+    fn track_release(&mut self, line: &ParsedLine<'h>, history: &'h ParsedHistory<'h>) {
+        let Some(released) = history.released_message(line) else {
             return;
         };
-        let Some((watermark_key, level_round)) = signed.message.consensus() else {
+        let Some((watermark_key, level_round)) = released.message.consensus() else {
             return;
         };
-        let this = Highest {
+
+        let release = Release {
             level_round,
-            digest: &signed.message.digest,
-            line: parsed.line,
+            digest: &released.message.digest,
+            line: line.number,
         };
-        let highest = self.highest.entry(watermark_key).or_insert(this);
+        let highest = self
+            .highest_releases
+            .entry(watermark_key)
+            .or_insert(release);
         if level_round > highest.level_round {
-            *highest = this;
+            *highest = release;
         }
     }
 
-    fn lacks(
+    fn find_missing(
         &self,
         node: u64,
         watermarks: &[HighWatermark],
-        parsed: &ParsedLine<'_>,
-    ) -> Vec<Lacking> {
-        let reported: BTreeMap<_, _> = watermarks
-            .iter()
-            .map(|watermark| {
-                let (watermark_key, level_round) = WatermarkKey::split(watermark);
-                (watermark_key, (level_round, &*watermark.digest))
-            })
-            .collect();
-        let lacks = self.highest.iter().filter_map(|(watermark_key, released)| {
-            let stands = match reported.get(watermark_key) {
-                None => "no watermark".to_owned(),
-                Some((level_round, _)) if level_round < &released.level_round => {
-                    format!("a watermark at {level_round}")
-                }
-                Some((level_round, digest))
-                    if *level_round == released.level_round
-                        && !digest.is_empty()
-                        && *digest != released.digest =>
-                {
-                    "another message".to_owned()
-                }
-                Some(_) => return None,
+        line: &ParsedLine<'h>,
+    ) -> Vec<MissingRelease<'h>> {
+        let mut state = BTreeMap::new();
+        for watermark in watermarks {
+            let (watermark_key, _) = WatermarkKey::split(watermark);
+            state.insert(watermark_key, watermark);
+        }
+
+        let mut missing = Vec::new();
+        for (watermark_key, release) in &self.highest_releases {
+            let Some(mismatch) = release.mismatch(state.get(watermark_key).copied()) else {
+                continue;
             };
             let text = format!(
-                "{watermark_key} was released at {}, but after healing node {node} has {stands}",
-                released.level_round
+                "{watermark_key} was released at {}, but after healing node {node} has {mismatch}",
+                release.level_round
             );
-            Some(Lacking {
-                released: released.line,
-                reported: (parsed.line, parsed.at_us),
+            missing.push(MissingRelease {
+                release_line: release.line,
+                state_line: *line,
                 text,
-            })
-        });
-        lacks.collect()
+            });
+        }
+        missing
+    }
+}
+
+impl Release<'_> {
+    /// Describes a node's watermark if it doesn't cover this release.
+    fn mismatch(&self, watermark: Option<&HighWatermark>) -> Option<String> {
+        let Some(watermark) = watermark else {
+            return Some("no watermark".to_owned());
+        };
+
+        let (_, level_round) = WatermarkKey::split(watermark);
+        if level_round < self.level_round {
+            return Some(format!("a watermark at {level_round}"));
+        }
+
+        let is_closed = watermark.digest.is_empty();
+        if level_round == self.level_round && !is_closed && watermark.digest != self.digest {
+            return Some("another message".to_owned());
+        }
+        None
     }
 }

@@ -1,6 +1,8 @@
-//! I10, in the order of the log (R25): after the entry that disables a key, no entry allows a
-//! signature with it until it is enabled again. Earlier grants may still be finished, unless the
-//! signature has to be recorded.
+//! I10 in log order: after the entry that disables a key, no entry authorizes a signature with that
+//! key until it's enabled again (R25). The `operators` module checks I10 in real time.
+//!
+//! An earlier grant can still be completed, unless its signature has to be recorded, because the
+//! record would be a later entry.
 
 use std::collections::BTreeMap;
 
@@ -11,49 +13,66 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct DisabledInLog<'c> {
-    commands: BTreeMap<u64, (usize, &'c Action)>,
-    /// The commands that enable each key: the lines of the command and of its reply.
-    enabling: BTreeMap<&'c str, BTreeMap<u64, (usize, Option<usize>)>>,
-    disabled: Vec<Disabled<'c>>,
-    released: Vec<(usize, &'c str, Entry)>,
+pub(super) struct DisabledInLog<'h> {
+    /// The line and action of each command, by command ID.
+    commands: BTreeMap<u64, (usize, &'h Action)>,
+    /// The commands that could enable each key, by command ID.
+    enables: BTreeMap<&'h str, BTreeMap<u64, Enable>>,
+    disables: Vec<Disable<'h>>,
+    releases: Vec<Release<'h>>,
 }
 
-/// A log entry that disables a key.
-struct Disabled<'c> {
-    key: &'c str,
-    ordered: usize,
+struct Enable {
+    sent_line: usize,
+    reply_line: Option<usize>,
+}
+
+struct Disable<'h> {
+    key: &'h str,
     entry: Entry,
+    sent_line: usize,
 }
 
-impl<'c> Check<'c> for DisabledInLog<'c> {
+struct Release<'h> {
+    key: &'h str,
+    entry: Entry,
+    line: ParsedLine<'h>,
+}
+
+impl<'h> Check<'h> for DisabledInLog<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        _history: &'c ParsedHistory<'c>,
-        _found: &mut Violations,
+        line: &ParsedLine<'h>,
+        _history: &'h ParsedHistory<'h>,
+        _violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::OperatorAsked { command, action } => {
-                self.commands.insert(*command, (parsed.line, action));
+                self.commands.insert(*command, (line.number, action));
                 if let Action::Enable { key } | Action::Enroll(Key { key, .. }) = action {
-                    let enabling = self.enabling.entry(key).or_default();
-                    enabling.insert(*command, (parsed.line, None));
+                    let enable = Enable {
+                        sent_line: line.number,
+                        reply_line: None,
+                    };
+                    self.enables
+                        .entry(key)
+                        .or_default()
+                        .insert(*command, enable);
                 }
             }
             Event::OperatorReplied { command, .. } => {
-                for enabling in self.enabling.values_mut() {
-                    if let Some((_, known)) = enabling.get_mut(command) {
-                        known.get_or_insert(parsed.line);
+                for enables in self.enables.values_mut() {
+                    if let Some(enable) = enables.get_mut(command) {
+                        enable.reply_line.get_or_insert(line.number);
                     }
                 }
             }
             Event::Decided { command, entry } => {
-                if let Some((ordered, Action::Disable { key })) = self.commands.get(command) {
-                    self.disabled.push(Disabled {
+                if let Some((sent_line, Action::Disable { key })) = self.commands.get(command) {
+                    self.disables.push(Disable {
                         key,
-                        ordered: *ordered,
                         entry: *entry,
+                        sent_line: *sent_line,
                     });
                 }
             }
@@ -61,39 +80,47 @@ impl<'c> Check<'c> for DisabledInLog<'c> {
                 key,
                 entry: Some(entry),
                 ..
-            } => self.released.push((parsed.line, key, *entry)),
+            } => self.releases.push(Release {
+                key,
+                entry: *entry,
+                line: *line,
+            }),
             _ => {}
         }
     }
 
-    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        for (line, key, entry) in &self.released {
-            let disabled = self.disabled.iter().find(|disabled| {
-                disabled.key == *key
-                    && entry.index > disabled.entry.index
-                    && !self.may_be_enabled(disabled, *line)
+    fn finish(&mut self, _history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        // Releases are checked last because a command's entry can be reported after them.
+        for Release { key, entry, line } in &self.releases {
+            let ignored_disable = self.disables.iter().find(|disable| {
+                disable.key == *key
+                    && entry.index > disable.entry.index
+                    && !self.may_be_reenabled(disable, line.number)
             });
-            let parsed = || history.lines.iter().find(|parsed| parsed.line == *line);
-            if let Some((disabled, parsed)) = disabled.and_then(|it| Some((it, parsed()?))) {
+
+            if let Some(disable) = ignored_disable {
                 let text = format!(
                     "entry {} allows a signature of {key}, but entry {} disabled it",
-                    entry.index, disabled.entry.index
+                    entry.index, disable.entry.index
                 );
-                found.add(Invariant::I10, parsed, &[disabled.ordered], text);
+                violations.report(Invariant::I10, line, &[disable.sent_line], text);
             }
         }
     }
 }
 
 impl DisabledInLog<'_> {
-    /// Returns whether a command to enable the key was open at that time, or came before `line`.
-    fn may_be_enabled(&self, disabled: &Disabled<'_>, line: usize) -> bool {
-        let enabling = self.enabling.get(disabled.key);
-        enabling.is_some_and(|commands| {
-            commands.values().any(|(asked, known)| {
-                let is_open = known.is_none_or(|known| known > disabled.ordered);
-                *asked < line && is_open
-            })
+    /// Returns whether a command could have enabled the key between `disable` and a release.
+    fn may_be_reenabled(&self, disable: &Disable<'_>, release_line: usize) -> bool {
+        let Some(enables) = self.enables.get(disable.key) else {
+            return false;
+        };
+
+        enables.values().any(|enable| {
+            let may_follow_disable = enable
+                .reply_line
+                .is_none_or(|reply_line| reply_line > disable.sent_line);
+            may_follow_disable && enable.sent_line < release_line
         })
     }
 }

@@ -1,5 +1,8 @@
-//! Checks that a history can prove something. An incomplete, contradictory or empty history breaks
-//! no promise, but fails this check.
+//! Checks that the history itself is sound.
+//!
+//! An empty, incomplete or contradictory history could satisfy every other invariant while hiding a
+//! bug. Problems found here point to the test harness or to lost events, so they're reported as
+//! [`Invariant::Evidence`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,91 +15,93 @@ use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Evidence {
-    at_us: u64,
-    requests: BTreeMap<u64, Sent>,
+    latest_us: u64,
+    requests: BTreeMap<u64, Progress>,
+    faults: BTreeMap<u64, Progress>,
+    /// The latest reply to each command.
     commands: BTreeMap<u64, Option<OperatorReply>>,
-    faults: BTreeMap<u64, bool>,
-    made: BTreeSet<MessageId>,
+    signed: BTreeSet<MessageId>,
     released: BTreeSet<MessageId>,
-    /// The healed nodes, and whether each reported its state.
-    healed: Option<BTreeMap<u64, bool>>,
-    signed: u64,
+    /// The healed nodes that haven't reported their state yet, or `None` before healing.
+    awaiting_state: Option<BTreeSet<u64>>,
+    has_delivered_signature: bool,
 }
 
-struct Sent {
-    answered: bool,
+enum Progress {
+    Started,
+    Finished,
 }
 
-impl<'c> Check<'c> for Evidence {
+impl<'h> Check<'h> for Evidence {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let mut say = |text: String| found.add(Invariant::Evidence, parsed, &[], text);
-        if parsed.at_us < self.at_us {
-            say(format!(
+        let mut report = |text: String| violations.report(Invariant::Evidence, line, &[], text);
+
+        if line.at_us < self.latest_us {
+            report(format!(
                 "the time goes back from {} us to {} us",
-                self.at_us, parsed.at_us
+                self.latest_us, line.at_us
             ));
         }
-        self.at_us = self.at_us.max(parsed.at_us);
-        let first = history.lines.first().map(|first| first.line);
-        if Some(parsed.line) == first && !matches!(parsed.event, Event::Run { .. }) {
-            say("the first line is not the start of a run".to_owned());
+        self.latest_us = self.latest_us.max(line.at_us);
+
+        let is_first_line = history
+            .lines
+            .first()
+            .is_some_and(|first| first.number == line.number);
+        if is_first_line && !matches!(line.event, Event::Run { .. }) {
+            report("the first line is not the start of a run".to_owned());
         }
-        for node in nodes_of(parsed.event) {
-            if !history.nodes.contains(&node) && !history.started.contains(&node) {
-                say(format!("node {node} is not in this run"));
+
+        for node in mentioned_nodes(line.event) {
+            if !history.initial_nodes.contains(&node) && !history.booted_nodes.contains(&node) {
+                report(format!("node {node} is not in this run"));
             }
         }
-        if let Some(key) = enrolled_key(parsed.event) {
-            check_key(key, &mut say);
+        if let Some(key) = enrolled_key(line.event) {
+            check_key(key, &mut report);
         }
-        self.traffic(parsed, history, &mut say);
-        self.operators(parsed, &mut say);
-        self.course(parsed, &mut say);
+
+        self.check_signing(line, history, &mut report);
+        self.check_commands(line, &mut report);
+        self.check_lifecycle(line, &mut report);
     }
 
-    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        let last = history
-            .lines
-            .last()
-            .map_or((0, 0), |parsed| (parsed.line, parsed.at_us));
-        let mut say = |text: String| found.add_at(Invariant::Evidence, last, &[], text);
-        if self.signed == 0 {
-            say("nothing was signed, so the run proves nothing".to_owned());
+    fn finish(&mut self, history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        let mut report =
+            |text: String| violations.report_at_end(Invariant::Evidence, history, &[], text);
+
+        if !self.has_delivered_signature {
+            report("nothing was signed, so the run proves nothing".to_owned());
+        } else if self.awaiting_state.is_none() {
+            report("the run was not healed, so there are no final states".to_owned());
         }
-        match &self.healed {
-            None if self.signed > 0 => {
-                say("the run was not healed, so there are no final states".to_owned())
-            }
-            None => {}
-            Some(nodes) => {
-                for (node, _) in nodes.iter().filter(|(_, reply)| !**reply) {
-                    say(format!(
-                        "node {node} was healed but did not report its state"
-                    ));
-                }
-            }
+
+        for node in self.awaiting_state.iter().flatten() {
+            report(format!(
+                "node {node} was healed but did not report its state"
+            ));
         }
     }
 }
 
 impl Evidence {
-    /// Checks that requests, answers and signatures have the events that must precede them.
-    fn traffic(
+    /// Checks that each step on the way from a request to its response follows the previous one.
+    fn check_signing(
         &mut self,
-        parsed: &ParsedLine<'_>,
+        line: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        say: &mut impl FnMut(String),
+        report: &mut impl FnMut(String),
     ) {
-        match parsed.event {
+        match line.event {
             Event::Asked { request, .. } => {
-                let sent = Sent { answered: false };
-                if self.requests.insert(*request, sent).is_some() {
-                    say(format!("request {request} was sent twice"));
+                let previous = self.requests.insert(*request, Progress::Started);
+                if previous.is_some() {
+                    report(format!("request {request} was sent twice"));
                 }
             }
             Event::Answered {
@@ -106,110 +111,123 @@ impl Evidence {
                 ..
             } => {
                 match self.requests.get_mut(request) {
-                    None => say(format!("request {request} was answered but not sent")),
-                    Some(sent) if sent.answered => {
-                        say(format!("request {request} was answered twice"));
+                    None => report(format!("request {request} was answered but not sent")),
+                    Some(Progress::Finished) => {
+                        report(format!("request {request} was answered twice"))
                     }
-                    Some(sent) => sent.answered = true,
+                    Some(progress) => *progress = Progress::Finished,
                 }
+
                 match (status, signature) {
-                    (200, Some(_)) => self.answered(parsed, say),
+                    (200, Some(_)) => self.check_delivery(line, report),
                     (200, None) => {
-                        say(format!("request {request} has status 200 but no signature"))
+                        report(format!("request {request} has status 200 but no signature"))
                     }
-                    (_, Some(_)) => say(format!(
+                    (_, Some(_)) => report(format!(
                         "request {request} has a signature but status {status}"
                     )),
                     (_, None) => {}
                 }
             }
-            Event::Signed { .. } => match parsed.message {
+            Event::Signed { .. } => match line.message {
                 Some(message) => {
-                    self.made.insert(message);
+                    self.signed.insert(message);
                 }
-                None => say("a signed message is not hexadecimal".to_owned()),
+                None => report("a signed message is not hexadecimal".to_owned()),
             },
-            Event::Released { .. } => match parsed.message {
+            Event::Released { .. } => match line.message {
                 Some(message) => {
                     self.released.insert(message);
-                    if !self.made.contains(&message) {
-                        say("a signature was released that no signer made".to_owned());
+                    if !self.signed.contains(&message) {
+                        report("a signature was released that no signer made".to_owned());
                     }
                 }
-                None => say("a released message is not hexadecimal".to_owned()),
+                None => report("a released message is not hexadecimal".to_owned()),
             },
             _ => {}
         }
-        if let Some(Signature::Malformed(text)) =
-            parsed.signature.and_then(|id| history.signature(id))
+
+        if let Some(id) = line.signature
+            && let Some(Signature::Malformed(text)) = history.signature(id)
         {
-            say(format!("`{text}` is not a signature"));
+            report(format!("`{text}` is not a signature"));
         }
     }
 
-    fn answered(&mut self, parsed: &ParsedLine<'_>, say: &mut impl FnMut(String)) {
-        self.signed = self.signed.saturating_add(1);
-        match parsed.message {
-            None => say("a message with status 200 is not hexadecimal".to_owned()),
+    fn check_delivery(&mut self, line: &ParsedLine<'_>, report: &mut impl FnMut(String)) {
+        self.has_delivered_signature = true;
+
+        match line.message {
+            None => report("a message with status 200 is not hexadecimal".to_owned()),
             Some(message) if !self.released.contains(&message) => {
-                say("a baker got a signature that no node released".to_owned());
+                report("a baker got a signature that no node released".to_owned());
             }
             Some(_) => {}
         }
     }
 
-    /// Checks commands and their replies.
-    fn operators(&mut self, parsed: &ParsedLine<'_>, say: &mut impl FnMut(String)) {
-        match parsed.event {
-            Event::OperatorAsked { command, .. }
-                if self.commands.insert(*command, None).is_some() =>
-            {
-                say(format!("command {command} was sent twice"));
-            }
-            Event::OperatorReplied { command, reply } => match self.commands.get_mut(command) {
-                None => say(format!("command {command} got a reply but was not sent")),
-                Some(before) => {
-                    match (&before, reply) {
-                        (None, _) | (Some(OperatorReply::Committed), OperatorReply::Drained) => {}
-                        (Some(earlier), _) => say(format!(
-                            "command {command} got the reply {reply:?} after {earlier:?}"
-                        )),
-                    }
-                    *before = Some(*reply);
+    /// Checks that a command is sent once and receives at most one reply, except that `Drained` can
+    /// follow `Committed`.
+    fn check_commands(&mut self, line: &ParsedLine<'_>, report: &mut impl FnMut(String)) {
+        match line.event {
+            Event::OperatorAsked { command, .. } => {
+                let previous = self.commands.insert(*command, None);
+                if previous.is_some() {
+                    report(format!("command {command} was sent twice"));
                 }
-            },
+            }
+            Event::OperatorReplied { command, reply } => {
+                let Some(latest_reply) = self.commands.get_mut(command) else {
+                    report(format!("command {command} got a reply but was not sent"));
+                    return;
+                };
+
+                match (*latest_reply, reply) {
+                    (None, _) | (Some(OperatorReply::Committed), OperatorReply::Drained) => {}
+                    (Some(earlier), _) => report(format!(
+                        "command {command} got the reply {reply:?} after {earlier:?}"
+                    )),
+                }
+                *latest_reply = Some(*reply);
+            }
             _ => {}
         }
     }
 
-    /// Checks the start and the end of the run, and its faults.
-    fn course(&mut self, parsed: &ParsedLine<'_>, say: &mut impl FnMut(String)) {
-        match parsed.event {
+    /// Checks the run's setup and faults, and tracks the state reports that conclude it.
+    fn check_lifecycle(&mut self, line: &ParsedLine<'_>, report: &mut impl FnMut(String)) {
+        match line.event {
             Event::Run { nodes, keys, .. } => {
                 if nodes.is_empty() {
-                    say("the run has no nodes".to_owned());
+                    report("the run has no nodes".to_owned());
                 }
-                keys.iter().for_each(|key| check_key(key, say));
+                for key in keys {
+                    check_key(key, report);
+                }
             }
             Event::Fault { fault, proof, .. } => {
-                if self.faults.insert(*fault, false).is_some() {
-                    say(format!("fault {fault} started twice"));
+                let previous = self.faults.insert(*fault, Progress::Started);
+                if previous.is_some() {
+                    report(format!("fault {fault} started twice"));
                 }
                 if proof.trim().is_empty() {
-                    say(format!("nothing proves that fault {fault} had an effect"));
+                    report(format!("nothing proves that fault {fault} had an effect"));
                 }
             }
-            Event::FaultEnded { fault } => match self.faults.insert(*fault, true) {
-                None => say(format!("fault {fault} ended but did not start")),
-                Some(true) => say(format!("fault {fault} ended twice")),
-                Some(false) => {}
-            },
+            Event::FaultEnded { fault } => {
+                let previous = self.faults.insert(*fault, Progress::Finished);
+                match previous {
+                    None => report(format!("fault {fault} ended but did not start")),
+                    Some(Progress::Finished) => report(format!("fault {fault} ended twice")),
+                    Some(Progress::Started) => {}
+                }
+            }
             Event::Healed { nodes, .. } => {
-                self.healed = Some(nodes.iter().map(|node| (*node, false)).collect());
+                self.awaiting_state = Some(nodes.iter().copied().collect());
             }
             Event::State { node, .. } => {
-                if let Some(reply) = self.healed.as_mut().and_then(|nodes| nodes.get_mut(node)) {
-                    *reply = true;
+                if let Some(awaiting_state) = &mut self.awaiting_state {
+                    awaiting_state.remove(node);
                 }
             }
             _ => {}
@@ -217,12 +235,12 @@ impl Evidence {
     }
 }
 
-/// Checks that signatures can be verified with the key.
-fn check_key(key: &Key, say: &mut impl FnMut(String)) {
+/// Checks that an enrollment has the right public key, without which I9 can't verify anything.
+fn check_key(key: &Key, report: &mut impl FnMut(String)) {
     match PublicKey::decode(&key.public_key) {
-        None => say(format!("`{}` is not a public key", key.public_key)),
-        Some(public) if !public.hashes_to(&key.key) => {
-            say(format!(
+        None => report(format!("`{}` is not a public key", key.public_key)),
+        Some(public_key) if !public_key.hashes_to(&key.key) => {
+            report(format!(
                 "{} is not the public key of {}",
                 key.public_key, key.key
             ));
@@ -231,10 +249,9 @@ fn check_key(key: &Key, say: &mut impl FnMut(String)) {
     }
 }
 
-/// Returns the nodes of an event.
-fn nodes_of(event: &Event) -> Vec<u64> {
+fn mentioned_nodes(event: &Event) -> Vec<u64> {
     match event {
-        // A node of a lost cluster has the id 0.
+        // ID 0 stands for any node of a lost cluster.
         Event::Asked { node: 0, .. }
         | Event::Signed { node: 0, .. }
         | Event::Run { .. }

@@ -1,6 +1,10 @@
-//! I5: after healing, a new level is signed within the bound. It must be above all levels that were
-//! requested before. I19: after a change of the voters, this is also true if one of them has failed.
-//! If another fault starts within the bound, the cluster must be healed again.
+//! Checks that the cluster resumes signing once the faults are healed.
+//!
+//! - I5: a new level is signed within the deadline.
+//! - I19: after a membership change, the same holds even if one voter stays down.
+//!
+//! A message is new if it's above everything requested before healing, so that repeating an old
+//! signature doesn't count. Another fault cancels the deadline, and the run must be healed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,128 +17,161 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Liveness<'c> {
-    /// The highest requested level and round.
-    asked: BTreeMap<WatermarkKey<'c>, LevelRound>,
-    deadline: Option<Deadline<'c>>,
-    /// The line of the healing, and the first fault after it.
-    broken_again: Option<(usize, usize)>,
-    healed: Option<usize>,
+pub(super) struct Liveness<'h> {
+    highest_requests: BTreeMap<WatermarkKey<'h>, LevelRound>,
+    /// Set from healing until the deadline is met, missed or canceled.
+    deadline: Option<Deadline<'h>>,
+    last_healed_line: Option<usize>,
+    /// The first fault since the last healing.
+    unhealed_fault_line: Option<usize>,
 }
 
-struct Deadline<'c> {
-    line: usize,
-    /// Which promise a late signature breaks.
-    promise: Invariant,
-    until_us: u64,
-    /// The highest requested level and round before the healing.
-    before: BTreeMap<WatermarkKey<'c>, LevelRound>,
-    /// The line of the first request for a new level.
-    first: Option<usize>,
-}
-
-impl Deadline<'_> {
-    fn is_fresh(&self, (watermark_key, level_round): (WatermarkKey<'_>, LevelRound)) -> bool {
-        self.before
-            .get(&watermark_key)
-            .is_none_or(|before| level_round > *before)
-    }
-}
-
-impl<'c> Check<'c> for Liveness<'c> {
+impl<'h> Check<'h> for Liveness<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        if let Some(deadline) = self
-            .deadline
-            .take_if(|deadline| parsed.at_us > deadline.until_us)
+        // Expire the deadline first, so that a late signature on this line can't satisfy it.
+        if let Some(deadline) = &self.deadline
+            && line.at_us > deadline.at_us
         {
-            broken(&deadline, parsed, found);
+            deadline.report_missed(line, violations);
+            self.deadline = None;
         }
+
         let consensus = history
-            .message(parsed)
+            .message(line)
             .and_then(|(_, message)| message.consensus());
-        match (parsed.event, consensus) {
+        match (line.event, consensus) {
             (Event::Healed { bound_us, nodes }, _) => {
-                self.healed = Some(parsed.line);
-                self.broken_again = None;
-                let whole: BTreeSet<u64> = nodes.iter().copied().collect();
-                let voters = history.memberships.final_voters();
-                let healed = whole.iter().filter(|node| voters.contains(node)).count();
-                if !is_quorum(healed, voters) {
-                    let text = format!(
-                        "only {healed} of {} nodes were healed, which is no majority",
-                        voters.len()
-                    );
-                    found.add(Invariant::Evidence, parsed, &[], text);
-                }
-                let has_changed = voters != history.nodes;
-                self.deadline = Some(Deadline {
-                    line: parsed.line,
-                    promise: match has_changed && healed < voters.len() {
-                        true => Invariant::I19,
-                        false => Invariant::I5,
-                    },
-                    until_us: parsed.at_us.saturating_add(*bound_us),
-                    before: self.asked.clone(),
-                    first: None,
-                });
+                self.on_healed(nodes, *bound_us, line, history, violations)
             }
             (Event::Fault { .. }, _) => {
                 self.deadline = None;
-                let again = self.healed.map(|healed| (healed, parsed.line));
-                self.broken_again = self.broken_again.or(again);
+                self.unhealed_fault_line.get_or_insert(line.number);
             }
             (Event::Asked { .. }, Some((watermark_key, level_round))) => {
                 if let Some(deadline) = &mut self.deadline
-                    && deadline.is_fresh((watermark_key, level_round))
+                    && deadline.is_new(watermark_key, level_round)
                 {
-                    deadline.first.get_or_insert(parsed.line);
+                    deadline.first_request_line.get_or_insert(line.number);
                 }
-                let highest = self.asked.entry(watermark_key).or_insert(level_round);
+
+                let highest = self
+                    .highest_requests
+                    .entry(watermark_key)
+                    .or_insert(level_round);
                 *highest = level_round.max(*highest);
             }
-            (Event::Answered { status: 200, .. }, Some(consensus)) => {
-                self.deadline.take_if(|deadline| {
-                    deadline.is_fresh(consensus)
-                        && parsed.asked.is_some_and(|asked| asked > deadline.line)
-                });
+            (Event::Answered { status: 200, .. }, Some((watermark_key, level_round))) => {
+                if let Some(deadline) = &self.deadline
+                    && deadline.is_new(watermark_key, level_round)
+                    && let Some(request_line) = line.request_line
+                    && request_line > deadline.healed_line
+                {
+                    self.deadline = None;
+                }
             }
             _ => {}
         }
     }
 
-    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        if let (Some((healed, fault)), Some(last)) = (self.broken_again, history.lines.last()) {
-            let text = "a fault started after healing, and the run was not healed again".to_owned();
-            found.add(Invariant::Evidence, last, &[healed, fault], text);
+    fn finish(&mut self, history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        if let Some(healed_line) = self.last_healed_line
+            && let Some(fault_line) = self.unhealed_fault_line
+        {
+            let text = "a fault started after healing, and the run was not healed again";
+            let related = [healed_line, fault_line];
+            violations.report_at_end(Invariant::Evidence, history, &related, text.to_owned());
         }
-        let (Some(deadline), Some(last)) = (self.deadline.take(), history.lines.last()) else {
-            return;
-        };
-        let text = match deadline.first {
-            Some(_) => "the run ends before the bound, without a signature of a new level",
-            None => "no new level was requested after healing",
-        };
-        found.add(Invariant::Evidence, last, &[deadline.line], text.to_owned());
+
+        if let Some(deadline) = &self.deadline {
+            let text = match deadline.first_request_line {
+                Some(_) => "the run ends before the bound, without a signature of a new level",
+                None => "no new level was requested after healing",
+            };
+            let related = [deadline.healed_line];
+            violations.report_at_end(Invariant::Evidence, history, &related, text.to_owned());
+        }
     }
 }
 
-fn broken(deadline: &Deadline<'_>, parsed: &ParsedLine<'_>, found: &mut Violations) {
-    match deadline.first {
-        Some(first) => {
+impl Liveness<'_> {
+    fn on_healed(
+        &mut self,
+        nodes: &[u64],
+        bound_us: u64,
+        line: &ParsedLine<'_>,
+        history: &ParsedHistory<'_>,
+        violations: &mut Violations,
+    ) {
+        self.last_healed_line = Some(line.number);
+        self.unhealed_fault_line = None;
+
+        let voters = history.memberships.final_voters();
+        let healed_voters: BTreeSet<_> =
+            nodes.iter().filter(|node| voters.contains(node)).collect();
+        if !is_quorum(healed_voters.len(), voters) {
             let text = format!(
-                "no new level was signed until {} us, the bound after healing",
-                deadline.until_us
+                "only {} of {} nodes were healed, which is no majority",
+                healed_voters.len(),
+                voters.len()
             );
-            found.add(deadline.promise, parsed, &[deadline.line, first], text);
+            violations.report(Invariant::Evidence, line, &[], text);
         }
-        None => {
+
+        let voters_changed = voters != history.initial_nodes;
+        let invariant = if voters_changed && healed_voters.len() < voters.len() {
+            Invariant::I19
+        } else {
+            Invariant::I5
+        };
+        self.deadline = Some(Deadline {
+            at_us: line.at_us.saturating_add(bound_us),
+            invariant,
+            healed_line: line.number,
+            highest_before_healing: self.highest_requests.clone(),
+            first_request_line: None,
+        });
+    }
+}
+
+struct Deadline<'h> {
+    at_us: u64,
+    /// The invariant that missing the deadline violates.
+    invariant: Invariant,
+    healed_line: usize,
+    highest_before_healing: BTreeMap<WatermarkKey<'h>, LevelRound>,
+    /// The first request for a new message.
+    first_request_line: Option<usize>,
+}
+
+impl Deadline<'_> {
+    fn is_new(&self, watermark_key: WatermarkKey<'_>, level_round: LevelRound) -> bool {
+        self.highest_before_healing
+            .get(&watermark_key)
+            .is_none_or(|highest| level_round > *highest)
+    }
+
+    fn report_missed(&self, line: &ParsedLine<'_>, violations: &mut Violations) {
+        // Without a request, the test is at fault rather than the cluster.
+        let Some(request_line) = self.first_request_line else {
             let text = "no new level was requested within the bound after healing".to_owned();
-            found.add(Invariant::Evidence, parsed, &[deadline.line], text);
-        }
+            violations.report(Invariant::Evidence, line, &[self.healed_line], text);
+            return;
+        };
+
+        let text = format!(
+            "no new level was signed until {} us, the bound after healing",
+            self.at_us
+        );
+        violations.report(
+            self.invariant,
+            line,
+            &[self.healed_line, request_line],
+            text,
+        );
     }
 }

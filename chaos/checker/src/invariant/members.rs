@@ -1,5 +1,7 @@
-//! I15: each node has one key, and each key one node, permanently. I16: there are 1, 3 or 5 voters,
-//! and others replace them only through a membership with both sets.
+//! Checks each committed membership.
+//!
+//! - I15: node IDs and node keys map one to one, permanently.
+//! - I16: there are one, three or five voters, and they change only through joint consensus.
 
 use std::collections::BTreeMap;
 
@@ -10,65 +12,100 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Members<'c> {
-    keys: BTreeMap<u64, (&'c str, usize)>,
-    nodes: BTreeMap<&'c str, (u64, usize)>,
-    /// The line that first reported each membership, by the index of its entry.
-    reported: BTreeMap<u64, usize>,
+pub(super) struct Members<'h> {
+    by_node: BTreeMap<u64, Identity<'h>>,
+    by_key: BTreeMap<&'h str, Identity<'h>>,
+    /// The line that first reported each membership, by log index.
+    first_lines: BTreeMap<u64, usize>,
 }
 
-impl<'c> Check<'c> for Members<'c> {
+/// A node ID and node key that appeared together at `line`.
+#[derive(Clone, Copy)]
+struct Identity<'h> {
+    node: u64,
+    key: &'h str,
+    line: usize,
+}
+
+impl<'h> Check<'h> for Members<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
         let Event::Membership {
             entry,
             voters,
             keys,
             ..
-        } = parsed.event
+        } = line.event
         else {
             return;
         };
-        if self.reported.contains_key(&entry.index) {
+
+        // Every node reports the memberships that it applies, so check only the first report.
+        if self.first_lines.contains_key(&entry.index) {
             return;
         }
-        self.reported.insert(entry.index, parsed.line);
+        self.first_lines.insert(entry.index, line.number);
+
         for (node, key) in keys {
-            let (before, line) = *self.keys.entry(*node).or_insert((key, parsed.line));
-            if before != key {
-                let text = format!("node {node} has the key {key}, but had {before} before");
-                found.add(Invariant::I15, parsed, &[line], text);
-            }
-            let (before, line) = *self.nodes.entry(key).or_insert((*node, parsed.line));
-            if before != *node {
-                let text = format!("the key of node {before} now belongs to node {node}");
-                found.add(Invariant::I15, parsed, &[line], text);
-            }
+            self.check_identity(*node, key, line, violations);
         }
+
         if let Some(set) = voters.iter().find(|set| !matches!(set.len(), 1 | 3 | 5)) {
             let text = format!("the nodes {set:?} are the voters, but there must be 1, 3 or 5");
-            found.add(Invariant::I16, parsed, &[], text);
+            violations.report(Invariant::I16, line, &[], text);
         }
-        let before = history
-            .memberships
-            .committed
-            .range(..entry.index)
-            .next_back();
-        let Some((index, before)) = before else {
-            return;
-        };
-        // Either a set stays, or a second one is added, or the second one replaces the first.
-        if voters.first() != before.voters.first() && Some(&**voters) != before.voters.get(1..) {
+
+        if let Some(previous) = history.memberships.before(entry.index)
+            && !is_valid_transition(previous.voters, voters)
+        {
             let text = format!(
                 "the voters {voters:?} replace {:?} in one step",
-                before.voters
+                previous.voters
             );
-            let line = self.reported.get(index).copied();
-            found.add(Invariant::I16, parsed, line.as_slice(), text);
+            let previous_line = self.first_lines.get(&previous.entry.index).copied();
+            violations.report(Invariant::I16, line, previous_line.as_slice(), text);
         }
     }
+}
+
+impl<'h> Members<'h> {
+    fn check_identity(
+        &mut self,
+        node: u64,
+        key: &'h str,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
+    ) {
+        let identity = Identity {
+            node,
+            key,
+            line: line.number,
+        };
+
+        let first = self.by_node.entry(node).or_insert(identity);
+        if first.key != key {
+            let text = format!(
+                "node {node} has the key {key}, but had {} before",
+                first.key
+            );
+            violations.report(Invariant::I15, line, &[first.line], text);
+        }
+
+        let first = self.by_key.entry(key).or_insert(identity);
+        if first.node != node {
+            let text = format!("the key of node {} now belongs to node {node}", first.node);
+            violations.report(Invariant::I15, line, &[first.line], text);
+        }
+    }
+}
+
+/// Joint consensus takes the voter sets from `[old]` to `[old, new]`, and only then to `[new]`.
+fn is_valid_transition(previous: &[Vec<u64>], next: &[Vec<u64>]) -> bool {
+    let keeps_old_voters = next.first() == previous.first();
+    let completes_joint_consensus = Some(next) == previous.get(1..);
+    keeps_old_voters || completes_joint_consensus
 }

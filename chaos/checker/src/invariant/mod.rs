@@ -1,4 +1,7 @@
-//! The checks of the invariants.
+//! The individual checks. Each one is a small state machine that reads the history line by line.
+//!
+//! Because a history is chronological, the checks compare line numbers to tell which of two events
+//! came first. Labels such as R5 refer to the safety requirements in `docs/dev/requirements.md`.
 
 mod agreement;
 mod completeness;
@@ -30,74 +33,77 @@ mod watermarks;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::violations::Violations;
 
-/// The check of an invariant.
-pub(crate) trait Check<'c> {
-    /// Checks the next line.
+pub(crate) trait Check<'h> {
+    /// Called for every line, in order.
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     );
 
-    /// Checks the whole history at the end.
-    fn finish(&mut self, _history: &'c ParsedHistory<'c>, _found: &mut Violations) {}
+    /// Called after the last line, for verdicts that a later event could have changed.
+    fn finish(&mut self, _history: &'h ParsedHistory<'h>, _violations: &mut Violations) {}
 }
 
-/// What a part of a history covers.
+/// Selects the checks that apply to a history, or to a part of one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Scope {
-    /// One cluster of several.
-    OneCluster,
-    /// All clusters that had the same keys, one after the other.
-    AllClusters,
-    /// The only cluster.
-    OnlyCluster,
-    /// A cluster with a traitor, which breaks all promises that rest on Raft.
-    Traitor,
+    /// All checks, for a history with a single cluster.
+    Full,
+    /// The checks for one of several successive clusters, each of which has its own log.
+    WithinCluster,
+    /// The checks for double signing, which span all clusters that held the keys.
+    AcrossClusters,
+    /// The checks for threshold keys. A Byzantine node voids every guarantee that relies on Raft.
+    Byzantine,
 }
 
-/// Returns the checks for a part of a history.
-pub(crate) fn checks<'c>(scope: Scope) -> Vec<Box<dyn Check<'c> + 'c>> {
-    if scope == Scope::Traitor {
-        return vec![Box::<partial_signatures::PartialSignatures<'c>>::default()];
+pub(crate) fn checks<'h>(scope: Scope) -> Vec<Box<dyn Check<'h> + 'h>> {
+    match scope {
+        Scope::Full => {
+            let mut checks = double_signing_checks();
+            checks.extend(per_cluster_checks());
+            checks
+        }
+        Scope::WithinCluster => per_cluster_checks(),
+        Scope::AcrossClusters => double_signing_checks(),
+        Scope::Byzantine => vec![Box::<partial_signatures::PartialSignatures<'h>>::default()],
     }
-    let mut checks: Vec<Box<dyn Check<'c> + 'c>> = Vec::new();
-    if scope != Scope::OneCluster {
-        checks.push(Box::<one_message::OneMessage<'c>>::default());
-        checks.push(Box::<one_signature::OneSignature>::default());
-    }
-    if scope != Scope::AllClusters {
-        checks.extend(per_cluster_checks());
-    }
-    checks
 }
 
-fn per_cluster_checks<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
+fn double_signing_checks<'h>() -> Vec<Box<dyn Check<'h> + 'h>> {
+    vec![
+        Box::<one_message::OneMessage<'h>>::default(),
+        Box::<one_signature::OneSignature>::default(),
+    ]
+}
+
+fn per_cluster_checks<'h>() -> Vec<Box<dyn Check<'h> + 'h>> {
     vec![
         Box::<evidence::Evidence>::default(),
         Box::<processes::Processes>::default(),
-        Box::<watermarks::Watermarks<'c>>::default(),
-        Box::<durability::Durability<'c>>::default(),
-        Box::<convergence::Convergence<'c>>::default(),
-        Box::<liveness::Liveness<'c>>::default(),
+        Box::<watermarks::Watermarks<'h>>::default(),
+        Box::<durability::Durability<'h>>::default(),
+        Box::<convergence::Convergence<'h>>::default(),
+        Box::<liveness::Liveness<'h>>::default(),
         Box::<terms::Terms>::default(),
         Box::<vote_terms::VoteTerms>::default(),
-        Box::<order::Order<'c>>::default(),
-        Box::<verified::Verified<'c>>::default(),
-        Box::<operators::Operators<'c>>::default(),
-        Box::<disabled_in_log::DisabledInLog<'c>>::default(),
-        Box::<policy::Policies<'c>>::default(),
-        Box::<agreement::Agreement<'c>>::default(),
-        Box::<requested::Requested>::default(),
+        Box::<order::Order<'h>>::default(),
+        Box::<verified::Verified<'h>>::default(),
+        Box::<operators::Operators<'h>>::default(),
+        Box::<disabled_in_log::DisabledInLog<'h>>::default(),
+        Box::<policy::Policies<'h>>::default(),
+        Box::<agreement::Agreement<'h>>::default(),
+        Box::<requested::Requested<'h>>::default(),
         Box::<completeness::Completeness>::default(),
-        Box::<redundant_bakers::RedundantBakers<'c>>::default(),
-        Box::<refusals::Refusals<'c>>::default(),
-        Box::<members::Members<'c>>::default(),
+        Box::<redundant_bakers::RedundantBakers<'h>>::default(),
+        Box::<refusals::Refusals<'h>>::default(),
+        Box::<members::Members<'h>>::default(),
         Box::<new_voters::NewVoters>::default(),
         Box::<removed::Removed>::default(),
-        Box::<state_hashes::StateHashes<'c>>::default(),
-        Box::<own_signatures::OwnSignatures<'c>>::default(),
-        Box::<partial_signatures::PartialSignatures<'c>>::default(),
+        Box::<state_hashes::StateHashes<'h>>::default(),
+        Box::<own_signatures::OwnSignatures<'h>>::default(),
+        Box::<partial_signatures::PartialSignatures<'h>>::default(),
     ]
 }

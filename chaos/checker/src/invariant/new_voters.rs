@@ -1,4 +1,4 @@
-//! I17: when a node becomes a voter, it has everything on disk that was committed a second before.
+//! I17: a node that becomes a voter has all previously committed entries on disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,49 +8,65 @@ use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
-/// The leader checks this before it proposes the membership, which takes a moment to be stored.
-const BEFORE_US: u64 = 1_000_000;
+/// The leader checks a learner's progress before proposing the membership, but the history shows
+/// only when that entry reaches a disk. Entries committed within this time before then are exempt.
+const GRACE_PERIOD_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct NewVoters {
-    /// The last durable entry of each node.
-    last: BTreeMap<u64, u64>,
-    /// When which entry was applied.
-    applied: VecDeque<(u64, u64)>,
-    /// The last entry that was committed a second ago.
-    committed: u64,
-    /// The memberships that are on some disk.
-    stored: BTreeSet<u64>,
+    /// The index of each node's last durable entry.
+    last_durable: BTreeMap<u64, u64>,
+    /// The commits that are still within the grace period, oldest first.
+    recent_commits: VecDeque<Commit>,
+    /// The highest index that was committed before the grace period.
+    required_index: u64,
+    /// The log indexes of the memberships that have been checked.
+    checked: BTreeSet<u64>,
 }
 
-impl<'c> Check<'c> for NewVoters {
+struct Commit {
+    at_us: u64,
+    index: u64,
+}
+
+impl<'h> Check<'h> for NewVoters {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let until_us = parsed.at_us.saturating_sub(BEFORE_US);
-        while let Some((_, index)) = self.applied.pop_front_if(|(at_us, _)| *at_us <= until_us) {
-            self.committed = self.committed.max(index);
+        let cutoff_us = line.at_us.saturating_sub(GRACE_PERIOD_US);
+        while let Some(commit) = self
+            .recent_commits
+            .pop_front_if(|commit| commit.at_us <= cutoff_us)
+        {
+            self.required_index = self.required_index.max(commit.index);
         }
-        match parsed.event {
+
+        match line.event {
             Event::Applied { entry, .. } | Event::Membership { entry, .. } => {
-                self.applied.push_back((parsed.at_us, entry.index));
+                self.recent_commits.push_back(Commit {
+                    at_us: line.at_us,
+                    index: entry.index,
+                });
             }
             Event::SnapshotDurable { node, upto } => {
-                let last = self.last.entry(*node).or_default();
+                let last = self.last_durable.entry(*node).or_default();
                 *last = upto.index.max(*last);
             }
             Event::Truncated { node, from } => {
-                let last = self.last.entry(*node).or_default();
+                let last = self.last_durable.entry(*node).or_default();
                 *last = from.saturating_sub(1).min(*last);
             }
             Event::Durable { node, entry, .. } => {
-                if history.memberships.contains(*entry) && self.stored.insert(entry.index) {
-                    self.check(entry.index, parsed, history, found);
+                // Raft uses a membership as soon as it's in the log, so check it when it reaches
+                // the first disk instead of waiting for the commit.
+                if history.memberships.contains(*entry) && !self.checked.contains(&entry.index) {
+                    self.checked.insert(entry.index);
+                    self.check_membership(entry.index, line, history, violations);
                 }
-                self.last.insert(*node, entry.index);
+                self.last_durable.insert(*node, entry.index);
             }
             _ => {}
         }
@@ -58,23 +74,25 @@ impl<'c> Check<'c> for NewVoters {
 }
 
 impl NewVoters {
-    fn check(
+    fn check_membership(
         &self,
         index: u64,
-        parsed: &ParsedLine<'_>,
+        line: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Violations,
+        violations: &mut Violations,
     ) {
-        let before = history.memberships.voters_at(index.saturating_sub(1));
-        let voters = history.memberships.voters_at(index).iter();
-        for node in voters.filter(|node| !before.contains(node)) {
-            let last = self.last.get(node).copied().unwrap_or_default();
-            if last < self.committed {
+        let old_voters = history.memberships.voters_at(index.saturating_sub(1));
+        let voters = history.memberships.voters_at(index);
+
+        for node in voters.iter().filter(|node| !old_voters.contains(node)) {
+            let last = self.last_durable.get(node).copied().unwrap_or_default();
+            if last < self.required_index {
                 let text = format!(
-                    "node {node} becomes a voter with the entries up to {last}, but {} was committed",
-                    self.committed
+                    "node {node} becomes a voter with the entries up to {last}, but {} was \
+                     committed",
+                    self.required_index
                 );
-                found.add(Invariant::I17, parsed, &[], text);
+                violations.report(Invariant::I17, line, &[], text);
             }
         }
     }

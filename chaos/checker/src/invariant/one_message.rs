@@ -1,5 +1,7 @@
-//! I1: only one message is ever signed for each key, chain, kind, level and round, even if no baker
-//! receives the signature (P1, R1).
+//! I1: at most one message is signed per key, chain, message type, level and round (R1).
+//!
+//! This is the check for double signing. A signature counts as soon as a keystore produces it, even
+//! if no baker ever receives it.
 
 use std::collections::BTreeMap;
 
@@ -10,42 +12,44 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct OneMessage<'c> {
-    first: BTreeMap<(WatermarkKey<'c>, LevelRound), First>,
+pub(super) struct OneMessage<'h> {
+    first: BTreeMap<(WatermarkKey<'h>, LevelRound), FirstMessage>,
 }
 
-struct First {
+struct FirstMessage {
     message: MessageId,
     line: usize,
-    /// A second message has several events, but is one violation.
+    /// A conflicting signature appears on several lines, but should be reported only once.
     reported: bool,
 }
 
-impl<'c> Check<'c> for OneMessage<'c> {
+impl<'h> Check<'h> for OneMessage<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let Some(signed) = history.signed_message(parsed) else {
+        let Some(signed) = history.signed_message(line) else {
             return;
         };
         let Some((watermark_key, level_round)) = signed.message.consensus() else {
             return;
         };
+
         let first = self
             .first
             .entry((watermark_key, level_round))
-            .or_insert(First {
+            .or_insert(FirstMessage {
                 message: signed.id,
-                line: parsed.line,
+                line: line.number,
                 reported: false,
             });
+
         if first.message != signed.id && !first.reported {
             first.reported = true;
             let text = format!("two messages are signed for {watermark_key} at {level_round}");
-            found.add(Invariant::I1, parsed, &[first.line], text);
+            violations.report(Invariant::I1, line, &[first.line], text);
         }
     }
 }

@@ -1,56 +1,58 @@
-//! I7: only one signature of each consensus message is released (P2, R14). The hash of a block
-//! covers its signature, so two signatures of one header are two blocks.
+//! I7: at most one signature is released per consensus message (R14). A block's hash covers its
+//! signature, so two signatures of the same header make two different blocks.
 //!
-//! **Invariant:** only released signatures count, because a signer with random nonces makes another
-//! one each time. Other messages do not count, because their signatures are not recorded.
+//! **Invariant:** only released signatures count, because a keystore with random nonces produces a
+//! new one on every attempt. Generic operations are exempt because their signatures aren't
+//! recorded.
 
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignatureId, Stage};
+use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignatureId};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct OneSignature {
-    first: BTreeMap<MessageId, First>,
+    first: BTreeMap<MessageId, FirstRelease>,
 }
 
-struct First {
+struct FirstRelease {
     signature: SignatureId,
     line: usize,
+    /// A second signature appears on several lines, but should be reported only once.
     reported: bool,
 }
 
-impl<'c> Check<'c> for OneSignature {
+impl<'h> Check<'h> for OneSignature {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let Some(signed) = history
-            .signed_message(parsed)
-            .filter(|signed| signed.stage != Stage::Signed)
-        else {
+        let Some(released) = history.released_message(line) else {
             return;
         };
-        let (Some(signature), Some((watermark_key, level_round))) =
-            (signed.signature, signed.message.consensus())
-        else {
+        let Some(signature) = released.signature else {
             return;
         };
-        let first = self.first.entry(signed.id).or_insert(First {
+        let Some((watermark_key, level_round)) = released.message.consensus() else {
+            return;
+        };
+
+        let first = self.first.entry(released.id).or_insert(FirstRelease {
             signature,
-            line: parsed.line,
+            line: line.number,
             reported: false,
         });
+
         if first.signature != signature && !first.reported {
             first.reported = true;
             let text = format!(
                 "two signatures of one message are released: {watermark_key} at {level_round}"
             );
-            found.add(Invariant::I7, parsed, &[first.line], text);
+            violations.report(Invariant::I7, line, &[first.line], text);
         }
     }
 }

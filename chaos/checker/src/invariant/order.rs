@@ -1,85 +1,85 @@
-//! I8: nothing is released below a level and round that was released before the request was sent
-//! (P3), also by a node that is behind (R20).
+//! I8: no signature is released below a level and round that was already released when the request
+//! was sent, not even by a node whose state is stale (R20).
+//!
+//! Concurrent requests can complete in any order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
 use crate::history::Event;
 use crate::message::LevelRound;
-use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignedMessage, Stage, WatermarkKey};
+use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignedMessage, WatermarkKey};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Order<'c> {
-    /// The highest released level and round.
-    highest: BTreeMap<WatermarkKey<'c>, Released>,
-    /// The same at the line of each request.
-    when_asked: BTreeMap<usize, Released>,
+pub(super) struct Order<'h> {
+    highest: BTreeMap<WatermarkKey<'h>, Release>,
+    /// The highest release at the time of each request, by the request's line.
+    highest_at_request: BTreeMap<usize, Release>,
+    /// The messages that have been reported, so that each causes only one violation.
     reported: BTreeSet<MessageId>,
 }
 
 #[derive(Clone, Copy)]
-struct Released {
+struct Release {
     level_round: LevelRound,
     line: usize,
 }
 
-impl<'c> Check<'c> for Order<'c> {
+impl<'h> Check<'h> for Order<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        if let Event::Asked { .. } = parsed.event {
-            let message = history.message(parsed);
-            let watermark_key = message.and_then(|(_, message)| message.consensus());
-            if let Some(highest) =
-                watermark_key.and_then(|(watermark_key, _)| self.highest.get(&watermark_key))
-            {
-                self.when_asked.insert(parsed.line, *highest);
-            }
+        if let Event::Asked { .. } = line.event
+            && let Some((_, message)) = history.message(line)
+            && let Some((watermark_key, _)) = message.consensus()
+            && let Some(highest) = self.highest.get(&watermark_key)
+        {
+            self.highest_at_request.insert(line.number, *highest);
         }
-        match history.signed_message(parsed) {
-            Some(signed) if signed.stage != Stage::Signed => self.released(parsed, signed, found),
-            Some(_) | None => {}
+
+        if let Some(released) = history.released_message(line) {
+            self.on_release(released, line, violations);
         }
     }
 }
 
-impl<'c> Order<'c> {
-    fn released(
+impl<'h> Order<'h> {
+    fn on_release(
         &mut self,
-        parsed: &ParsedLine<'_>,
-        signed: SignedMessage<'c>,
-        found: &mut Violations,
+        released: SignedMessage<'h>,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
     ) {
-        let Some((watermark_key, level_round)) = signed.message.consensus() else {
+        let Some((watermark_key, level_round)) = released.message.consensus() else {
             return;
         };
-        // The history does not show which request this answers, so assume the first one.
-        let asked = match signed.stage {
-            Stage::Answered => parsed.asked,
-            Stage::Signed | Stage::Released => signed.message.first_request_line,
-        };
-        let before = asked.and_then(|asked| Some((asked, self.when_asked.get(&asked)?)));
-        if let Some((asked, before)) = before.filter(|(_, before)| level_round < before.level_round)
-            && self.reported.insert(signed.id)
+
+        if let Some(request_line) = released.request_line
+            && let Some(earlier) = self.highest_at_request.get(&request_line)
+            && level_round < earlier.level_round
+            && !self.reported.contains(&released.id)
         {
+            self.reported.insert(released.id);
             let text = format!(
-                "{watermark_key} is released at {level_round}, but it was requested after {} was released",
-                before.level_round
+                "{watermark_key} is released at {level_round}, but it was requested after {} was \
+                 released",
+                earlier.level_round
             );
-            found.add(Invariant::I8, parsed, &[before.line, asked], text);
+            violations.report(Invariant::I8, line, &[earlier.line, request_line], text);
         }
-        let this = Released {
+
+        let release = Release {
             level_round,
-            line: parsed.line,
+            line: line.number,
         };
-        let highest = self.highest.entry(watermark_key).or_insert(this);
+        let highest = self.highest.entry(watermark_key).or_insert(release);
         if level_round > highest.level_round {
-            *highest = this;
+            *highest = release;
         }
     }
 }

@@ -1,4 +1,7 @@
-//! I21: the cluster never takes its own signature for that of another signer.
+//! I21: the cluster never mistakes its own signature for another signer's.
+//!
+//! The chain monitor disables a key when it detects another signer, so a false alarm stops the
+//! baker.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +12,29 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct OwnSignatures<'c> {
-    /// The line of the first release of each key and message.
-    released: BTreeMap<(&'c str, &'c str), usize>,
+pub(super) struct OwnSignatures<'h> {
+    /// The line of each message's first release, by key and message bytes.
+    released: BTreeMap<(&'h str, &'h str), usize>,
 }
 
-impl<'c> Check<'c> for OwnSignatures<'c> {
+impl<'h> Check<'h> for OwnSignatures<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        _history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        _history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::Released { key, bytes, .. } => {
-                self.released.entry((key, bytes)).or_insert(parsed.line);
+                self.released.entry((key, bytes)).or_insert(line.number);
             }
             Event::OtherSigner { node, key, bytes } => {
-                if let Some(line) = self.released.get(&(key, bytes)) {
+                if let Some(release_line) = self.released.get(&(key, bytes)) {
                     let text = format!(
-                        "node {node} takes a signature of {key} for that of another signer, but the cluster released it"
+                        "node {node} takes a signature of {key} for that of another signer, but \
+                         the cluster released it"
                     );
-                    found.add(Invariant::I21, parsed, &[*line], text);
+                    violations.report(Invariant::I21, line, &[*release_line], text);
                 }
             }
             _ => {}

@@ -1,183 +1,233 @@
-//! The promises of a shared key.
+//! Checks the guarantees of threshold keys, which hold even if one node is Byzantine.
 //!
-//! - I22: an honest node makes its part for only one message of each key, chain, kind, level and round.
-//! - I23: it makes none that no baker has asked for, and none for an operation.
-//! - I24: a traitor gets no such signature either. So if the baker asks once in each round, there is no second one.
+//! - I22: an honest node partially signs at most one message per key, chain, message type, level
+//!   and round.
+//! - I23: an honest node never partially signs a generic operation, or a message that no baker
+//!   requested.
+//! - I24: a Byzantine node never obtains a full signature that I23 forbids, so it can't double sign
+//!   as long as the baker makes one request per round.
+//!
+//! I22 has one exception. A restarted node rebuilds its watermarks from its log, and a Byzantine
+//! leader can replace the entries that the node hasn't reapplied yet. The node then has no record
+//! of its first partial signature. A node that still has the entry has no such excuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::history::{Entry, Event};
+use crate::history::{Entry, Event, HighWatermark};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
-type Place<'c> = (WatermarkKey<'c>, LevelRound);
-
-/// The first part of a node for one level and round.
-struct Made {
-    message: MessageId,
-    line: usize,
-    /// The entry that has granted it.
-    entry: Option<Entry>,
-    /// Whether the node has restarted since, and has not applied that level and round again.
-    is_open: bool,
-}
-
 #[derive(Default)]
-struct Node<'c> {
-    made: BTreeMap<Place<'c>, Made>,
-    granted: BTreeMap<Place<'c>, Entry>,
-    durable: BTreeSet<Entry>,
+pub(super) struct PartialSignatures<'h> {
+    nodes: BTreeMap<u64, Node<'h>>,
+    byzantine_nodes: BTreeSet<u64>,
+    has_honest_partial: bool,
 }
 
-#[derive(Default)]
-pub(super) struct PartialSignatures<'c> {
-    nodes: BTreeMap<u64, Node<'c>>,
-    traitors: BTreeSet<u64>,
-    has_parts: bool,
-}
+impl<'h> Check<'h> for PartialSignatures<'h> {
+    fn on_line(
+        &mut self,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
+    ) {
+        self.track_nodes(line.event);
 
-impl Node<'_> {
-    /// A hacked leader can replace the entries that a restarted node has not applied again. That is the only excuse
-    /// for a second part: a node that has kept its entry must remember it.
-    fn replace(&mut self, is_gone: impl Fn(Entry) -> bool) {
-        self.made
-            .retain(|_, made| !(made.is_open && made.entry.is_some_and(&is_gone)));
+        match (line.event, history.message(line)) {
+            (Event::Part { node, .. }, _) if self.byzantine_nodes.contains(node) => {}
+            (Event::Part { node, .. }, Some((id, message))) => {
+                self.has_honest_partial = true;
+                self.check_partial(*node, id, message, line, violations);
+            }
+            (Event::Combined { .. }, Some((_, message))) => {
+                if let Some(forbidden) = describe_if_forbidden(message, line.number) {
+                    let text = format!("the traitor has the signature of {forbidden}");
+                    violations.report(Invariant::I24, line, &[], text);
+                }
+            }
+            (Event::Part { .. } | Event::Combined { .. }, None) => {
+                let text = "the message of a part is not hexadecimal";
+                violations.report(Invariant::Evidence, line, &[], text.to_owned());
+            }
+            _ => {}
+        }
+    }
+
+    fn finish(&mut self, history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        // No other check runs alongside a Byzantine node, so this one has to reject an empty run.
+        if !self.byzantine_nodes.is_empty() && !self.has_honest_partial {
+            let text = "no honest node made a part, so the run proves nothing";
+            violations.report_at_end(Invariant::Evidence, history, &[], text.to_owned());
+        }
     }
 }
 
-impl<'c> PartialSignatures<'c> {
-    /// Follows the log and the state of each node.
-    fn follow(&mut self, event: &'c Event) {
-        let has_traitor = !self.traitors.is_empty();
+impl<'h> PartialSignatures<'h> {
+    fn node_mut(&mut self, id: u64) -> &mut Node<'h> {
+        self.nodes.entry(id).or_default()
+    }
+
+    /// Follows each node's restarts and log, to tell when the exception to I22 applies.
+    fn track_nodes(&mut self, event: &'h Event) {
+        let under_attack = !self.byzantine_nodes.is_empty();
+
         match event {
-            Event::Boot { node, .. } => {
-                self.nodes
-                    .entry(*node)
-                    .or_default()
-                    .made
-                    .values_mut()
-                    .for_each(|made| made.is_open = true);
+            Event::Traitor { node } => {
+                self.byzantine_nodes.insert(*node);
             }
+            Event::Boot { node, .. } => self.node_mut(*node).on_boot(),
             Event::Durable { node, entry, .. } => {
-                self.nodes.entry(*node).or_default().durable.insert(*entry);
+                self.node_mut(*node).stored.insert(*entry);
             }
-            Event::Truncated { node, from } if has_traitor => {
-                self.nodes
-                    .entry(*node)
-                    .or_default()
-                    .replace(|entry| entry.index >= *from);
+            Event::Truncated { node, from } if under_attack => {
+                self.node_mut(*node).forget_truncated(*from)
             }
-            Event::SnapshotDurable { node, upto } if has_traitor => {
-                let node = self.nodes.entry(*node).or_default();
-                let is_foreign = !node.durable.contains(upto);
-                node.replace(|_| is_foreign);
+            Event::SnapshotDurable { node, upto } if under_attack => {
+                self.node_mut(*node).forget_replaced_by_snapshot(*upto)
             }
             Event::Applied {
                 node,
                 entry,
                 watermark,
             } => {
-                let (node, place) = (
-                    self.nodes.entry(*node).or_default(),
-                    WatermarkKey::split(watermark),
-                );
-                let (is_foreign, durable) = (
-                    !node.durable.contains(entry),
-                    std::mem::take(&mut node.durable),
-                );
-                // A snapshot has replaced the log, or the entry had not reached this disk before the crash.
-                node.replace(|granted| {
-                    has_traitor && granted != *entry && (is_foreign || !durable.contains(&granted))
-                });
-                node.durable = durable;
-                node.granted.insert(place, *entry);
-                node.made
-                    .values_mut()
-                    .filter(|made| made.entry == Some(*entry))
-                    .for_each(|made| made.is_open = false);
+                let node = self.node_mut(*node);
+                if under_attack {
+                    node.forget_skipped(*entry);
+                }
+                node.on_applied(*entry, watermark);
             }
             _ => {}
         }
     }
-}
 
-impl<'c> Check<'c> for PartialSignatures<'c> {
-    fn on_line(
+    fn check_partial(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        node: u64,
+        id: MessageId,
+        message: &'h Message<'h>,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
     ) {
-        self.follow(parsed.event);
-        match (parsed.event, history.message(parsed)) {
-            (Event::Traitor { node }, _) => drop(self.traitors.insert(*node)),
-            (Event::Part { node, .. }, _) if self.traitors.contains(node) => {}
-            (Event::Part { node, .. }, Some((id, message))) => {
-                self.has_parts = true;
-                if let Some(what) = forbidden(message, parsed.line) {
-                    let text = format!("node {node} makes its part for {what}");
-                    found.add(Invariant::I23, parsed, &[], text);
-                }
-                let Some((key, level_round)) = message.consensus() else {
-                    return;
-                };
-                let (own, place) = (self.nodes.entry(*node).or_default(), (key, level_round));
-                let new = Made {
-                    message: id,
-                    line: parsed.line,
-                    entry: own.granted.get(&place).copied(),
-                    is_open: false,
-                };
-                let &mut Made {
-                    message: first,
-                    line,
-                    ..
-                } = own.made.entry(place).or_insert(new);
-                if first != id {
-                    let text = format!(
-                        "node {node} makes parts for two messages for {key} at {level_round}"
-                    );
-                    found.add(Invariant::I22, parsed, &[line], text);
-                }
-            }
-            (Event::Combined { .. }, Some((_, message))) => {
-                if let Some(what) = forbidden(message, parsed.line) {
-                    let text = format!("the traitor has the signature of {what}");
-                    found.add(Invariant::I24, parsed, &[], text);
-                }
-            }
-            (Event::Part { .. } | Event::Combined { .. }, None) => {
-                let text = "the message of a part is not hexadecimal".to_owned();
-                found.add(Invariant::Evidence, parsed, &[], text);
-            }
-            _ => {}
+        if let Some(forbidden) = describe_if_forbidden(message, line.number) {
+            let text = format!("node {node} makes its part for {forbidden}");
+            violations.report(Invariant::I23, line, &[], text);
         }
-    }
 
-    fn finish(&mut self, history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        if let Some(last) = history
-            .lines
-            .last()
-            .filter(|_| !self.traitors.is_empty() && !self.has_parts)
-        {
-            let text = "no honest node made a part, so the run proves nothing".to_owned();
-            found.add(Invariant::Evidence, last, &[], text);
+        let Some(position) = message.consensus() else {
+            return;
+        };
+        let state = self.node_mut(node);
+        let partial = Partial {
+            message: id,
+            line: line.number,
+            grant: state.grants.get(&position).copied(),
+            awaits_reapply: false,
+        };
+
+        let first = state.partials.entry(position).or_insert(partial);
+        if first.message != id {
+            let (watermark_key, level_round) = position;
+            let text = format!(
+                "node {node} makes parts for two messages for {watermark_key} at {level_round}"
+            );
+            violations.report(Invariant::I22, line, &[first.line], text);
         }
     }
 }
 
-/// Says why a shared key must not have signed a message at this line.
-fn forbidden(message: &Message<'_>, line: usize) -> Option<String> {
-    let key = message.key;
-    match (
-        message.consensus(),
-        message.first_request_line.is_some_and(|asked| asked < line),
-    ) {
-        (None, _) => Some(format!("something of {key} that is no consensus message")),
-        (Some(_), false) => Some(format!("a message of {key} that no baker requested")),
-        (Some(_), true) => None,
+#[derive(Default)]
+struct Node<'h> {
+    /// The first partial signature at each level and round, unless the node may have forgotten it.
+    partials: BTreeMap<(WatermarkKey<'h>, LevelRound), Partial>,
+    /// The entry that the node last applied for each level and round.
+    grants: BTreeMap<(WatermarkKey<'h>, LevelRound), Entry>,
+    /// Every entry that has ever been durable in the node's log.
+    stored: BTreeSet<Entry>,
+}
+
+impl<'h> Node<'h> {
+    fn on_boot(&mut self) {
+        for partial in self.partials.values_mut() {
+            partial.awaits_reapply = true;
+        }
     }
+
+    fn on_applied(&mut self, entry: Entry, watermark: &'h HighWatermark) {
+        self.grants.insert(WatermarkKey::split(watermark), entry);
+
+        for partial in self.partials.values_mut() {
+            if partial.grant == Some(entry) {
+                partial.awaits_reapply = false;
+            }
+        }
+    }
+
+    fn forget_truncated(&mut self, from_index: u64) {
+        self.partials.retain(|_, partial| {
+            partial
+                .replaceable_grant()
+                .is_none_or(|grant| grant.index < from_index)
+        });
+    }
+
+    fn forget_replaced_by_snapshot(&mut self, last_entry: Entry) {
+        // A snapshot that ends in an entry that the node never stored replaces its whole log.
+        if !self.stored.contains(&last_entry) {
+            self.partials
+                .retain(|_, partial| partial.replaceable_grant().is_none());
+        }
+    }
+
+    /// Forgets the partial signatures whose grant is evidently gone when the node applies
+    /// `applied`.
+    fn forget_skipped(&mut self, applied: Entry) {
+        let is_from_snapshot = !self.stored.contains(&applied);
+
+        self.partials.retain(|_, partial| {
+            let Some(grant) = partial.replaceable_grant() else {
+                return true;
+            };
+
+            // Either a snapshot replaced the log, or the node crashed before storing the grant.
+            let is_lost = is_from_snapshot || !self.stored.contains(&grant);
+            grant == applied || !is_lost
+        });
+    }
+}
+
+struct Partial {
+    message: MessageId,
+    line: usize,
+    /// The entry that authorized the partial signature.
+    grant: Option<Entry>,
+    /// Whether the node has restarted and not yet reapplied that entry.
+    awaits_reapply: bool,
+}
+
+impl Partial {
+    /// Returns the authorizing entry if a Byzantine leader could currently replace it.
+    fn replaceable_grant(&self) -> Option<Entry> {
+        if self.awaits_reapply {
+            self.grant
+        } else {
+            None
+        }
+    }
+}
+
+/// Describes `message` if a threshold key must not sign it at `line`.
+fn describe_if_forbidden(message: &Message<'_>, line: usize) -> Option<String> {
+    let key = message.key;
+    if message.consensus().is_none() {
+        return Some(format!("something of {key} that is no consensus message"));
+    }
+
+    let is_requested = message.first_request_line.is_some_and(|first| first < line);
+    if !is_requested {
+        return Some(format!("a message of {key} that no baker requested"));
+    }
+    None
 }

@@ -1,10 +1,10 @@
-//! Checks that only running processes act, and that each process of a node has a higher number than
-//! the one before (R11, reported as I6). With equal numbers, two processes could look like one.
+//! Checks that a node acts only while it's running, and that its boot counter increases with every
+//! start (R11, reported as I6). Peers could mistake two processes with the same counter for one.
 //!
-//! This does not apply to nodes whose disk was replaced, copied or swapped: two processes may have
-//! their name.
+//! Nodes whose disk was replaced, copied or swapped are exempt, because unrelated processes can
+//! share their ID.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Check;
 use crate::history::Event;
@@ -14,88 +14,102 @@ use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Processes {
-    /// The nodes with a replaced or copied disk.
-    duplicated_nodes: Option<BTreeSet<u64>>,
-    nodes: BTreeMap<u64, ProcessState>,
+    nodes: BTreeMap<u64, Node>,
 }
 
 #[derive(Default)]
-struct ProcessState {
-    /// The number of running processes.
-    running: u64,
-    /// The line in which the last one ended.
-    ended: Option<usize>,
-    /// The number of the last process, and its line.
-    counted: Option<(u64, usize)>,
+struct Node {
+    running_processes: u64,
+    /// While the node is down, the line at which its last process exited.
+    exit_line: Option<usize>,
+    last_boot: Option<Boot>,
 }
 
-impl<'c> Check<'c> for Processes {
+struct Boot {
+    counter: u64,
+    line: usize,
+}
+
+impl<'h> Check<'h> for Processes {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let (node, what) = match parsed.event {
-            Event::Boot { node, .. } | Event::Ended { node, .. } => (*node, ""),
-            // A signer may finish after its node has ended, so `Signed` does not count.
-            Event::Released { node, .. } => (*node, "releases"),
-            Event::Vote { node, .. } => (*node, "votes"),
-            Event::BecameLeader { node, .. } => (*node, "leads"),
-            _ => return,
+        // `Signed` isn't listed, because a keystore can finish signing after its node has exited.
+        let (Event::Boot { node, .. }
+        | Event::Ended { node, .. }
+        | Event::Released { node, .. }
+        | Event::Vote { node, .. }
+        | Event::BecameLeader { node, .. }) = *line.event
+        else {
+            return;
         };
-        if self
-            .duplicated_nodes
-            .get_or_insert_with(|| duplicated_nodes(history))
-            .contains(&node)
-        {
+        if history.duplicated_nodes.contains(&node) {
             return;
         }
-        let process = self.nodes.entry(node).or_default();
-        match parsed.event {
-            Event::Boot { counter, .. } => {
-                process.running = process.running.saturating_add(1);
-                process.ended = None;
-                let before = process.counted.replace((*counter, parsed.line));
-                if let Some((before, line)) = before.filter(|(before, _)| before >= counter) {
-                    let text = format!(
-                        "node {node} has boot {counter} after boot {before} on the same disk"
-                    );
-                    found.add(Invariant::I6, parsed, &[line], text);
-                }
-            }
-            Event::Ended { .. } => {
-                process.running = process.running.saturating_sub(1);
-                if process.running == 0 {
-                    process.ended = Some(parsed.line);
-                }
-            }
-            _ => {
-                if let Some(ended) = process.ended {
-                    let text = format!("node {node} {what} after its process ended");
-                    found.add(Invariant::Evidence, parsed, &[ended], text);
-                }
-            }
+
+        match line.event {
+            Event::Boot { counter, .. } => self.on_boot(node, *counter, line, violations),
+            Event::Ended { .. } => self.on_exit(node, line),
+            Event::Released { .. } => self.check_running(node, "releases", line, violations),
+            Event::Vote { .. } => self.check_running(node, "votes", line, violations),
+            Event::BecameLeader { .. } => self.check_running(node, "leads", line, violations),
+            _ => {}
         }
     }
 }
 
-/// Returns the nodes whose disk a fault replaced, copied or swapped.
-pub(super) fn duplicated_nodes(history: &ParsedHistory<'_>) -> BTreeSet<u64> {
-    let of_event = |event: &Event| match event {
-        Event::OtherDisk { node } => vec![*node],
-        Event::Fault { name, nodes, .. }
-            if ["clone", "swap", "copy"]
-                .iter()
-                .any(|word| name.contains(word)) =>
+impl Processes {
+    fn on_boot(
+        &mut self,
+        node: u64,
+        counter: u64,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
+    ) {
+        let state = self.nodes.entry(node).or_default();
+        if let Some(previous) = &state.last_boot
+            && previous.counter >= counter
         {
-            nodes.clone()
+            let text = format!(
+                "node {node} has boot {counter} after boot {} on the same disk",
+                previous.counter
+            );
+            violations.report(Invariant::I6, line, &[previous.line], text);
         }
-        _ => Vec::new(),
-    };
-    history
-        .lines
-        .iter()
-        .flat_map(|parsed| of_event(parsed.event))
-        .collect()
+
+        state.running_processes = state.running_processes.saturating_add(1);
+        state.exit_line = None;
+        state.last_boot = Some(Boot {
+            counter,
+            line: line.number,
+        });
+    }
+
+    fn on_exit(&mut self, node: u64, line: &ParsedLine<'_>) {
+        let state = self.nodes.entry(node).or_default();
+
+        // The count can already be zero, because a process can exit before it reports its boot.
+        state.running_processes = state.running_processes.saturating_sub(1);
+        if state.running_processes == 0 {
+            state.exit_line = Some(line.number);
+        }
+    }
+
+    fn check_running(
+        &self,
+        node: u64,
+        action: &str,
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
+    ) {
+        if let Some(state) = self.nodes.get(&node)
+            && let Some(exit_line) = state.exit_line
+        {
+            let text = format!("node {node} {action} after its process ended");
+            violations.report(Invariant::Evidence, line, &[exit_line], text);
+        }
+    }
 }

@@ -1,4 +1,9 @@
-//! I25 and I26: a key with several bakers acts as one honest baker, and raises no false alarm.
+//! Checks that a key with redundant bakers behaves like a single honest baker.
+//!
+//! - I25: a baker that receives an attestation is locked on its payload. A preattestation for a
+//!   later round of that level can be released only if that baker consented by requesting it.
+//! - I26: a block is refused as `other_baker` only because of another baker, and as `conflict` only
+//!   because of the same baker. Mixing them up would hide a real conflict or raise a false alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,133 +15,167 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct RedundantBakers<'c> {
-    keys: BTreeSet<&'c str>,
-    /// The client of each request.
+pub(super) struct RedundantBakers<'h> {
+    /// The keys that have redundant bakers. All others are ignored.
+    keys: BTreeSet<&'h str>,
+    /// The client that sent each request.
     clients: BTreeMap<u64, u64>,
-    /// The clients that have asked for each message so far.
-    askers: BTreeMap<MessageId, BTreeSet<u64>>,
-    /// The requested blocks, with their clients.
-    blocks: BTreeMap<WatermarkKey<'c>, BTreeMap<LevelRound, Vec<(u64, MessageId)>>>,
-    /// By key, chain and level.
-    votes: BTreeMap<(&'c str, &'c str, i64), Votes<'c>>,
+    /// The clients that have requested each message so far.
+    requesters: BTreeMap<MessageId, BTreeSet<u64>>,
+    blocks: BTreeMap<WatermarkKey<'h>, BlockRequests>,
+    /// The votes for each key, chain and level.
+    votes: BTreeMap<(&'h str, &'h str, i64), LevelVotes<'h>>,
 }
 
-/// The votes of one level.
 #[derive(Default)]
-struct Votes<'c> {
-    /// The line at which a client first got the attestation of a round.
+struct LevelVotes<'h> {
+    /// The line at which an attestation was first delivered, by client and round.
     attestations: BTreeMap<(u64, i64), usize>,
-    /// The first release of the preattestation of a round, and the clients that had asked for it by then.
-    preattestations: BTreeMap<i64, (ParsedLine<'c>, BTreeSet<u64>)>,
+    /// The first release of each round's preattestation.
+    preattestations: BTreeMap<i64, Preattestation<'h>>,
 }
 
-impl<'c> Check<'c> for RedundantBakers<'c> {
+struct Preattestation<'h> {
+    line: ParsedLine<'h>,
+    /// The clients that had requested the preattestation when it was released.
+    consenting: BTreeSet<u64>,
+}
+
+impl<'h> Check<'h> for RedundantBakers<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        if let Event::Bakers { key } = parsed.event {
+        if let Event::Bakers { key } = line.event {
             self.keys.insert(key);
         }
-        let Some((id, message)) = history
-            .message(parsed)
-            .filter(|(_, it)| self.keys.contains(it.key))
-        else {
+
+        let Some((id, message)) = history.message(line) else {
             return;
         };
-        let Some((of, at)) = message.consensus() else {
+        if !self.keys.contains(message.key) {
+            return;
+        }
+        let Some((watermark_key, level_round)) = message.consensus() else {
             return;
         };
-        let (askers, votes) = (
-            self.askers.entry(id).or_default(),
-            self.votes.entry((of.key, of.chain, at.level)).or_default(),
-        );
-        match (parsed.event, of.kind) {
-            (
-                Event::Asked {
-                    request, client, ..
-                },
-                kind,
-            ) => {
+
+        let WatermarkKey { key, chain, kind } = watermark_key;
+        let LevelRound { level, round } = level_round;
+        let requesters = self.requesters.entry(id).or_default();
+        let votes = self.votes.entry((key, chain, level)).or_default();
+
+        match line.event {
+            Event::Asked {
+                request, client, ..
+            } => {
                 self.clients.insert(*request, *client);
-                askers.insert(*client);
+                requesters.insert(*client);
                 if kind == Kind::Block {
-                    self.blocks
-                        .entry(of)
-                        .or_default()
-                        .entry(at)
-                        .or_default()
-                        .push((*client, id));
+                    let blocks = self.blocks.entry(watermark_key).or_default();
+                    blocks.add(level_round, *client, id);
                 }
             }
-            (
-                Event::Answered {
-                    request,
-                    status: 200,
-                    ..
-                },
-                Kind::Attestation,
-            ) => {
+            Event::Answered {
+                request,
+                status: 200,
+                ..
+            } if kind == Kind::Attestation => {
                 if let Some(client) = self.clients.get(request) {
                     votes
                         .attestations
-                        .entry((*client, at.round))
-                        .or_insert(parsed.line);
+                        .entry((*client, round))
+                        .or_insert(line.number);
                 }
             }
-            (
-                Event::Released { .. } | Event::Answered { status: 200, .. },
-                Kind::Preattestation,
-            ) => {
+            Event::Released { .. } | Event::Answered { status: 200, .. }
+                if kind == Kind::Preattestation =>
+            {
                 votes
                     .preattestations
-                    .entry(at.round)
-                    .or_insert_with(|| (*parsed, askers.clone()));
+                    .entry(round)
+                    .or_insert_with(|| Preattestation {
+                        line: *line,
+                        consenting: requesters.clone(),
+                    });
             }
-            (Event::Refused { reason, .. }, Kind::Block) => {
-                let blocks = self.blocks.entry(of).or_default();
-                let is_right = match &**reason {
-                    "other_baker" => blocks
-                        .range(at..)
-                        .flat_map(|(_, all)| all)
-                        .any(|(client, _)| askers.iter().any(|it| it != client)),
-                    "conflict" => blocks
-                        .get(&at)
-                        .into_iter()
-                        .flatten()
-                        .any(|(client, other)| *other != id && askers.contains(client)),
+            Event::Refused { reason, .. } if kind == Kind::Block => {
+                // A refusal doesn't identify its client, so any of the requesters can justify it.
+                let blocks = self.blocks.entry(watermark_key).or_default();
+                let is_justified = match reason.as_str() {
+                    "other_baker" => blocks.has_other_baker(level_round, requesters),
+                    "conflict" => blocks.has_own_conflict(level_round, id, requesters),
                     _ => true,
                 };
-                if !is_right {
-                    found.add(
-                        Invariant::I26,
-                        parsed,
-                        &[],
-                        format!("{of} is refused at {at} as `{reason}`, which no request explains"),
+                if !is_justified {
+                    let text = format!(
+                        "{watermark_key} is refused at {level_round} as `{reason}`, which no \
+                         request explains"
                     );
+                    violations.report(Invariant::I26, line, &[], text);
                 }
             }
             _ => {}
         }
     }
 
-    /// Only now, because the attestation may come after the preattestation.
-    fn finish(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Violations) {
+    fn finish(&mut self, _history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        // I25 is checked last because an attestation can be delivered after the preattestation.
         for ((key, _, level), votes) in &self.votes {
-            for ((client, round), line) in &votes.attestations {
-                for (later, (parsed, askers)) in &votes.preattestations {
-                    if later > round && !askers.contains(client) {
+            for ((client, locked_round), attestation_line) in &votes.attestations {
+                for (round, Preattestation { line, consenting }) in &votes.preattestations {
+                    if round > locked_round && !consenting.contains(client) {
                         let text = format!(
-                            "{key} preattests level {level} round {later} without the consent of baker {client}, which got \
-                             the attestation of round {round}"
+                            "{key} preattests level {level} round {round} without the consent of \
+                             baker {client}, which got the attestation of round {locked_round}"
                         );
-                        found.add(Invariant::I25, parsed, &[*line], text);
+                        violations.report(Invariant::I25, line, &[*attestation_line], text);
                     }
                 }
             }
         }
+    }
+}
+
+/// The blocks that were requested for one key and chain.
+#[derive(Default)]
+struct BlockRequests(BTreeMap<LevelRound, Vec<BlockRequest>>);
+
+struct BlockRequest {
+    client: u64,
+    block: MessageId,
+}
+
+impl BlockRequests {
+    fn add(&mut self, level_round: LevelRound, client: u64, block: MessageId) {
+        self.0
+            .entry(level_round)
+            .or_default()
+            .push(BlockRequest { client, block });
+    }
+
+    /// Returns whether any of `clients` competes with another baker at or above `level_round`.
+    fn has_other_baker(&self, level_round: LevelRound, clients: &BTreeSet<u64>) -> bool {
+        self.0
+            .range(level_round..)
+            .flat_map(|(_, requests)| requests)
+            .any(|request| clients.iter().any(|client| *client != request.client))
+    }
+
+    /// Returns whether any of `clients` also requested a different block at `level_round`.
+    fn has_own_conflict(
+        &self,
+        level_round: LevelRound,
+        block: MessageId,
+        clients: &BTreeSet<u64>,
+    ) -> bool {
+        let Some(requests) = self.0.get(&level_round) else {
+            return false;
+        };
+        requests
+            .iter()
+            .any(|request| request.block != block && clients.contains(&request.client))
     }
 }

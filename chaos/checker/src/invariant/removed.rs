@@ -1,4 +1,7 @@
-//! I18: a removed node releases no signature for an entry after its removal.
+//! I18: a removed node releases no signature for an entry that follows its removal.
+//!
+//! The comparison uses log order, because the node can still complete grants from before its
+//! removal.
 
 use super::Check;
 use crate::history::Event;
@@ -9,32 +12,30 @@ use crate::violations::Violations;
 #[derive(Default)]
 pub(super) struct Removed;
 
-impl<'c> Check<'c> for Removed {
+impl<'h> Check<'h> for Removed {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
         let Event::Released {
             node,
             entry: Some(entry),
             ..
-        } = parsed.event
+        } = line.event
         else {
             return;
         };
-        let membership = history
-            .memberships
-            .committed
-            .range(..entry.index)
-            .next_back();
-        if let Some((index, _)) = membership.filter(|(_, membership)| !membership.has(*node)) {
+
+        if let Some(membership) = history.memberships.before(entry.index)
+            && !membership.includes(*node)
+        {
             let text = format!(
-                "node {node} releases a signature for entry {}, but entry {index} removed it",
-                entry.index
+                "node {node} releases a signature for entry {}, but entry {} removed it",
+                entry.index, membership.entry.index
             );
-            found.add(Invariant::I18, parsed, &[], text);
+            violations.report(Invariant::I18, line, &[], text);
         }
     }
 }

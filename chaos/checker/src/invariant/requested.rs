@@ -1,85 +1,83 @@
-//! I13: only valid messages that a baker has requested are signed (R35). Only the leader of an
-//! entry's term releases the signature that it allows (R20).
+//! I13: only valid messages that a baker has requested are signed (R35), and a signature is
+//! released only by the leader that proposed its entry (R20).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
 use crate::history::Event;
 use crate::message::Content;
-use crate::parsed::{MessageId, ParsedHistory, ParsedLine, Stage};
+use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignedMessage};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Requested {
+pub(super) struct Requested<'h> {
+    /// The messages that have been reported, so that each causes only one violation.
     reported: BTreeSet<MessageId>,
-    /// The leaders of each term.
-    leaders: BTreeMap<u64, BTreeSet<u64>>,
-    /// The first release for each term and node. The node may report later that it is the leader.
-    released: BTreeMap<(u64, u64), (usize, u64)>,
+    /// The term and node of every claim to leadership.
+    leaders: BTreeSet<(u64, u64)>,
+    /// The first release for each term and node.
+    first_releases: BTreeMap<(u64, u64), ParsedLine<'h>>,
 }
 
-impl<'c> Check<'c> for Requested {
+impl<'h> Check<'h> for Requested<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::BecameLeader { node, term } => {
-                self.leaders.entry(*term).or_default().insert(*node);
+                self.leaders.insert((*term, *node));
             }
             Event::Released {
                 node,
                 entry: Some(entry),
                 ..
             } => {
-                let by = (entry.term, *node);
-                self.released
-                    .entry(by)
-                    .or_insert((parsed.line, parsed.at_us));
+                self.first_releases
+                    .entry((entry.term, *node))
+                    .or_insert(*line);
             }
             _ => {}
         }
-        let Some(signed) = history.signed_message(parsed) else {
-            return;
-        };
-        let text = match (&signed.message.content, signed.stage) {
-            (Content::Malformed(why), _) => {
-                format!(
-                    "{} signed an invalid consensus message: {why}",
-                    signed.message.key
-                )
-            }
-            (Content::Consensus { .. } | Content::Other, Stage::Signed | Stage::Released)
-                if signed
-                    .message
-                    .first_request_line
-                    .is_none_or(|asked| asked > parsed.line) =>
-            {
-                let key = signed.message.key;
-                format!("{key} signs a message that no baker requested")
-            }
-            (Content::Consensus { .. } | Content::Other, _) => return,
-        };
-        if self.reported.insert(signed.id) {
-            found.add(Invariant::I13, parsed, &[], text);
+
+        if let Some(signed) = history.signed_message(line)
+            && !self.reported.contains(&signed.id)
+            && let Err(text) = check_message(signed, line.number)
+        {
+            self.reported.insert(signed.id);
+            violations.report(Invariant::I13, line, &[], text);
         }
     }
 
-    fn finish(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Violations) {
-        for ((term, node), at) in &self.released {
-            let leads = self
-                .leaders
-                .get(term)
-                .is_some_and(|leaders| leaders.contains(node));
-            if !leads {
+    fn finish(&mut self, _history: &'h ParsedHistory<'h>, violations: &mut Violations) {
+        // Leadership is checked last because a node can report it after its first release.
+        for (&(term, node), line) in &self.first_releases {
+            if !self.leaders.contains(&(term, node)) {
                 let text = format!(
                     "node {node} releases a signature for term {term}, but was not its leader"
                 );
-                found.add_at(Invariant::I13, *at, &[], text);
+                violations.report(Invariant::I13, line, &[], text);
             }
         }
     }
+}
+
+fn check_message(signed: SignedMessage<'_>, line: usize) -> Result<(), String> {
+    let key = signed.message.key;
+    if let Content::Malformed(reason) = signed.message.content {
+        return Err(format!(
+            "{key} signed an invalid consensus message: {reason}"
+        ));
+    }
+
+    if signed
+        .request_line
+        .is_none_or(|request_line| request_line > line)
+    {
+        return Err(format!("{key} signs a message that no baker requested"));
+    }
+    Ok(())
 }

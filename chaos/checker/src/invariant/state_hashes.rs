@@ -1,4 +1,4 @@
-//! I20: all nodes have the same state after the same entry.
+//! I20: all nodes have the same state after applying the same entry.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +9,39 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct StateHashes<'c> {
-    /// The first hash after each entry, with its node and line.
-    first: BTreeMap<u64, (&'c str, u64, usize)>,
+pub(super) struct StateHashes<'h> {
+    /// The first report for each log index, which all later ones must match.
+    first_reports: BTreeMap<u64, Report<'h>>,
 }
 
-impl<'c> Check<'c> for StateHashes<'c> {
+struct Report<'h> {
+    hash: &'h str,
+    node: u64,
+    line: usize,
+}
+
+impl<'h> Check<'h> for StateHashes<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        _history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        _history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let Event::StateHash { node, index, hash } = parsed.event else {
+        let Event::StateHash { node, index, hash } = line.event else {
             return;
         };
-        let this = (&**hash, *node, parsed.line);
-        let (first, other, line) = *self.first.entry(*index).or_insert(this);
-        if first != hash {
-            let text =
-                format!("nodes {other} and {node} have different states after entry {index}");
-            found.add(Invariant::I20, parsed, &[line], text);
+
+        let first = self.first_reports.entry(*index).or_insert(Report {
+            hash,
+            node: *node,
+            line: line.number,
+        });
+        if first.hash != hash {
+            let text = format!(
+                "nodes {} and {node} have different states after entry {index}",
+                first.node
+            );
+            violations.report(Invariant::I20, line, &[first.line], text);
         }
     }
 }

@@ -1,7 +1,10 @@
-//! I6: a node votes for one candidate in each term, also after a restart. Each term has one leader,
-//! which a majority has elected. A restarted leader does not resume its term, because its disk may
-//! have lost entries that it had replicated. If the disks report votes, a vote is durable before it
-//! is sent.
+//! I6: elections follow Raft's safety rules.
+//!
+//! - A node votes for at most one candidate per term, even across restarts.
+//! - A vote is durable before it's sent. This can be checked only with simulated disks.
+//! - Each term has at most one leader, which a quorum elected.
+//! - A restarted leader doesn't resume its term, because it may have lost entries that it had
+//!   already replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,114 +17,155 @@ use crate::violations::Violations;
 
 #[derive(Default)]
 pub(super) struct Terms {
-    /// The candidate and the line of each node's vote in each term.
-    votes: BTreeMap<u64, BTreeMap<u64, (u64, usize)>>,
-    /// The nodes that voted for a candidate in a term.
-    voters: BTreeMap<(u64, u64), BTreeSet<u64>>,
-    /// The durable votes: node, term and candidate.
-    durable: BTreeSet<(u64, u64, u64)>,
+    /// Each node's first vote in each term, since its disk was last replaced.
+    first_votes: BTreeMap<u64, BTreeMap<u64, FirstVote>>,
+    /// The nodes that voted for a candidate, by term and candidate.
+    supporters: BTreeMap<(u64, u64), BTreeSet<u64>>,
+    durable_votes: BTreeSet<Vote>,
+    /// The first leader of each term.
     leaders: BTreeMap<u64, Leader>,
-    /// The number of starts of each node.
-    starts: BTreeMap<u64, u64>,
+    /// How many times each node has started.
+    boots: BTreeMap<u64, u64>,
+}
+
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct Vote {
+    node: u64,
+    term: u64,
+    candidate: u64,
+}
+
+struct FirstVote {
+    candidate: u64,
+    line: usize,
 }
 
 struct Leader {
     node: u64,
-    start: u64,
+    /// Identifies the node's process that won the election.
+    boot: u64,
     line: usize,
 }
 
-impl<'c> Check<'c> for Terms {
+impl<'h> Check<'h> for Terms {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match *line.event {
             Event::Boot { node, .. } => {
-                let starts = self.starts.entry(*node).or_default();
-                *starts = starts.saturating_add(1);
+                let boots = self.boots.entry(node).or_default();
+                *boots = boots.saturating_add(1);
             }
             Event::OtherDisk { node } => {
-                self.votes.remove(node);
+                self.first_votes.remove(&node);
             }
             Event::VoteDurable {
                 node,
                 term,
                 candidate,
             } => {
-                self.durable.insert((*node, *term, *candidate));
+                self.durable_votes.insert(Vote {
+                    node,
+                    term,
+                    candidate,
+                });
             }
             Event::Vote {
                 node,
                 term,
                 candidate,
-            } => self.votes((*node, *term, *candidate), parsed, history, found),
-            Event::BecameLeader { node, term } => self.leads(*node, *term, parsed, history, found),
+            } => {
+                let vote = Vote {
+                    node,
+                    term,
+                    candidate,
+                };
+                self.on_vote(vote, line, history, violations);
+            }
+            Event::BecameLeader { node, term } => {
+                self.on_leader(node, term, line, history, violations)
+            }
             _ => {}
         }
     }
 }
 
 impl Terms {
-    fn votes(
+    fn on_vote(
         &mut self,
-        vote: (u64, u64, u64),
-        parsed: &ParsedLine<'_>,
+        vote: Vote,
+        line: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Violations,
+        violations: &mut Violations,
     ) {
-        let (node, term, candidate) = vote;
-        let voters = self.voters.entry((term, candidate)).or_default();
-        voters.insert(node);
-        let votes = self.votes.entry(node).or_default();
-        let (first, line) = *votes.entry(term).or_insert((candidate, parsed.line));
-        if first != candidate {
+        let Vote {
+            node,
+            term,
+            candidate,
+        } = vote;
+        self.supporters
+            .entry((term, candidate))
+            .or_default()
+            .insert(node);
+
+        let votes_by_term = self.first_votes.entry(node).or_default();
+        let first = votes_by_term.entry(term).or_insert(FirstVote {
+            candidate,
+            line: line.number,
+        });
+
+        if first.candidate != candidate {
             let text = format!(
-                "node {node} votes for node {candidate} in term {term}, but voted for node {first} before"
+                "node {node} votes for node {candidate} in term {term}, but voted for node {} \
+                 before",
+                first.candidate
             );
-            found.add(Invariant::I6, parsed, &[line], text);
-        } else if history.disks_report_votes && !self.durable.contains(&vote) {
+            violations.report(Invariant::I6, line, &[first.line], text);
+        } else if history.disks_report_votes && !self.durable_votes.contains(&vote) {
             let text = format!(
                 "node {node} votes for node {candidate} in term {term} before the vote is durable"
             );
-            found.add(Invariant::I6, parsed, &[], text);
+            violations.report(Invariant::I6, line, &[], text);
         }
     }
 
-    fn leads(
+    fn on_leader(
         &mut self,
         node: u64,
         term: u64,
-        parsed: &ParsedLine<'_>,
+        line: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Violations,
+        violations: &mut Violations,
     ) {
-        let start = self.starts.get(&node).copied().unwrap_or(0);
-        match self.leaders.get(&term) {
-            Some(first) if first.node != node => {
+        let boot = self.boots.get(&node).copied().unwrap_or(0);
+        if let Some(first) = self.leaders.get(&term) {
+            if first.node != node {
                 let text = format!("nodes {} and {node} both lead term {term}", first.node);
-                found.add(Invariant::I6, parsed, &[first.line], text);
-                return;
-            }
-            Some(first) if first.start != start => {
+                violations.report(Invariant::I6, line, &[first.line], text);
+            } else if first.boot != boot {
                 let text = format!(
                     "node {node} leads term {term} again after a restart, without an election"
                 );
-                found.add(Invariant::I6, parsed, &[first.line], text);
-                return;
+                violations.report(Invariant::I6, line, &[first.line], text);
             }
-            Some(_) => return,
-            None => {}
+            return;
         }
-        let line = parsed.line;
-        self.leaders.insert(term, Leader { node, start, line });
+
+        let leader = Leader {
+            node,
+            boot,
+            line: line.number,
+        };
+        self.leaders.insert(term, leader);
+
         let Some(electors) = history.memberships.electors(term) else {
             return;
         };
         let votes = self
-            .voters
+            .supporters
             .get(&(term, node))
             .into_iter()
             .flatten()
@@ -132,7 +176,7 @@ impl Terms {
                 "node {node} leads term {term} with the votes of only {votes} of {} nodes",
                 electors.len()
             );
-            found.add(Invariant::I6, parsed, &[], text);
+            violations.report(Invariant::I6, line, &[], text);
         }
     }
 }

@@ -1,54 +1,58 @@
 //! I9: every released signature is valid for the enrolled public key (R29).
 //!
-//! **Invariant:** only released signatures count, because a faulty signer may make invalid ones.
+//! **Invariant:** only released signatures count. A faulty keystore can produce invalid ones, which
+//! the node must then withhold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
-use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignatureId, Stage};
+use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignatureId};
 use crate::result::Invariant;
 use crate::signature::{PublicKey, Signature};
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Verified<'c> {
-    keys: BTreeMap<&'c str, Option<PublicKey>>,
-    /// Verified signatures. Most of them have several events.
-    known: BTreeSet<(MessageId, SignatureId)>,
+pub(super) struct Verified<'h> {
+    /// Caches the decoded public keys, by public key hash.
+    public_keys: BTreeMap<&'h str, Option<PublicKey>>,
+    /// Verification is slow, and most signatures appear on several lines.
+    checked: BTreeSet<(MessageId, SignatureId)>,
 }
 
-impl<'c> Check<'c> for Verified<'c> {
+impl<'h> Check<'h> for Verified<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let Some(signed) = history
-            .signed_message(parsed)
-            .filter(|signed| signed.stage != Stage::Signed)
-        else {
+        let Some(released) = history.released_message(line) else {
             return;
         };
-        let key = signed.message.key;
-        let (Some(id), Some(public)) = (signed.signature, history.public_keys.get(key)) else {
+        let key = released.message.key;
+
+        // Other checks report unknown or malformed keys, and missing or malformed signatures.
+        let Some(signature_id) = released.signature else {
             return;
         };
-        if !self.known.insert((signed.id, id)) {
+        let Some(Signature::Bytes(signature)) = history.signature(signature_id) else {
             return;
-        }
-        let public = self
-            .keys
+        };
+        let Some(encoded_key) = history.public_keys.get(key) else {
+            return;
+        };
+        let decoded_key = self
+            .public_keys
             .entry(key)
-            .or_insert_with(|| PublicKey::decode(public));
-        // `evidence.rs` reports invalid keys and texts that are not signatures.
-        let (Some(public), Some(Signature::Bytes(signature))) = (public, history.signature(id))
-        else {
+            .or_insert_with(|| PublicKey::decode(encoded_key));
+        let Some(public_key) = decoded_key else {
             return;
         };
-        if !public.verifies(&signed.message.bytes, signature) {
+
+        let is_new = self.checked.insert((released.id, signature_id));
+        if is_new && !public_key.verifies(&released.message.bytes, signature) {
             let text = format!("a released signature is not valid for the public key of {key}");
-            found.add(Invariant::I9, parsed, &[], text);
+            violations.report(Invariant::I9, line, &[], text);
         }
     }
 }

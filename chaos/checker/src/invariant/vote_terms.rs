@@ -1,84 +1,74 @@
-//! I6: a node does not vote in a term below its last one. It could have lost its vote there.
-//!
-//! Disks report votes in order, and so do nodes that vote for themselves. A vote for another node
-//! is reported when it is sent, so it may come a little after a newer vote.
+//! I6: a node never goes back to vote in an earlier term. It stores only its latest vote, so it
+//! can't know whether it has already voted in that term.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Check;
-use super::processes::duplicated_nodes;
 use crate::history::Event;
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
-/// The maximum time between a vote and its report.
-const LEAVES_WITHIN_US: u64 = 5_000_000;
+/// The longest plausible time between casting a vote and sending it.
+const MAX_SEND_DELAY_US: u64 = 5_000_000;
 
+/// Tracks the first vote in each node's highest term. Disks and nodes report the same vote at
+/// different times, so their reports are ordered separately.
 #[derive(Default)]
 pub(super) struct VoteTerms {
-    /// The nodes with a replaced or copied disk.
-    duplicated_nodes: Option<BTreeSet<u64>>,
-    durable: BTreeMap<u64, Highest>,
-    given: BTreeMap<u64, Highest>,
+    highest_durable: BTreeMap<u64, Vote>,
+    highest_sent: BTreeMap<u64, Vote>,
 }
 
-/// The highest term in which a node voted, and the first vote in it.
 #[derive(Clone, Copy)]
-struct Highest {
+struct Vote {
     term: u64,
     at_us: u64,
     line: usize,
 }
 
-impl<'c> Check<'c> for VoteTerms {
+impl<'h> Check<'h> for VoteTerms {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        let (Event::Vote {
-            node,
-            term,
-            candidate,
-        }
-        | Event::VoteDurable {
-            node,
-            term,
-            candidate,
-        }) = parsed.event
+        let (Event::Vote { node, term, .. } | Event::VoteDurable { node, term, .. }) = *line.event
         else {
             return;
         };
-        let duplicated_nodes = self
-            .duplicated_nodes
-            .get_or_insert_with(|| duplicated_nodes(history));
-        if duplicated_nodes.contains(node) {
+        if history.duplicated_nodes.contains(&node) {
             return;
         }
-        let this = Highest {
-            term: *term,
-            at_us: parsed.at_us,
-            line: parsed.line,
+
+        let vote = Vote {
+            term,
+            at_us: line.at_us,
+            line: line.number,
         };
-        let is_told_late = matches!(parsed.event, Event::Vote { .. }) && candidate != node;
-        let votes = match parsed.event {
-            Event::VoteDurable { .. } => &mut self.durable,
-            _ => &mut self.given,
+        let highest_votes = match line.event {
+            Event::VoteDurable { .. } => &mut self.highest_durable,
+            _ => &mut self.highest_sent,
         };
-        let highest = votes.entry(*node).or_insert(this);
-        if this.term > highest.term {
-            *highest = this;
+        let highest = highest_votes.entry(node).or_insert(vote);
+        if term > highest.term {
+            *highest = vote;
             return;
         }
-        let patience = if is_told_late { LEAVES_WITHIN_US } else { 0 };
-        if this.term < highest.term && this.at_us.saturating_sub(highest.at_us) >= patience {
+
+        // Durable votes and a node's votes for itself are reported in order. A vote for another
+        // node is reported only when it's sent, so a newer vote can overtake it.
+        let tolerance_us = match *line.event {
+            Event::Vote { candidate, .. } if candidate != node => MAX_SEND_DELAY_US,
+            _ => 0,
+        };
+        if term < highest.term && vote.at_us.saturating_sub(highest.at_us) >= tolerance_us {
             let text = format!(
                 "node {node} votes in term {term} after it voted in term {}",
                 highest.term
             );
-            found.add(Invariant::I6, parsed, &[highest.line], text);
+            violations.report(Invariant::I6, line, &[highest.line], text);
         }
     }
 }

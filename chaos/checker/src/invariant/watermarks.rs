@@ -1,7 +1,9 @@
-//! I2: the high watermarks of a node never go down (R2), also after restarts, snapshots and purges.
+//! I2: a node's high watermarks never decrease, even across restarts, snapshots and log purges
+//! (R2).
 //!
-//! A restarted node may apply entries again. So watermarks must not go down within one process, and
-//! in the order of the log also over all processes of a node. A replaced disk starts again.
+//! A restarted node reapplies old entries, so its watermarks can appear to go back in time. They
+//! are therefore checked in two orders: chronologically within one process, and by log index across
+//! all processes. A node whose disk is replaced starts over.
 
 use std::collections::BTreeMap;
 
@@ -13,55 +15,18 @@ use crate::result::Invariant;
 use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Watermarks<'c> {
-    nodes: BTreeMap<u64, Node<'c>>,
+pub(super) struct Watermarks<'h> {
+    nodes: BTreeMap<u64, Node<'h>>,
 }
 
-#[derive(Default)]
-struct Node<'c> {
-    /// The watermarks by log index, of all processes on this disk.
-    applied: BTreeMap<WatermarkKey<'c>, BTreeMap<u64, Seen<'c>>>,
-    /// The last watermarks of this process.
-    latest: BTreeMap<WatermarkKey<'c>, Seen<'c>>,
-}
-
-#[derive(Clone, Copy)]
-struct Seen<'c> {
-    level_round: LevelRound,
-    digest: &'c str,
-    line: usize,
-}
-
-impl<'c> Seen<'c> {
-    fn of(watermark: &'c HighWatermark, line: usize) -> (WatermarkKey<'c>, Self) {
-        let (watermark_key, level_round) = WatermarkKey::split(watermark);
-        let digest = &watermark.digest;
-        (
-            watermark_key,
-            Self {
-                level_round,
-                digest,
-                line,
-            },
-        )
-    }
-
-    /// Returns whether a watermark may change to `next`: it may go up or become closed.
-    fn may_become(&self, next: &Self) -> bool {
-        next.level_round > self.level_round
-            || (next.level_round == self.level_round
-                && (next.digest == self.digest || next.digest.is_empty()))
-    }
-}
-
-impl<'c> Check<'c> for Watermarks<'c> {
+impl<'h> Check<'h> for Watermarks<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        _history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        _history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::Boot { node, .. } => {
                 self.nodes.entry(*node).or_default().latest.clear();
             }
@@ -73,17 +38,21 @@ impl<'c> Check<'c> for Watermarks<'c> {
                 entry,
                 watermark,
             } => {
-                let (watermark_key, seen) = Seen::of(watermark, parsed.line);
-                let of_node = self.nodes.entry(*node).or_default();
-                if let Some((before, after)) = of_node.fall(watermark_key, entry.index, seen) {
-                    let text = fell(*node, watermark_key, before, after);
-                    let earlier = before.line.min(after.line);
-                    found.add(Invariant::I2, parsed, &[earlier], text);
+                let (watermark_key, observed) = observe(watermark, line.number);
+                let state = self.nodes.entry(*node).or_default();
+
+                if let Some(regression) =
+                    state.find_regression(watermark_key, entry.index, observed)
+                {
+                    let text = regression.describe(*node, watermark_key);
+                    let earlier_line = regression.from.line.min(regression.to.line);
+                    violations.report(Invariant::I2, line, &[earlier_line], text);
                 }
+                state.record(watermark_key, entry.index, observed);
             }
             Event::State { node, watermarks } => {
-                if let Some(of_node) = self.nodes.get(node) {
-                    of_node.reported(*node, watermarks, parsed, found);
+                if let Some(state) = self.nodes.get(node) {
+                    state.check_report(*node, watermarks, line, violations);
                 }
             }
             _ => {}
@@ -91,75 +60,135 @@ impl<'c> Check<'c> for Watermarks<'c> {
     }
 }
 
-impl<'c> Node<'c> {
-    /// Adds a watermark. If one went down, returns it before and after.
-    fn fall(
-        &mut self,
-        watermark_key: WatermarkKey<'c>,
-        index: u64,
-        seen: Seen<'c>,
-    ) -> Option<(Seen<'c>, Seen<'c>)> {
-        let by_index = self.applied.entry(watermark_key).or_default();
-        let below = by_index.range(..index).next_back().map(|(_, at)| *at);
-        let above = index
-            .checked_add(1)
-            .and_then(|next| by_index.range(next..).next())
-            .map(|(_, at)| *at);
-        by_index.insert(index, seen);
-        let before = self.latest.insert(watermark_key, seen);
-        let steps = [
-            below.map(|below| (below, seen)),
-            before.map(|before| (before, seen)),
-            above.map(|above| (seen, above)),
-        ];
-        let mut steps = steps.into_iter().flatten();
-        steps.find(|(before, after)| !before.may_become(after))
+#[derive(Default)]
+struct Node<'h> {
+    /// The watermarks that any process on this disk has applied, by log index.
+    applied: BTreeMap<WatermarkKey<'h>, BTreeMap<u64, Observation<'h>>>,
+    /// The watermarks that the current process applied last.
+    latest: BTreeMap<WatermarkKey<'h>, Observation<'h>>,
+}
+
+impl<'h> Node<'h> {
+    fn record(&mut self, watermark_key: WatermarkKey<'h>, index: u64, observed: Observation<'h>) {
+        self.applied
+            .entry(watermark_key)
+            .or_default()
+            .insert(index, observed);
+        self.latest.insert(watermark_key, observed);
     }
 
-    /// Compares the reported state with the applied watermarks.
-    fn reported(
+    /// Compares a watermark that was applied at `index` with its neighbors in the log and in time.
+    fn find_regression(
+        &self,
+        watermark_key: WatermarkKey<'h>,
+        index: u64,
+        observed: Observation<'h>,
+    ) -> Option<Regression<'h>> {
+        let by_index = self.applied.get(&watermark_key)?;
+
+        if let Some((_, previous_in_log)) = by_index.range(..index).next_back()
+            && let Some(regression) = Regression::between(*previous_in_log, observed)
+        {
+            return Some(regression);
+        }
+
+        if let Some(previous_in_time) = self.latest.get(&watermark_key)
+            && let Some(regression) = Regression::between(*previous_in_time, observed)
+        {
+            return Some(regression);
+        }
+
+        let (_, next_in_log) = by_index.range(index.checked_add(1)?..).next()?;
+        Regression::between(observed, *next_in_log)
+    }
+
+    /// Checks that the state that the node reports covers everything that it has applied.
+    fn check_report(
         &self,
         node: u64,
-        watermarks: &'c [HighWatermark],
-        parsed: &ParsedLine<'_>,
-        found: &mut Violations,
+        watermarks: &'h [HighWatermark],
+        line: &ParsedLine<'_>,
+        violations: &mut Violations,
     ) {
-        let reported: BTreeMap<_, _> = watermarks
+        let report: BTreeMap<_, _> = watermarks
             .iter()
-            .map(|watermark| Seen::of(watermark, parsed.line))
+            .map(|watermark| observe(watermark, line.number))
             .collect();
+
         for (watermark_key, by_index) in &self.applied {
             let Some((_, applied)) = by_index.last_key_value() else {
                 continue;
             };
-            match reported.get(watermark_key) {
-                Some(now) if applied.may_become(now) => {}
-                Some(now) => {
-                    let text = fell(node, *watermark_key, *applied, *now);
-                    found.add(Invariant::I2, parsed, &[applied.line], text);
-                }
-                None => {
-                    let text = format!(
-                        "node {node} applied {} for {watermark_key}, but its state has no watermark",
-                        applied.level_round
-                    );
-                    found.add(Invariant::I2, parsed, &[applied.line], text);
-                }
+
+            let Some(reported) = report.get(watermark_key) else {
+                let text = format!(
+                    "node {node} applied {} for {watermark_key}, but its state has no watermark",
+                    applied.level_round
+                );
+                violations.report(Invariant::I2, line, &[applied.line], text);
+                continue;
+            };
+
+            if let Some(regression) = Regression::between(*applied, *reported) {
+                let text = regression.describe(node, *watermark_key);
+                violations.report(Invariant::I2, line, &[applied.line], text);
             }
         }
     }
 }
 
-fn fell(node: u64, watermark_key: WatermarkKey<'_>, before: Seen<'_>, now: Seen<'_>) -> String {
-    format!(
-        "node {node}: the watermark of {watermark_key} goes from {} ({}) to {} ({})",
-        before.level_round,
-        name(before.digest),
-        now.level_round,
-        name(now.digest)
-    )
+/// The value that a watermark had at `line`.
+#[derive(Clone, Copy)]
+struct Observation<'h> {
+    level_round: LevelRound,
+    /// Empty if the watermark is closed, so that no message can be signed at its level and round.
+    digest: &'h str,
+    line: usize,
 }
 
-fn name(digest: &str) -> &str {
-    if digest.is_empty() { "closed" } else { digest }
+impl Observation<'_> {
+    fn describe(&self) -> String {
+        let message = if self.digest.is_empty() {
+            "closed"
+        } else {
+            self.digest
+        };
+        format!("{} ({message})", self.level_round)
+    }
+}
+
+fn observe(watermark: &HighWatermark, line: usize) -> (WatermarkKey<'_>, Observation<'_>) {
+    let (watermark_key, level_round) = WatermarkKey::split(watermark);
+    let observation = Observation {
+        level_round,
+        digest: &watermark.digest,
+        line,
+    };
+    (watermark_key, observation)
+}
+
+/// A change that lowers a watermark, reopens it or gives it to a different message.
+struct Regression<'h> {
+    from: Observation<'h>,
+    to: Observation<'h>,
+}
+
+impl<'h> Regression<'h> {
+    fn between(from: Observation<'h>, to: Observation<'h>) -> Option<Self> {
+        let advances = to.level_round > from.level_round;
+        let stays_or_closes = to.level_round == from.level_round
+            && (to.digest == from.digest || to.digest.is_empty());
+        if advances || stays_or_closes {
+            return None;
+        }
+        Some(Self { from, to })
+    }
+
+    fn describe(&self, node: u64, watermark_key: WatermarkKey<'_>) -> String {
+        format!(
+            "node {node}: the watermark of {watermark_key} goes from {} to {}",
+            self.from.describe(),
+            self.to.describe()
+        )
+    }
 }

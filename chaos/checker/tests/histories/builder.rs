@@ -1,4 +1,7 @@
-//! Writes histories, one event at a time, so that a test can leave out, move or add events.
+//! Builds histories by hand.
+//!
+//! Methods such as `sign` and `heal` append everything that a correct cluster would report. Others
+//! append a single event and return its line number, so that a test can omit or reorder steps.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +12,26 @@ use checker::{CheckResult, Invariant, check};
 
 use crate::baker::{Baker, Message};
 
-/// The nodes of every history.
+/// The initial voters in every history.
 pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 
-/// The level that is signed at the end of every run.
+/// The level that is signed after healing, far above any that a test uses.
 pub(crate) const FINAL_LEVEL: i32 = 1_000_000;
 
-/// A history. Node 1 is the leader of term 1.
+/// A history under construction. It begins with node 1 elected in term 1.
 pub(crate) struct HistoryBuilder {
     pub(crate) lines: Vec<Line>,
+    /// The key for the following requests and signatures.
     pub(crate) baker: Baker,
     at_us: u64,
-    requests: u64,
-    commands: u64,
+    last_request: u64,
+    last_command: u64,
     index: u64,
-    /// The sender of the next requests.
+    /// The client that sends the following requests.
     pub(crate) client: u64,
     pub(crate) term: u64,
     pub(crate) leader: u64,
+    /// The watermarks that each node has applied, for its state reports.
     watermarks: BTreeMap<u64, BTreeMap<(String, Kind), HighWatermark>>,
 }
 
@@ -48,8 +53,8 @@ impl HistoryBuilder {
             lines: Vec::new(),
             baker,
             at_us: 1_000,
-            requests: 0,
-            commands: 0,
+            last_request: 0,
+            last_command: 0,
             index: 10,
             client: 1,
             term: 0,
@@ -76,12 +81,13 @@ impl HistoryBuilder {
     /// Ends this run, and recovers its key in a new cluster.
     pub(crate) fn recover(&mut self) {
         self.heal();
-        (self.index, self.term) = (10, 0);
+        self.index = 10;
+        self.term = 0;
         self.watermarks.clear();
         self.bootstrap(vec![self.baker.enrollment(0, Vec::new())]);
     }
 
-    /// Adds an event. Returns its line number.
+    /// Appends an event and returns its line number.
     pub(crate) fn push(&mut self, event: Event) -> usize {
         self.at_us += 10;
         let at_us = self.at_us;
@@ -89,16 +95,25 @@ impl HistoryBuilder {
         self.lines.len()
     }
 
+    pub(crate) fn last_event_us(&self) -> u64 {
+        self.lines.last().unwrap().at_us
+    }
+
     pub(crate) fn wait_us(&mut self, time_us: u64) {
         self.at_us += time_us;
+    }
+
+    pub(crate) fn boot(&mut self, node: u64, counter: u64) -> usize {
+        self.push(Event::Boot { node, counter })
     }
 
     /// Elects a leader for the next term.
     pub(crate) fn elect(&mut self, leader: u64) {
         self.term += 1;
         self.leader = leader;
-        let other = leader % 3 + 1;
-        for node in [leader, other] {
+
+        let follower = leader % 3 + 1;
+        for node in [leader, follower] {
             self.vote(node, self.term, leader);
         }
         self.became_leader(leader, self.term);
@@ -116,15 +131,14 @@ impl HistoryBuilder {
         self.push(Event::BecameLeader { node, term })
     }
 
-    /// Sends a request to node 1.
+    /// Sends a request to node 1 and returns its ID.
     pub(crate) fn request(&mut self, message: &Message) -> u64 {
-        let (key, bytes) = (self.baker.address.clone(), message.to_hex());
-        self.request_raw(key, bytes)
+        self.request_raw(self.baker.address.clone(), message.to_hex())
     }
 
     pub(crate) fn request_raw(&mut self, key: String, bytes: String) -> u64 {
-        self.requests += 1;
-        let request = self.requests;
+        self.last_request += 1;
+        let request = self.last_request;
         self.push(Event::Asked {
             request,
             client: self.client,
@@ -166,6 +180,7 @@ impl HistoryBuilder {
         })
     }
 
+    /// Reports that a keystore produced a signature.
     pub(crate) fn produced(&mut self, node: u64, message: &Message, signature: &str) -> usize {
         self.push(Event::Signed {
             node,
@@ -205,10 +220,11 @@ impl HistoryBuilder {
         self.grant_on(message, &NODES)
     }
 
-    /// Grants a message on some nodes.
+    /// Stores and applies a grant, but only on `nodes`.
     pub(crate) fn grant_on(&mut self, message: &Message, nodes: &[u64]) -> Entry {
         let entry = self.next_entry();
         let watermark = message.watermark(&self.baker);
+
         for node in nodes {
             self.durable(*node, entry, Some(watermark.clone()));
         }
@@ -226,7 +242,7 @@ impl HistoryBuilder {
         }
     }
 
-    /// Records a signature on all nodes.
+    /// Stores an entry without a watermark, such as a signature record or a permit, on all nodes.
     pub(crate) fn record(&mut self) -> Entry {
         let entry = self.next_entry();
         for node in NODES {
@@ -235,24 +251,36 @@ impl HistoryBuilder {
         entry
     }
 
-    /// Requests and signs a message. Returns the request.
+    /// Sends a request, serves it and returns its ID.
     pub(crate) fn sign(&mut self, message: &Message) -> u64 {
         let request = self.request(message);
         self.serve(request, message);
         request
     }
 
-    /// Signs a requested message.
+    /// Takes a request through every step from the grant to the response.
     pub(crate) fn serve(&mut self, request: u64, message: &Message) {
         let signature = self.baker.sign(message);
         let leader = self.leader;
+
         let mut entry = self.grant(message);
         self.produced(leader, message, &signature);
         if self.baker.signatures == SignatureMode::Recorded {
             entry = self.record();
         }
+
         self.released(leader, Some(entry), message, &signature);
         self.answered(request, 200, Some(&signature));
+    }
+
+    /// Has node 1 sign a message and respond, citing `entry` as its authorization. Returns the line
+    /// number of the release.
+    pub(crate) fn complete(&mut self, request: u64, message: &Message, entry: Entry) -> usize {
+        let signature = self.baker.sign(message);
+        self.produced(1, message, &signature);
+        let release_line = self.released(1, Some(entry), message, &signature);
+        self.answered(request, 200, Some(&signature));
+        release_line
     }
 
     /// Requests a signed message again, which returns the recorded signature.
@@ -266,8 +294,8 @@ impl HistoryBuilder {
     }
 
     pub(crate) fn command(&mut self, action: Action) -> u64 {
-        self.commands += 1;
-        let command = self.commands;
+        self.last_command += 1;
+        let command = self.last_command;
         self.push(Event::OperatorAsked { command, action });
         command
     }
@@ -276,7 +304,7 @@ impl HistoryBuilder {
         self.push(Event::OperatorReplied { command, reply })
     }
 
-    /// Ends all faults. A new level must be signed within a second.
+    /// Reports that all faults are healed, with a deadline of one second to sign a new level.
     pub(crate) fn healed(&mut self) -> usize {
         self.push(Event::Healed {
             bound_us: 1_000_000,
@@ -318,29 +346,27 @@ impl HistoryBuilder {
         check(&self.lines)
     }
 
-    /// Ends the run and checks it.
     pub(crate) fn heal_and_check(mut self) -> CheckResult {
         self.heal();
         self.check()
     }
 }
 
-/// Expects no violation.
 #[track_caller]
 pub(crate) fn assert_no_violation(result: &CheckResult) {
     assert!(result.is_ok(), "{:#?}", result.violations);
 }
 
-/// Expects exactly one violation.
+/// Asserts that there is exactly one violation, whose description contains `text`.
 #[track_caller]
 pub(crate) fn assert_violation(result: &CheckResult, invariant: Invariant, text: &str) {
-    let found = &result.violations;
-    assert_eq!(found.len(), 1, "{found:#?}");
-    assert_eq!(found[0].invariant, invariant, "{found:#?}");
-    assert!(found[0].text.contains(text), "{found:#?}");
+    let violations = &result.violations;
+    assert_eq!(violations.len(), 1, "{violations:#?}");
+    assert_eq!(violations[0].invariant, invariant, "{violations:#?}");
+    assert!(violations[0].text.contains(text), "{violations:#?}");
 }
 
-/// Expects exactly one violation, with these lines.
+/// Like [`assert_violation`], and also checks which lines the violation cites.
 #[track_caller]
 pub(crate) fn assert_violation_at(
     result: &CheckResult,

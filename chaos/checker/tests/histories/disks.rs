@@ -1,4 +1,4 @@
-//! I2, I3, I4, I12: what the disks and the states hold.
+//! Tests for what the nodes store and apply: I2, I3, I4 and I12.
 
 use checker::Invariant;
 use checker::history::{Event, HighWatermark};
@@ -16,32 +16,32 @@ fn a_lower_watermark_is_a_violation_r2() {
         .lines
         .iter()
         .rposition(|line| matches!(line.event, Event::Applied { node: 3, .. }));
+
     let entry = history.next_entry();
     let lower = Message::attestation(5, 1).watermark(&history.baker);
-    let fallen = history.applied(3, entry, lower);
-    let lines = [before.unwrap() + 1, fallen];
+    let lowered_line = history.applied(3, entry, lower);
+
+    let lines = [before.unwrap() + 1, lowered_line];
     let mut result = history.heal_and_check();
-    // The final state is what the node applied last.
+    // Keep only the violations that involve the lowered watermark.
     result
         .violations
-        .retain(|found| found.lines.contains(&fallen));
+        .retain(|violation| violation.lines.contains(&lowered_line));
     assert_violation_at(&result, Invariant::I2, "from level 6 round 0", &lines);
 }
 
 #[test]
-fn a_restart_keeps_all_watermarks_r2() {
+fn a_watermark_must_not_decrease_across_a_restart_r2() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(6, 1));
-    history.push(Event::Boot {
-        node: 3,
-        counter: 2,
-    });
+    history.boot(3, 2);
     let entry = history.next_entry();
     history.applied(
         3,
         entry,
         Message::attestation(5, 1).watermark(&history.baker),
     );
+
     assert_violation(&history.heal_and_check(), Invariant::I2, "node 3");
 }
 
@@ -50,12 +50,10 @@ fn an_earlier_entry_cannot_set_a_higher_watermark_r2() {
     let mut history = HistoryBuilder::new();
     let earlier = history.next_entry();
     history.sign(&Message::attestation(6, 1));
-    history.push(Event::Boot {
-        node: 3,
-        counter: 2,
-    });
+    history.boot(3, 2);
     let higher = Message::attestation(7, 1);
     history.applied(3, earlier, higher.watermark(&history.baker));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I2,
@@ -74,35 +72,42 @@ fn a_snapshot_with_an_old_watermark_is_a_violation_r2() {
         entry,
         Message::attestation(5, 1).watermark(&history.baker),
     );
+
     assert_violation(&history.heal_and_check(), Invariant::I2, "node 2");
 }
 
 #[test]
 fn a_watermark_may_be_closed_but_not_reopened_or_replaced() {
     let message = Message::attestation(5, 1);
-    let steps = |second: fn(&Message, &Baker) -> HighWatermark,
-                 third: fn(&Message, &Baker) -> HighWatermark| {
-        let mut history = HistoryBuilder::new();
-        history.request(&message);
-        history.grant(&message);
-        for watermark in [second, third] {
-            let entry = history.next_entry();
-            let watermark = watermark(&message, &history.baker);
-            for node in NODES {
-                history.applied(node, entry, watermark.clone());
+    let violations_after =
+        |second: fn(&Message, &Baker) -> HighWatermark,
+         third: fn(&Message, &Baker) -> HighWatermark| {
+            let mut history = HistoryBuilder::new();
+            history.request(&message);
+            history.grant(&message);
+            for watermark in [second, third] {
+                let entry = history.next_entry();
+                let watermark = watermark(&message, &history.baker);
+                for node in NODES {
+                    history.applied(node, entry, watermark.clone());
+                }
             }
-        }
-        history.heal_and_check().broken()
-    };
+            history.heal_and_check().broken()
+        };
     let other = |message: &Message, baker: &Baker| {
         let other = Message::attestation(5, 2);
+
         assert_eq!(other.level, message.level);
+
         other.watermark(baker)
     };
-    assert!(steps(Message::watermark, Message::watermark).is_empty());
-    assert!(steps(Message::watermark, Message::closed).is_empty());
-    assert_eq!(steps(Message::closed, Message::watermark), [Invariant::I2]);
-    assert_eq!(steps(Message::watermark, other), [Invariant::I2]);
+    assert!(violations_after(Message::watermark, Message::watermark).is_empty());
+    assert!(violations_after(Message::watermark, Message::closed).is_empty());
+    assert_eq!(
+        violations_after(Message::closed, Message::watermark),
+        [Invariant::I2]
+    );
+    assert_eq!(violations_after(Message::watermark, other), [Invariant::I2]);
 }
 
 #[test]
@@ -114,11 +119,13 @@ fn a_node_may_not_report_less_than_it_applied() {
     history.request(&message);
     history.grant(&message);
     history.report_states();
+
     assert_no_violation(&history.check());
-    let reply = history.report_state(2, |watermark| watermark.level == i64::from(FINAL_LEVEL));
+
+    let state_line = history.report_state(2, |watermark| watermark.level == i64::from(FINAL_LEVEL));
     let result = history.check();
     assert_violation(&result, Invariant::I2, "its state has no watermark");
-    assert_eq!(result.violations[0].lines.last(), Some(&reply));
+    assert_eq!(result.violations[0].lines.last(), Some(&state_line));
 }
 
 #[test]
@@ -129,16 +136,20 @@ fn a_release_with_one_durable_copy_is_a_violation_r5() {
     let entry = history.next_entry();
     let watermark = message.watermark(&history.baker);
     let signature = history.baker.sign(&message);
+
     history.durable(1, entry, Some(watermark.clone()));
     history.produced(1, &message, &signature);
     let released = history.released(1, Some(entry), &message, &signature);
     history.answered(request, 200, Some(&signature));
+
+    // The followers store the entry only after the release.
     for node in [2, 3] {
         history.durable(node, entry, Some(watermark.clone()));
     }
     for node in NODES {
         history.applied(node, entry, watermark.clone());
     }
+
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I3,
@@ -159,10 +170,8 @@ fn entries_lost_in_a_power_cut_are_not_durable_r5() {
             from: entry.index,
         });
     }
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(entry), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    history.complete(request, &message, entry);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -177,11 +186,9 @@ fn an_entry_for_another_message_allows_no_release_r5() {
     history.sign(&message);
     let other = Message::attestation(6, 1);
     let request = history.request(&other);
-    let of_another = history.grant(&Message::attestation_at(6, 1, 1));
-    let signature = history.baker.sign(&other);
-    history.produced(1, &other, &signature);
-    history.released(1, Some(of_another), &other, &signature);
-    history.answered(request, 200, Some(&signature));
+    let unrelated_grant = history.grant(&Message::attestation_at(6, 1, 1));
+    history.complete(request, &other, unrelated_grant);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -194,11 +201,9 @@ fn a_recorded_signature_needs_its_record_r14() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     let message = Message::attestation(5, 1);
     let request = history.request(&message);
-    let advance = history.grant(&message);
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(advance), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    let grant = history.grant(&message);
+    history.complete(request, &message, grant);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -212,63 +217,61 @@ fn after_healing_every_node_knows_all_releases() {
     let message = Message::preattestation(5, 1);
     let request = history.request(&message);
     let entry = history.grant_on(&message, &[1, 2]);
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    let released = history.released(1, Some(entry), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    let released = history.complete(request, &message, entry);
     history.heal();
-    let reply = history.lines.len();
+    let state_line = history.lines.len();
+
     let result = history.check();
     assert_violation_at(
         &result,
         Invariant::I4,
         "node 3 has no watermark",
-        &[released, reply],
+        &[released, state_line],
     );
 }
 
 #[test]
-fn after_healing_no_node_has_another_message() {
+fn a_healed_node_must_not_have_a_conflicting_watermark() {
     let mut history = HistoryBuilder::new();
     let message = Message::preattestation(5, 1);
     let request = history.request(&message);
     let entry = history.grant_on(&message, &[1, 2]);
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(entry), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    history.complete(request, &message, entry);
+
     history.healed();
     history.sign(&Message::attestation(FINAL_LEVEL, 0));
     for node in [1, 2] {
         history.report_state(node, |_| true);
     }
+
     let other = Message::preattestation(5, 2).watermark(&history.baker);
     let fresh = Message::attestation(FINAL_LEVEL, 0).watermark(&history.baker);
     history.push(Event::State {
         node: 3,
         watermarks: vec![other.clone(), fresh.clone()],
     });
+
     assert_violation(&history.check(), Invariant::I4, "another message");
 
     // A closed or a higher watermark is sufficient too.
     for (level, digest) in [(5, ""), (6, &*other.digest)] {
-        let (digest, watermark) = (digest.to_owned(), other.clone());
         let watermark = HighWatermark {
             level,
-            digest,
-            ..watermark
+            digest: digest.to_owned(),
+            ..other.clone()
         };
         let watermarks = vec![watermark, fresh.clone()];
         history.push(Event::State {
             node: 3,
             watermarks,
         });
+
         assert_no_violation(&history.check());
     }
 }
 
 #[test]
-fn two_contents_of_one_log_entry_are_a_violation() {
+fn an_entry_that_differs_between_disks_is_a_violation() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     let entry = history.next_entry();
@@ -282,6 +285,7 @@ fn two_contents_of_one_log_entry_are_a_violation() {
         entry,
         Some(Message::attestation(6, 2).watermark(&history.baker)),
     );
+
     let text = "has another content on node 2";
     assert_violation_at(
         &history.heal_and_check(),
@@ -294,11 +298,13 @@ fn two_contents_of_one_log_entry_are_a_violation() {
 #[test]
 fn an_entry_sets_the_same_watermark_on_all_nodes_r37() {
     let mut history = HistoryBuilder::new();
-    let (one, other) = (Message::attestation(6, 1), Message::attestation(6, 2));
+    let message = Message::attestation(6, 1);
+    let other = Message::attestation(6, 2);
     let entry = history.next_entry();
-    history.applied(1, entry, one.watermark(&history.baker));
-    history.applied(2, entry, one.watermark(&history.baker));
+    history.applied(1, entry, message.watermark(&history.baker));
+    history.applied(2, entry, message.watermark(&history.baker));
     history.applied(3, entry, other.watermark(&history.baker));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I12,
@@ -314,5 +320,6 @@ fn two_entries_at_one_index_are_a_violation() {
     history.applied(1, entry, watermark.clone());
     entry.term = 9;
     history.applied(2, entry, watermark);
+
     assert_violation(&history.heal_and_check(), Invariant::I12, "term 9");
 }

@@ -1,4 +1,4 @@
-//! Which log entries allow a release.
+//! Tests for I3: which log entries can authorize a release or a replay.
 
 use checker::Invariant;
 use checker::history::{Entry, Event};
@@ -7,21 +7,18 @@ use crate::baker::{Baker, Message};
 use crate::builder::{HistoryBuilder, NODES, assert_no_violation, assert_violation};
 
 /// Stores a snapshot on every disk.
-fn snapshots(history: &mut HistoryBuilder, upto: Entry) {
+fn store_snapshots(history: &mut HistoryBuilder, upto: Entry) {
     for node in NODES {
         history.push(Event::SnapshotDurable { node, upto });
     }
 }
 
-/// Requests, grants and signs a message, and releases it with another entry.
-fn released_by(history: &mut HistoryBuilder, entry: Entry) {
+/// Signs a properly granted message, but cites `entry` as the authorization for its release.
+fn release_citing(history: &mut HistoryBuilder, entry: Entry) {
     let message = Message::attestation(9, 1);
     let request = history.request(&message);
     history.grant(&message);
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(entry), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    history.complete(request, &message, entry);
 }
 
 #[test]
@@ -29,8 +26,9 @@ fn an_entry_in_a_snapshot_allows_only_its_own_release() {
     let mut history = HistoryBuilder::new();
     history.request(&Message::attestation(5, 1));
     let old = history.grant(&Message::attestation(5, 1));
-    snapshots(&mut history, old);
-    released_by(&mut history, old);
+    store_snapshots(&mut history, old);
+    release_citing(&mut history, old);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -39,13 +37,14 @@ fn an_entry_in_a_snapshot_allows_only_its_own_release() {
 }
 
 #[test]
-fn an_entry_that_no_disk_had_allows_nothing() {
+fn an_entry_that_was_never_stored_authorizes_no_release() {
     let mut history = HistoryBuilder::new();
     let unseen = history.next_entry();
     history.request(&Message::attestation(5, 1));
     let upto = history.grant(&Message::attestation(5, 1));
-    snapshots(&mut history, upto);
-    released_by(&mut history, unseen);
+    store_snapshots(&mut history, upto);
+    release_citing(&mut history, unseen);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -62,17 +61,19 @@ fn a_record_in_a_snapshot_allows_a_release() {
     let signature = history.baker.sign(&message);
     history.produced(1, &message, &signature);
     let record = history.record();
-    snapshots(&mut history, record);
+    store_snapshots(&mut history, record);
     history.released(1, Some(record), &message, &signature);
     history.answered(request, 200, Some(&signature));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_record_must_follow_its_grant_r14() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
-    let blank = history.record();
-    released_by(&mut history, blank);
+    let early_record = history.record();
+    release_citing(&mut history, early_record);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -80,8 +81,8 @@ fn a_record_must_follow_its_grant_r14() {
     );
 }
 
-/// Signs a message once.
-fn signed(baker: Baker) -> (HistoryBuilder, Message) {
+/// Returns a history in which one message has been signed, along with that message.
+fn history_with_signature(baker: Baker) -> (HistoryBuilder, Message) {
     let mut history = HistoryBuilder::for_baker(baker);
     let message = Message::attestation(5, 1);
     history.sign(&message);
@@ -89,7 +90,7 @@ fn signed(baker: Baker) -> (HistoryBuilder, Message) {
 }
 
 /// Requests a message again, and releases the recorded signature.
-fn replayed_by(history: &mut HistoryBuilder, node: u64, message: &Message) {
+fn replay_on(history: &mut HistoryBuilder, node: u64, message: &Message) {
     let request = history.request(message);
     let signature = history.baker.sign(message);
     history.released(node, None, message, &signature);
@@ -98,18 +99,20 @@ fn replayed_by(history: &mut HistoryBuilder, node: u64, message: &Message) {
 
 #[test]
 fn a_later_leader_may_release_a_recorded_signature() {
-    let (mut history, message) = signed(Baker::tz3(1));
+    let (mut history, message) = history_with_signature(Baker::tz3(1));
     history.elect(2);
     history.grant_again(&message, &[2, 3]);
-    replayed_by(&mut history, 2, &message);
+    replay_on(&mut history, 2, &message);
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn a_repeated_release_needs_a_majority_again() {
-    let (mut history, message) = signed(Baker::tz3(1));
+fn a_replay_needs_its_own_quorum() {
+    let (mut history, message) = history_with_signature(Baker::tz3(1));
     history.grant_again(&message, &[1]);
-    replayed_by(&mut history, 1, &message);
+    replay_on(&mut history, 1, &message);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -119,9 +122,10 @@ fn a_repeated_release_needs_a_majority_again() {
 
 #[test]
 fn a_follower_releases_no_recorded_signature_r20() {
-    let (mut history, message) = signed(Baker::tz3(1));
+    let (mut history, message) = history_with_signature(Baker::tz3(1));
     history.grant_again(&message, &NODES);
-    replayed_by(&mut history, 2, &message);
+    replay_on(&mut history, 2, &message);
+
     assert_violation(&history.heal_and_check(), Invariant::I3, "node 2's terms");
 }
 
@@ -134,15 +138,17 @@ fn only_recorded_signatures_are_released_again_r14() {
     let signature = history.baker.sign(&message);
     history.produced(1, &message, &signature);
     history.grant_again(&message, &NODES);
-    replayed_by(&mut history, 1, &message);
+    replay_on(&mut history, 1, &message);
+
     assert_violation(&history.heal_and_check(), Invariant::I3, "found the record");
 }
 
 #[test]
-fn a_key_without_records_releases_nothing_again() {
-    let (mut history, message) = signed(Baker::tz1(1));
+fn a_deterministic_signature_cannot_be_replayed() {
+    let (mut history, message) = history_with_signature(Baker::tz1(1));
     history.grant_again(&message, &NODES);
-    replayed_by(&mut history, 1, &message);
+    replay_on(&mut history, 1, &message);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,
@@ -153,14 +159,14 @@ fn a_key_without_records_releases_nothing_again() {
 #[test]
 fn only_consensus_messages_are_recorded() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
-    let mut message = Message::attestation(1, 0);
-    message.bytes = vec![0x03, 1, 2, 3];
+    let message = Message::operation();
     let request = history.request(&message);
     let signature = history.baker.sign(&message);
     history.produced(1, &message, &signature);
     history.record();
     history.released(1, None, &message, &signature);
     history.answered(request, 200, Some(&signature));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I3,

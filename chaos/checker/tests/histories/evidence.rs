@@ -1,28 +1,31 @@
-//! Histories that prove nothing.
+//! Tests that empty, incomplete and contradictory histories are rejected as evidence.
 
-use checker::history::{Action, Event, Line, OperatorReply};
+use checker::history::{Action, Event, OperatorReply};
 use checker::{Invariant, check};
 
 use crate::baker::{Baker, Message};
 use crate::builder::{HistoryBuilder, NODES, assert_violation};
 
-/// Ends a history, which must have exactly this problem.
+/// Asserts that the events that `write` adds to a valid history cause one `Evidence` violation.
 #[track_caller]
-fn unsound<T>(write: impl FnOnce(&mut HistoryBuilder) -> T, text: &str) {
+fn assert_unsound<T>(write: impl FnOnce(&mut HistoryBuilder) -> T, text: &str) {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     write(&mut history);
+
     assert_violation(&history.heal_and_check(), Invariant::Evidence, text);
 }
 
 #[test]
 fn a_history_without_signatures_proves_nothing() {
     assert_violation(&check(&[]), Invariant::Evidence, "nothing was signed");
+
     let mut history = HistoryBuilder::new();
     history.healed();
     let request = history.request(&Message::attestation(5, 1));
     history.answered(request, 502, None);
     history.report_states();
+
     let result = history.check();
     assert_eq!(result.broken(), [Invariant::Evidence]);
     assert!(!result.is_ok());
@@ -33,41 +36,43 @@ fn the_first_line_is_the_start_of_a_run() {
     let mut history = HistoryBuilder::new();
     history.heal();
     history.lines.remove(0);
-    let found = check(&history.lines);
+
+    let result = check(&history.lines);
     assert!(
-        found.violations[0]
+        result.violations[0]
             .text
             .contains("is not the start of a run")
     );
 }
 
 #[test]
-fn the_time_never_goes_back() {
+fn timestamps_must_not_decrease() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     history.heal();
     let last = history.lines.len() - 1;
     history.lines[last].at_us = 5;
+
     assert_violation(&history.check(), Invariant::Evidence, "time goes back");
 }
 
 #[test]
-fn only_nodes_of_the_run_have_events() {
-    unsound(|history| history.vote(9, 5, 1), "node 9 is not in this run");
+fn an_event_from_an_unknown_node_is_reported() {
+    assert_unsound(|history| history.vote(9, 5, 1), "node 9 is not in this run");
 }
 
 #[test]
 fn every_request_has_at_most_one_answer() {
     let signature = Baker::tz1(1).sign(&Message::attestation(5, 1));
-    unsound(
+    assert_unsound(
         |history| history.answered(77, 502, None),
         "request 77 was answered but not sent",
     );
-    unsound(
+    assert_unsound(
         |history| history.answered(1, 200, Some(&signature)),
         "request 1 was answered twice",
     );
-    unsound(
+    assert_unsound(
         |history| {
             let asked = history
                 .lines
@@ -83,14 +88,14 @@ fn every_request_has_at_most_one_answer() {
 #[test]
 fn only_status_200_has_a_signature() {
     let signature = Baker::tz1(1).sign(&Message::attestation(5, 1));
-    unsound(
+    assert_unsound(
         |history| {
             let request = history.request(&Message::attestation(6, 1));
             history.answered(request, 200, None);
         },
         "has status 200 but no signature",
     );
-    unsound(
+    assert_unsound(
         |history| {
             let request = history.request(&Message::attestation(5, 1));
             history.answered(request, 502, Some(&signature));
@@ -101,7 +106,7 @@ fn only_status_200_has_a_signature() {
 
 #[test]
 fn an_invalid_signature_text_is_reported() {
-    unsound(
+    assert_unsound(
         |history| {
             let message = Message::attestation(6, 1);
             history.request(&message);
@@ -115,7 +120,7 @@ fn an_invalid_signature_text_is_reported() {
 fn every_answer_needs_a_release_and_a_signature() {
     let message = Message::attestation(6, 1);
     let signature = Baker::tz1(1).sign(&message);
-    unsound(
+    assert_unsound(
         |history| {
             let request = history.request(&message);
             history.grant(&message);
@@ -124,7 +129,7 @@ fn every_answer_needs_a_release_and_a_signature() {
         },
         "no node released",
     );
-    unsound(
+    assert_unsound(
         |history| {
             let request = history.request(&message);
             let entry = history.grant(&message);
@@ -142,16 +147,18 @@ fn commands_and_faults_start_before_they_end() {
         chain: "NetXnHfVqm9iesp".to_owned(),
         level: 3,
     };
-    unsound(
+
+    assert_unsound(
         |history| history.replied(9, OperatorReply::Committed),
         "command 9 got a reply but was not sent",
     );
+
     for reply in [
         OperatorReply::Committed,
         OperatorReply::Refused,
         OperatorReply::Unknown,
     ] {
-        unsound(
+        assert_unsound(
             |history| {
                 let command = history.command(raise.clone());
                 history.replied(command, OperatorReply::Drained);
@@ -160,24 +167,27 @@ fn commands_and_faults_start_before_they_end() {
             "after Drained",
         );
     }
-    unsound(
+
+    assert_unsound(
         |history| history.push(Event::FaultEnded { fault: 3 }),
         "fault 3 ended but did not start",
     );
+
     let fault = |proof: &str| Event::Fault {
         fault: 3,
         name: "kill".to_owned(),
         nodes: NODES.to_vec(),
         proof: proof.to_owned(),
     };
-    unsound(
+
+    assert_unsound(
         |history| {
             history.push(fault("seen"));
             history.push(fault("seen"));
         },
         "fault 3 started twice",
     );
-    unsound(
+    assert_unsound(
         |history| history.push(fault(" ")),
         "nothing proves that fault 3 had an effect",
     );
@@ -192,6 +202,7 @@ fn every_healed_node_reports_its_state() {
     let mut history = HistoryBuilder::new();
     history.heal();
     history.lines.pop();
+
     assert_violation(
         &history.check(),
         Invariant::Evidence,
@@ -205,11 +216,13 @@ fn a_new_level_is_requested_after_healing() {
     history.sign(&Message::attestation(5, 1));
     history.healed();
     history.report_states();
+
     assert_violation(
         &history.check(),
         Invariant::Evidence,
         "no new level was requested",
     );
+
     history.wait_us(2_000_000);
     history.report_states();
     assert_violation(&history.check(), Invariant::Evidence, "within the bound");
@@ -219,6 +232,7 @@ fn a_new_level_is_requested_after_healing() {
     history.healed();
     history.request(&Message::attestation(6, 1));
     history.report_states();
+
     assert_violation(
         &history.check(),
         Invariant::Evidence,
@@ -228,22 +242,23 @@ fn a_new_level_is_requested_after_healing() {
 
 #[test]
 fn every_key_needs_its_public_key() {
-    let (one, other) = (Baker::tz1(1), Baker::tz1(2));
-    let mut key = one.enrollment(0, Vec::new());
+    let mut key = Baker::tz1(1).enrollment(0, Vec::new());
     key.public_key = "edpk".to_owned();
     let history = HistoryBuilder::with_keys(Baker::tz1(1), vec![key.clone()]);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::Evidence,
         "`edpk` is not a public key",
     );
 
-    key.public_key = other.public_key;
+    key.public_key = Baker::tz1(2).public_key;
     let mut history = HistoryBuilder::with_keys(Baker::tz1(1), vec![key]);
     history.healed();
-    let found = history.check();
+
+    let result = history.check();
     assert!(
-        found.violations[0]
+        result.violations[0]
             .text
             .contains("is not the public key of")
     );
@@ -255,16 +270,15 @@ fn at_most_100_violations_are_reported() {
     for term in 2..500 {
         history.became_leader(2, term);
     }
-    let result = history.heal_and_check();
+    history.heal();
+
+    let result = history.check();
     assert_eq!(result.broken(), [Invariant::I6]);
     assert_eq!(result.violations.len(), 100);
-    let Line { event, .. } = &world_first(&result.violations[0].lines);
-    assert!(matches!(event, Event::BecameLeader { term: 2, .. }));
-}
 
-/// Returns a line of such a history.
-fn world_first(lines: &[usize]) -> Line {
-    let mut history = HistoryBuilder::new();
-    history.became_leader(2, 2);
-    history.lines[lines[0] - 1].clone()
+    // The earliest violations are the ones that are kept.
+    let first_line = result.violations[0].lines[0];
+    let event = &history.lines[first_line - 1].event;
+
+    assert!(matches!(event, Event::BecameLeader { term: 2, .. }));
 }

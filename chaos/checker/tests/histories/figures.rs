@@ -1,4 +1,4 @@
-//! The figures of a run.
+//! Tests for the request counts, gaps and recovery times that are computed from a history.
 
 use checker::history::Event;
 use checker::{Figures, Gap};
@@ -15,6 +15,7 @@ fn requests_are_counted_by_result() {
         history.answered(request, status, None);
     }
     history.request(&Message::attestation(6, 1));
+
     let figures = Figures::from_history(&history.lines);
     let counts = [
         figures.asked,
@@ -23,6 +24,7 @@ fn requests_are_counted_by_result() {
         figures.failed,
         figures.unanswered,
     ];
+
     assert_eq!(counts, [7, 1, 2, 3, 1]);
 }
 
@@ -31,28 +33,32 @@ fn a_gap_starts_with_a_request() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     history.wait_us(9_000_000);
+
     let failed = history.request(&Message::attestation(6, 1));
-    let from_us = history.lines.last().unwrap().at_us;
+    let from_us = history.last_event_us();
     history.wait_us(300_000);
     history.answered(failed, 502, None);
     history.wait_us(200_000);
     history.sign(&Message::attestation(6, 1));
-    let to_us = history.lines.last().unwrap().at_us;
+    let to_us = history.last_event_us();
     history.sign(&Message::attestation(7, 1));
+
     let gap = Figures::from_history(&history.lines).longest_gap;
     assert_eq!(gap, Gap { from_us, to_us });
     assert_eq!(gap.duration_us(), to_us - from_us);
 }
 
 #[test]
-fn a_gap_without_end_lasts_until_the_last_line() {
+fn an_unfinished_gap_lasts_until_the_last_line() {
     let mut history = HistoryBuilder::new();
-    let open = history.request(&Message::attestation(6, 1));
+    let pending = history.request(&Message::attestation(6, 1));
     history.sign(&Message::attestation(5, 1));
-    let from_us = history.lines.last().unwrap().at_us;
+    let from_us = history.last_event_us();
+
     history.wait_us(700_000);
-    history.answered(open, 502, None);
-    let to_us = history.lines.last().unwrap().at_us;
+    history.answered(pending, 502, None);
+    let to_us = history.last_event_us();
+
     assert_eq!(
         Figures::from_history(&history.lines).longest_gap,
         Gap { from_us, to_us }
@@ -70,20 +76,25 @@ fn a_fault_has_an_impact_until_a_new_request_is_signed() {
         nodes: vec![1],
         proof: "signal 9".to_owned(),
     });
-    let from_us = history.lines.last().unwrap().at_us;
+    let from_us = history.last_event_us();
+
     // Sent before the fault, so it does not count.
     history.serve(request, &before);
     history.wait_us(400_000);
     history.sign(&Message::attestation(6, 1));
-    let signed_us = history.lines.last().unwrap().at_us;
+    let signed_us = history.last_event_us();
+
     history.push(Event::FaultEnded { fault: 1 });
-    let to_us = history.lines.last().unwrap().at_us;
+    let to_us = history.last_event_us();
     let impact = Figures::from_history(&history.lines).faults.remove(0);
+
     assert_eq!(impact.until_signed_us, Some(signed_us - from_us));
     assert_eq!((impact.to_us, impact.after_end_us), (Some(to_us), None));
+
     history.sign(&Message::attestation(7, 1));
-    let after_us = history.lines.last().unwrap().at_us;
+    let after_us = history.last_event_us();
     let impact = Figures::from_history(&history.lines).faults.remove(0);
+
     assert_eq!(impact.until_signed_us, Some(signed_us - from_us));
     assert_eq!(impact.after_end_us, Some(after_us - to_us));
     assert_eq!((impact.name.as_str(), impact.nodes), ("kill", vec![1]));

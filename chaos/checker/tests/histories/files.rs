@@ -1,4 +1,4 @@
-//! Reading and writing histories.
+//! Tests for parsing history files and audit files.
 
 use std::error::Error as _;
 use std::io::Write as _;
@@ -9,11 +9,11 @@ use checker::{ReadError, read, read_file};
 use crate::baker::{Baker, Message};
 use crate::builder::HistoryBuilder;
 
-/// Returns a history with every event.
-fn every_event() -> Vec<Line> {
+/// Returns a history with a wide range of events. It doesn't have to satisfy the invariants.
+fn sample_history() -> Vec<Line> {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
-    let (node, entry) = (2, Entry { term: 1, index: 5 });
     history.heal();
+
     let baker = Baker::tz1(2);
     let closed = vec![Message::attestation(3, 1).closed(&baker)];
     let key = baker.address.clone();
@@ -38,7 +38,11 @@ fn every_event() -> Vec<Line> {
         let command = history.command(action);
         history.replied(command, reply);
     }
-    let (term, candidate) = (3, 1);
+
+    let node = 2;
+    let entry = Entry { term: 1, index: 5 };
+    let term = 3;
+    let candidate = 1;
     let reason = "below_watermark".to_owned();
     for event in [
         Event::Ended {
@@ -78,11 +82,12 @@ fn every_event() -> Vec<Line> {
 
 #[test]
 fn every_event_survives_encoding_and_decoding() {
-    let lines = every_event();
+    let lines = sample_history();
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for line in &lines {
         writeln!(file, "{}", serde_json::to_string(line).unwrap()).unwrap();
     }
+
     assert_eq!(read_file(file.path()).unwrap(), lines);
 }
 
@@ -91,7 +96,9 @@ fn additional_fields_of_audit_files_are_ignored() {
     let text =
         r#"{"at_us":5,"event":"became_leader","node":1,"term":2,"time":"2026-11-21T11:00:00Z"}"#;
     let event = Event::BecameLeader { node: 1, term: 2 };
+
     assert_eq!(read(text.as_bytes()).unwrap(), [Line { at_us: 5, event }]);
+
     for text in [
         r#"{"at_us":7,"event":"applied","node":2,"entry":{"term":3,"index":9},"watermark":{"key":"tz1","chain":"Net","kind":"block","level":5,"round":0,"digest":"aa"},"recorded":null,"time":""}"#,
         r#"{"at_us":8,"event":"released","node":2,"entry":null,"key":"tz1","bytes":"12","signature":"sig","replayed":true,"decided":{"term":3,"index":9},"forwarded_by":3,"time":""}"#,
@@ -104,7 +111,7 @@ fn additional_fields_of_audit_files_are_ignored() {
 
 #[test]
 fn unknown_and_missing_fields_are_errors() {
-    for (bad, why) in [
+    for (invalid, expected) in [
         (
             r#"{"at_us":5,"zzz":4,"event":"became_leader","node":1,"term":2}"#,
             "unknown field `zzz`",
@@ -134,16 +141,17 @@ fn unknown_and_missing_fields_are_errors() {
             "missing field `watermark`",
         ),
     ] {
-        let fault = read(bad.as_bytes()).unwrap_err();
-        let source = fault.source().unwrap().to_string();
-        assert!(source.contains(why), "{source}");
+        let error = read(invalid.as_bytes()).unwrap_err();
+        let source = error.source().unwrap().to_string();
+
+        assert!(source.contains(expected), "{source}");
     }
 }
 
 #[test]
 fn an_invalid_line_is_an_error_with_its_number() {
-    let good = r#"{"at_us":5,"event":"became_leader","node":1,"term":2}"#;
-    for (bad, why) in [
+    let valid = r#"{"at_us":5,"event":"became_leader","node":1,"term":2}"#;
+    for (invalid, expected) in [
         ("{\"at_us\":5,\"event\":\"became", "EOF"),
         (
             r#"{"at_us":5,"event":"dances"}"#,
@@ -158,16 +166,17 @@ fn an_invalid_line_is_an_error_with_its_number() {
             "missing field `at_us`",
         ),
     ] {
-        let text = format!("{good}\n\n{bad}\n{good}\n");
-        let fault = read(text.as_bytes()).unwrap_err();
+        let text = format!("{valid}\n\n{invalid}\n{valid}\n");
+        let error = read(text.as_bytes()).unwrap_err();
+
         assert!(
-            matches!(fault, ReadError::Event { line: 3, .. }),
-            "{fault:?}"
+            matches!(error, ReadError::Event { line: 3, .. }),
+            "{error:?}"
         );
-        assert!(fault.to_string().contains("line 3"), "{fault}");
+        assert!(error.to_string().contains("line 3"), "{error}");
         assert!(
-            fault.source().unwrap().to_string().contains(why),
-            "{fault:?}"
+            error.source().unwrap().to_string().contains(expected),
+            "{error:?}"
         );
     }
 }
@@ -175,6 +184,6 @@ fn an_invalid_line_is_an_error_with_its_number() {
 #[test]
 fn the_error_names_a_missing_file() {
     let directory = tempfile::tempdir().unwrap();
-    let fault = read_file(&directory.path().join("run.jsonl")).unwrap_err();
-    assert!(fault.to_string().contains("run.jsonl"), "{fault}");
+    let error = read_file(&directory.path().join("run.jsonl")).unwrap_err();
+    assert!(error.to_string().contains("run.jsonl"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! The end of a run.
+//! Tests that a run counts as evidence only if it ends with a healed quorum.
 
 use checker::Invariant;
 use checker::history::Event;
@@ -19,8 +19,9 @@ fn healed(nodes: &[u64]) -> HistoryBuilder {
 }
 
 #[test]
-fn healing_needs_a_majority() {
+fn a_quorum_must_be_healed() {
     assert_no_violation(&healed(&[1, 3]).check());
+
     for nodes in [&[][..], &[2], &[2, 2]] {
         assert_violation(&healed(nodes).check(), Invariant::Evidence, "no majority");
     }
@@ -38,10 +39,13 @@ fn a_fault_after_healing_needs_another_healing() {
         });
         history.sign(&Message::attestation(FINAL_LEVEL + 1, 0));
         history.report_states();
+
         assert_violation(&history.check(), Invariant::Evidence, "not healed again");
+
         history.healed();
         history.sign(&Message::attestation(FINAL_LEVEL + 2, 0));
         history.report_states();
+
         assert_no_violation(&history.check());
     }
 }

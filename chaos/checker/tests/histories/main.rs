@@ -1,11 +1,12 @@
-//! Tests the checker with small histories. Each bad one breaks exactly one invariant.
+//! Tests the checker against small, purpose-built histories. Most invalid ones contain a single
+//! violation, so that one check can't cover up a gap in another.
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::indexing_slicing,
     clippy::panic,
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
-    reason = "the histories are small and written here; a test that cannot write one fails"
+    reason = "test helpers fail by panicking"
 )]
 
 mod baker;

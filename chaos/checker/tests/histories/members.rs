@@ -1,4 +1,4 @@
-//! I3, I15-I20: nodes are replaced.
+//! Tests for membership changes and state hashes: I3 and I15 to I20.
 
 use checker::Invariant;
 use checker::history::{Entry, Event};
@@ -12,14 +12,14 @@ use crate::builder::{
 const OLD: &[u64] = &[1, 2, 3];
 const NEW: &[u64] = &[1, 2, 4];
 
-/// Reports a membership with the usual keys. Returns its line number.
-fn membership(history: &mut HistoryBuilder, voters: &[&[u64]], nodes: &[u64]) -> usize {
+/// Commits a membership in which node N has the key `key N`, and returns its line number.
+fn commit_membership(history: &mut HistoryBuilder, voters: &[&[u64]], nodes: &[u64]) -> usize {
     let keys = nodes.iter().map(|node| (*node, format!("key {node}")));
     let entry = history.next_entry();
-    member_keys(history, entry, voters, keys.collect())
+    commit_membership_with_keys(history, entry, voters, keys.collect())
 }
 
-fn member_keys(
+fn commit_membership_with_keys(
     history: &mut HistoryBuilder,
     entry: Entry,
     voters: &[&[u64]],
@@ -38,12 +38,9 @@ fn member_keys(
 }
 
 /// Returns a run in which node 4 replaces node 3.
-fn replaced() -> HistoryBuilder {
+fn history_with_replacement() -> HistoryBuilder {
     let mut history = HistoryBuilder::new();
-    history.push(Event::Boot {
-        node: 4,
-        counter: 1,
-    });
+    history.boot(4, 1);
     for (voters, nodes) in [
         (&[OLD][..], OLD),
         (&[OLD], &[1, 2, 3, 4]),
@@ -51,12 +48,12 @@ fn replaced() -> HistoryBuilder {
         (&[NEW], &[1, 2, 3, 4]),
         (&[NEW], NEW),
     ] {
-        membership(&mut history, voters, nodes);
+        commit_membership(&mut history, voters, nodes);
     }
     history
 }
 
-/// Signs a message that these nodes have stored.
+/// Has `leader` sign a message whose grant is stored only on `nodes`.
 fn sign_on(history: &mut HistoryBuilder, leader: u64, nodes: &[u64]) {
     let message = Message::attestation(5, 1);
     let request = history.request(&message);
@@ -69,10 +66,11 @@ fn sign_on(history: &mut HistoryBuilder, leader: u64, nodes: &[u64]) {
 
 #[test]
 fn a_replaced_node_no_longer_counts_r38() {
-    let mut history = replaced();
+    let mut history = history_with_replacement();
     sign_on(&mut history, 1, &[1, 4]);
     assert_no_violation(&history.heal_and_check());
-    let mut history = replaced();
+
+    let mut history = history_with_replacement();
     sign_on(&mut history, 1, &[1, 3]);
     assert_violation(
         &history.heal_and_check(),
@@ -82,36 +80,40 @@ fn a_replaced_node_no_longer_counts_r38() {
 }
 
 #[test]
-fn a_node_has_one_key_and_a_key_one_node_r38() {
+fn node_ids_and_node_keys_map_one_to_one_r38() {
     for (node, key, text) in [
         (4, "key 9", "node 4 has the key key 9"),
         (9, "key 3", "the key of node 3 now belongs to node 9"),
     ] {
-        let mut history = replaced();
+        let mut history = history_with_replacement();
         let entry = history.next_entry();
-        member_keys(&mut history, entry, &[NEW], vec![(node, key.to_owned())]);
-        membership(&mut history, &[NEW], NEW);
+        commit_membership_with_keys(&mut history, entry, &[NEW], vec![(node, key.to_owned())]);
+        commit_membership(&mut history, &[NEW], NEW);
+
         assert_violation(&history.heal_and_check(), Invariant::I15, text);
     }
 }
 
 #[test]
-fn voters_are_replaced_in_a_joint_step_r38() {
+fn voters_change_only_through_joint_consensus_r38() {
     let mut history = HistoryBuilder::new();
-    let before = membership(&mut history, &[OLD], OLD);
-    let after = membership(&mut history, &[&[1, 2, 5]], &[1, 2, 5]);
+    let before = commit_membership(&mut history, &[OLD], OLD);
+    let after = commit_membership(&mut history, &[&[1, 2, 5]], &[1, 2, 5]);
+
     let mut result = history.heal_and_check();
-    let is_joint = |found: &checker::Violation| found.invariant == Invariant::I16;
-    result.violations.retain(is_joint);
+    result
+        .violations
+        .retain(|violation| violation.invariant == Invariant::I16);
     assert_violation_at(&result, Invariant::I16, "in one step", &[before, after]);
 }
 
 #[test]
 fn two_or_four_voters_are_a_violation_r38() {
-    let mut history = replaced();
-    membership(&mut history, &[NEW, &[1, 2]], NEW);
-    membership(&mut history, &[&[1, 2], NEW], NEW);
-    membership(&mut history, &[NEW], NEW);
+    let mut history = history_with_replacement();
+    commit_membership(&mut history, &[NEW, &[1, 2]], NEW);
+    commit_membership(&mut history, &[&[1, 2], NEW], NEW);
+    commit_membership(&mut history, &[NEW], NEW);
+
     let broken = history.heal_and_check().broken();
     assert_eq!(broken, [Invariant::I16]);
 }
@@ -119,13 +121,12 @@ fn two_or_four_voters_are_a_violation_r38() {
 #[test]
 fn a_new_voter_needs_the_committed_entries_r38() {
     let mut history = HistoryBuilder::new();
-    history.push(Event::Boot {
-        node: 4,
-        counter: 1,
-    });
-    membership(&mut history, &[OLD], OLD);
+    history.boot(4, 1);
+    commit_membership(&mut history, &[OLD], OLD);
     history.sign(&Message::attestation(5, 1));
     history.wait_us(2_000_000);
+
+    // Node 4 becomes a voter without having stored anything.
     let entry = history.next_entry();
     for node in OLD {
         history.durable(*node, entry, None);
@@ -138,7 +139,8 @@ fn a_new_voter_needs_the_committed_entries_r38() {
         voters,
         keys,
     });
-    membership(&mut history, &[NEW], &[1, 2, 3, 4]);
+    commit_membership(&mut history, &[NEW], &[1, 2, 3, 4]);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I17,
@@ -148,16 +150,17 @@ fn a_new_voter_needs_the_committed_entries_r38() {
 
 #[test]
 fn a_removed_node_releases_nothing_r38() {
-    let mut history = replaced();
+    let mut history = history_with_replacement();
     history.elect(3);
     sign_on(&mut history, 3, NEW);
+
     let result = history.heal_and_check();
-    assert!(result.breaks(Invariant::I18), "{:#?}", result.violations);
+    assert!(result.violates(Invariant::I18), "{:#?}", result.violations);
 }
 
 #[test]
-fn one_new_voter_may_fail_r38() {
-    let mut history = replaced();
+fn a_changed_membership_must_tolerate_one_failure_r38() {
+    let mut history = history_with_replacement();
     history.push(Event::Healed {
         bound_us: 1_000_000,
         nodes: vec![1, 2],
@@ -166,23 +169,26 @@ fn one_new_voter_may_fail_r38() {
     history.wait_us(2_000_000);
     history.sign(&Message::attestation(FINAL_LEVEL, 0));
     history.report_states();
+
     assert_violation(&history.check(), Invariant::I19, "no new level was signed");
 }
 
 #[test]
 fn different_states_after_one_entry_are_a_violation_r37() {
     let mut history = HistoryBuilder::new();
-    let state = |history: &mut HistoryBuilder, node, index, hash: &str| {
+    let report_hash = |history: &mut HistoryBuilder, node, index, hash: &str| {
         history.push(Event::StateHash {
             node,
             index,
             hash: hash.to_owned(),
         })
     };
-    let first = state(&mut history, 1, 7, "aa");
-    state(&mut history, 2, 7, "aa");
-    state(&mut history, 3, 8, "bb");
-    let other = state(&mut history, 3, 7, "bb");
+
+    let first = report_hash(&mut history, 1, 7, "aa");
+    report_hash(&mut history, 2, 7, "aa");
+    report_hash(&mut history, 3, 8, "bb");
+    let other = report_hash(&mut history, 3, 7, "bb");
+
     let text = "nodes 1 and 3 have different states after entry 7";
     assert_violation_at(
         &history.heal_and_check(),

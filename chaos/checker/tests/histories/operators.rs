@@ -1,4 +1,4 @@
-//! I10: commands take effect before the reply.
+//! Tests for I10: a command takes effect before the operator receives the reply.
 
 use checker::history::{Action, Event, OperatorReply};
 use checker::{CheckResult, Invariant};
@@ -17,12 +17,13 @@ fn enable(history: &mut HistoryBuilder) -> u64 {
 }
 
 fn raise(history: &mut HistoryBuilder, level: i64) -> u64 {
-    let (key, chain) = (history.baker.address.clone(), MAINNET.to_owned());
+    let key = history.baker.address.clone();
+    let chain = MAINNET.to_owned();
     history.command(Action::Raise { key, chain, level })
 }
 
-/// Enables the key again, because healing needs it.
-fn end(mut history: HistoryBuilder) -> CheckResult {
+/// Ends and checks the run. The key must be enabled first, because healing signs with it.
+fn enable_and_check(mut history: HistoryBuilder) -> CheckResult {
     let command = enable(&mut history);
     history.replied(command, OperatorReply::Committed);
     history.heal_and_check()
@@ -34,8 +35,9 @@ fn requests_after_disable_are_not_signed_r25() {
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Committed);
     history.sign(&Message::attestation(5, 1));
+
     assert_violation(
-        &end(history),
+        &enable_and_check(history),
         Invariant::I10,
         "committed, and requested after",
     );
@@ -50,43 +52,49 @@ fn earlier_requests_may_finish_until_the_key_is_drained() {
         let entry = history.grant(&message);
         let command = disable(&mut history);
         history.replied(command, reply);
-        let signature = history.baker.sign(&message);
-        history.produced(1, &message, &signature);
-        history.released(1, Some(entry), &message, &signature);
-        history.answered(request, 200, Some(&signature));
+        history.complete(request, &message, entry);
+
         match reply {
-            OperatorReply::Drained => assert_violation(&end(history), Invariant::I10, "drained"),
-            _ => assert_no_violation(&end(history)),
+            OperatorReply::Drained => {
+                assert_violation(&enable_and_check(history), Invariant::I10, "drained")
+            }
+            _ => assert_no_violation(&enable_and_check(history)),
         }
     }
 }
 
 #[test]
 fn no_entry_after_disable_allows_a_signature_r25() {
-    for gated in [true, false] {
+    for is_granted_before_disable in [true, false] {
         let mut history = HistoryBuilder::new();
         let message = Message::attestation(5, 1);
         let request = history.request(&message);
         let command = disable(&mut history);
-        let before = gated.then(|| history.grant(&message));
-        let entry = history.record();
-        let grant = before.unwrap_or_else(|| history.grant(&message));
-        let signature = history.baker.sign(&message);
-        history.produced(1, &message, &signature);
-        history.released(1, Some(grant), &message, &signature);
-        history.answered(request, 200, Some(&signature));
+
+        let grant;
+        let entry;
+        if is_granted_before_disable {
+            grant = history.grant(&message);
+            entry = history.record();
+        } else {
+            entry = history.record();
+            grant = history.grant(&message);
+        }
+
+        history.complete(request, &message, grant);
         history.push(Event::Decided { command, entry });
         history.replied(command, OperatorReply::Committed);
-        if gated {
-            assert_no_violation(&end(history));
+
+        if is_granted_before_disable {
+            assert_no_violation(&enable_and_check(history));
         } else {
-            assert_violation(&end(history), Invariant::I10, "disabled it");
+            assert_violation(&enable_and_check(history), Invariant::I10, "disabled it");
         }
     }
 }
 
 #[test]
-fn drained_may_follow_committed() {
+fn a_drained_reply_takes_effect_after_a_committed_one() {
     let mut history = HistoryBuilder::new();
     let message = Message::attestation(5, 1);
     let request = history.request(&message);
@@ -94,11 +102,9 @@ fn drained_may_follow_committed() {
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Committed);
     history.replied(command, OperatorReply::Drained);
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(entry), &message, &signature);
-    history.answered(request, 200, Some(&signature));
-    assert_violation(&end(history), Invariant::I10, "drained");
+    history.complete(request, &message, entry);
+
+    assert_violation(&enable_and_check(history), Invariant::I10, "drained");
 }
 
 #[test]
@@ -113,20 +119,24 @@ fn a_baker_may_get_an_answer_after_the_drain() {
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Drained);
     history.answered(request, 200, Some(&signature));
-    assert_no_violation(&end(history));
+
+    assert_no_violation(&enable_and_check(history));
 }
 
 #[test]
 fn an_earlier_signature_may_be_repeated_after_disable_p3() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
-    let (out, recorded) = (Message::attestation(5, 1), Message::attestation(6, 1));
-    history.sign(&out);
+    let delivered = Message::attestation(5, 1);
+    let recorded = Message::attestation(6, 1);
+    history.sign(&delivered);
+
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Drained);
-    history.replay(&out);
-    assert_no_violation(&end(history));
+    history.replay(&delivered);
 
-    // The signature is recorded, but the leader ends before it releases it.
+    assert_no_violation(&enable_and_check(history));
+
+    // The signature is recorded, but the leader crashes before releasing it.
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     history.request(&recorded);
     history.grant(&recorded);
@@ -135,9 +145,10 @@ fn an_earlier_signature_may_be_repeated_after_disable_p3() {
     history.record();
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Drained);
+
     history.elect(2);
     history.replay(&recorded);
-    assert_no_violation(&end(history));
+    assert_no_violation(&enable_and_check(history));
 }
 
 #[test]
@@ -148,29 +159,30 @@ fn an_unrecorded_signature_is_not_repeated_after_disable_r25() {
     history.grant(&message);
     let signature = history.baker.sign(&message);
     history.produced(1, &message, &signature);
+
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Committed);
+
     let request = history.request(&message);
     let again = history.grant(&message);
     history.released(1, Some(again), &message, &signature);
     history.answered(request, 200, Some(&signature));
-    assert_violation(&end(history), Invariant::I10, "committed");
+
+    assert_violation(&enable_and_check(history), Invariant::I10, "committed");
 }
 
 #[test]
 fn no_operation_is_signed_after_disable() {
     let mut history = HistoryBuilder::new();
-    let mut operation = Message::attestation(5, 1);
-    operation.bytes = vec![0x03, 1, 2, 3];
+    let operation = Message::operation();
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Committed);
+
     let request = history.request(&operation);
     let permit = history.record();
-    let signature = history.baker.sign(&operation);
-    history.produced(1, &operation, &signature);
-    history.released(1, Some(permit), &operation, &signature);
-    history.answered(request, 200, Some(&signature));
-    assert_violation(&end(history), Invariant::I10, "committed");
+    history.complete(request, &operation, permit);
+
+    assert_violation(&enable_and_check(history), Invariant::I10, "committed");
 }
 
 #[test]
@@ -180,7 +192,8 @@ fn a_refused_or_unknown_disable_has_no_effect() {
         let command = disable(&mut history);
         history.replied(command, reply);
         history.sign(&Message::attestation(5, 1));
-        assert_no_violation(&end(history));
+
+        assert_no_violation(&enable_and_check(history));
     }
 }
 
@@ -191,17 +204,19 @@ fn a_key_may_sign_after_the_command_to_enable_it() {
     history.replied(command, OperatorReply::Drained);
     enable(&mut history);
     history.sign(&Message::attestation(5, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn two_simultaneous_commands_have_no_known_order() {
+fn overlapping_commands_may_take_effect_in_either_order() {
     let mut history = HistoryBuilder::new();
-    let one = disable(&mut history);
-    let other = enable(&mut history);
-    history.replied(other, OperatorReply::Committed);
-    history.replied(one, OperatorReply::Committed);
+    let disable_command = disable(&mut history);
+    let enable_command = enable(&mut history);
+    history.replied(enable_command, OperatorReply::Committed);
+    history.replied(disable_command, OperatorReply::Committed);
     history.sign(&Message::attestation(5, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -213,7 +228,8 @@ fn an_unknown_enable_has_no_effect_after_a_disable() {
     let command = disable(&mut history);
     history.replied(command, OperatorReply::Committed);
     history.sign(&Message::attestation(5, 1));
-    assert_violation(&end(history), Invariant::I10, "committed");
+
+    assert_violation(&enable_and_check(history), Invariant::I10, "committed");
 }
 
 #[test]
@@ -222,6 +238,7 @@ fn requests_up_to_a_raised_level_are_not_signed() {
     let command = raise(&mut history, 7);
     history.replied(command, OperatorReply::Committed);
     history.sign(&Message::attestation(7, 1));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I10,
@@ -232,11 +249,12 @@ fn requests_up_to_a_raised_level_are_not_signed() {
     let command = raise(&mut history, 7);
     history.replied(command, OperatorReply::Committed);
     history.sign(&Message::attestation(8, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn a_raise_also_ends_repeated_signatures() {
+fn a_raise_also_forbids_replays() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     let message = Message::attestation(5, 1);
     history.sign(&message);
@@ -245,6 +263,7 @@ fn a_raise_also_ends_repeated_signatures() {
         history.replied(command, OperatorReply::Committed);
     }
     history.replay(&message);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I10,
@@ -261,10 +280,8 @@ fn earlier_grants_may_finish_until_a_raise_is_drained() {
         let entry = history.grant(&message);
         let command = raise(&mut history, 7);
         history.replied(command, reply);
-        let signature = history.baker.sign(&message);
-        history.produced(1, &message, &signature);
-        history.released(1, Some(entry), &message, &signature);
-        history.answered(request, 200, Some(&signature));
+        history.complete(request, &message, entry);
+
         match reply {
             OperatorReply::Drained => assert_violation(
                 &history.heal_and_check(),

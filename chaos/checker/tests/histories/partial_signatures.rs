@@ -1,4 +1,4 @@
-//! The parts of signatures, with and without a traitor.
+//! Tests for threshold keys, with and without a Byzantine node: I22 to I24.
 
 use checker::Invariant;
 use checker::history::{Entry, Event};
@@ -6,7 +6,7 @@ use checker::history::{Entry, Event};
 use crate::baker::{Baker, Message};
 use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation, assert_violation_at};
 
-/// An operation: its magic byte, and a branch.
+/// Returns a generic operation in hexadecimal.
 fn operation() -> String {
     format!("03{}", "07".repeat(40))
 }
@@ -15,7 +15,7 @@ fn key() -> String {
     Baker::tz1(1).enrollment(0, Vec::new()).key
 }
 
-fn part(history: &mut HistoryBuilder, node: u64, bytes: String) -> usize {
+fn sign_partially(history: &mut HistoryBuilder, node: u64, bytes: String) -> usize {
     history.push(Event::Part {
         node,
         key: key(),
@@ -23,33 +23,41 @@ fn part(history: &mut HistoryBuilder, node: u64, bytes: String) -> usize {
     })
 }
 
-/// Returns a history in which a baker has asked for two messages in one round, and node 2 has made its part of the first.
-fn asked() -> (HistoryBuilder, [String; 2], usize) {
-    let mut history = HistoryBuilder::for_baker(Baker::tz1(1));
-    let messages = [1, 2].map(|choice| Message::attestation(5, choice));
-    history.request(&messages[1]);
-    history.sign(&messages[0]);
-    let messages = messages.map(|message| message.to_hex());
-    let line = part(&mut history, 2, messages[0].clone());
-    (history, messages, line)
+/// The message that node 2 partially signs first.
+fn first_message() -> Message {
+    Message::attestation(5, 1)
+}
+
+fn conflicting_message() -> Message {
+    Message::attestation(5, 2)
+}
+
+/// Returns a history in which a baker has requested both messages. Its last line is node 2's
+/// partial signature of the first.
+fn history_with_partial() -> HistoryBuilder {
+    let mut history = HistoryBuilder::new();
+    history.request(&conflicting_message());
+    history.sign(&first_message());
+    sign_partially(&mut history, 2, first_message().to_hex());
+    history
 }
 
 #[test]
-fn a_node_makes_parts_for_one_message_in_each_round() {
-    let (mut history, [first, _], _) = asked();
-    part(&mut history, 2, first.clone());
-    part(&mut history, 3, first);
+fn a_node_partially_signs_only_one_message_per_round() {
+    let mut history = history_with_partial();
+    sign_partially(&mut history, 2, first_message().to_hex());
+    sign_partially(&mut history, 3, first_message().to_hex());
+
     assert_no_violation(&history.heal_and_check());
 
     for restarts in [false, true] {
-        let (mut history, [_, second], first) = asked();
+        let mut history = history_with_partial();
+        let first = history.lines.len();
         if restarts {
-            history.push(Event::Boot {
-                node: 2,
-                counter: 7,
-            });
+            history.boot(2, 7);
         }
-        let second = part(&mut history, 2, second);
+        let second = sign_partially(&mut history, 2, conflicting_message().to_hex());
+
         assert_violation_at(
             &history.heal_and_check(),
             Invariant::I22,
@@ -60,23 +68,17 @@ fn a_node_makes_parts_for_one_message_in_each_round() {
 }
 
 #[test]
-fn only_a_replaced_entry_excuses_a_second_part() {
-    let after = |events: &[&Event]| {
-        let (mut history, [_, second], _) = asked();
+fn only_a_replaced_entry_excuses_a_second_partial_signature() {
+    let conflict_after = |events: &[&Event]| {
+        let mut history = history_with_partial();
         for event in events {
             history.push((*event).clone());
         }
-        part(&mut history, 2, second);
+        sign_partially(&mut history, 2, conflicting_message().to_hex());
         history.check()
     };
-    let (traitor, boot) = (
-        Event::Traitor { node: 1 },
-        Event::Boot {
-            node: 2,
-            counter: 7,
-        },
-    );
-    let (history, ..) = asked();
+
+    let history = history_with_partial();
     let mut events = history.lines.iter().map(|line| &line.event);
     let applied = events
         .find(|event| matches!(event, Event::Applied { node: 2, .. }))
@@ -84,43 +86,67 @@ fn only_a_replaced_entry_excuses_a_second_part() {
     let &Event::Applied { entry, .. } = applied else {
         panic!("{applied:?}")
     };
-    let [replaced, later] = [0, 1].map(|more| Event::Truncated {
+
+    let takeover = Event::Traitor { node: 1 };
+    let boot = Event::Boot {
         node: 2,
-        from: entry.index + more,
-    });
-    let [own, foreign] =
-        [entry, Entry { term: 99, ..entry }].map(|upto| Event::SnapshotDurable { node: 2, upto });
-    assert_no_violation(&after(&[&traitor, &boot, &replaced]));
-    assert_no_violation(&after(&[&boot, &traitor, &replaced]));
-    assert_no_violation(&after(&[&traitor, &boot, &foreign]));
+        counter: 7,
+    };
+    let replaced = Event::Truncated {
+        node: 2,
+        from: entry.index,
+    };
+    let later_truncation = Event::Truncated {
+        node: 2,
+        from: entry.index + 1,
+    };
+    let own_snapshot = Event::SnapshotDurable {
+        node: 2,
+        upto: entry,
+    };
+    let foreign_snapshot = Event::SnapshotDurable {
+        node: 2,
+        upto: Entry { term: 99, ..entry },
+    };
+
+    assert_no_violation(&conflict_after(&[&takeover, &boot, &replaced]));
+    assert_no_violation(&conflict_after(&[&boot, &takeover, &replaced]));
+    assert_no_violation(&conflict_after(&[&takeover, &boot, &foreign_snapshot]));
+
     for events in [
-        &[&traitor][..],
-        &[&traitor, &replaced],
-        &[&traitor, &boot],
-        &[&traitor, &boot, &later],
-        &[&traitor, &boot, &own],
-        &[&traitor, &boot, applied, &replaced],
-        &[&boot, &replaced, &traitor],
+        &[&takeover][..],
+        &[&takeover, &replaced],
+        &[&takeover, &boot],
+        &[&takeover, &boot, &later_truncation],
+        &[&takeover, &boot, &own_snapshot],
+        &[&takeover, &boot, applied, &replaced],
+        &[&boot, &replaced, &takeover],
     ] {
-        assert_violation(&after(events), Invariant::I22, "parts for two messages");
+        assert_violation(
+            &conflict_after(events),
+            Invariant::I22,
+            "parts for two messages",
+        );
     }
 }
 
 #[test]
-fn a_part_needs_a_request_for_a_consensus_message() {
-    let (mut history, ..) = asked();
+fn only_requested_consensus_messages_are_partially_signed() {
+    let mut history = history_with_partial();
     let later = Message::attestation(6, 1);
-    part(&mut history, 2, later.to_hex());
+    sign_partially(&mut history, 2, later.to_hex());
     history.request(&later);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I23,
         "that no baker requested",
     );
 
-    let (mut history, ..) = asked();
+    let mut history = history_with_partial();
     history.request_raw(key(), operation());
-    part(&mut history, 2, operation());
+    sign_partially(&mut history, 2, operation());
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I23,
@@ -129,17 +155,18 @@ fn a_part_needs_a_request_for_a_consensus_message() {
 }
 
 #[test]
-fn a_traitor_may_get_only_what_a_baker_has_requested() {
+fn a_byzantine_node_may_obtain_only_requested_consensus_signatures() {
     let combined = |bytes: String| {
-        let (mut history, [_, second], _) = asked();
+        let mut history = history_with_partial();
         history.request_raw(key(), operation());
         history.push(Event::Traitor { node: 1 });
-        part(&mut history, 1, operation());
-        // Two bakers are more than a shared key protects against.
-        part(&mut history, 3, second);
+        sign_partially(&mut history, 1, operation());
+        // A threshold key can't prevent double signing if both messages were requested.
+        sign_partially(&mut history, 3, conflicting_message().to_hex());
         history.push(Event::Combined { key: key(), bytes });
         history.check()
     };
+
     assert_no_violation(&combined(Message::attestation(5, 2).to_hex()));
     let forged = combined(Message::attestation(5, 3).to_hex());
     assert_violation(&forged, Invariant::I24, "that no baker requested");
@@ -151,7 +178,7 @@ fn a_traitor_may_get_only_what_a_baker_has_requested() {
 }
 
 #[test]
-fn a_run_with_a_traitor_and_no_part_proves_nothing() {
+fn a_byzantine_run_without_partial_signatures_proves_nothing() {
     let mut history = HistoryBuilder::new();
     history.push(Event::Traitor { node: 1 });
     assert_violation(

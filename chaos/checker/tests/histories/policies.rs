@@ -1,4 +1,4 @@
-//! I11: first levels, closed levels and unknown keys.
+//! Tests for I11: first levels, closed levels, and keys or chains that aren't enrolled.
 
 use checker::Invariant;
 use checker::history::{Action, HighWatermark, OperatorReply};
@@ -6,19 +6,22 @@ use checker::history::{Action, HighWatermark, OperatorReply};
 use crate::baker::{Baker, Message};
 use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation};
 
-fn with(first_level: i64, closed: fn(&Baker) -> Vec<HighWatermark>) -> HistoryBuilder {
+fn history_with_policy(
+    first_level: i64,
+    closed: fn(&Baker) -> Vec<HighWatermark>,
+) -> HistoryBuilder {
     let baker = Baker::tz1(1);
     let key = baker.enrollment(first_level, closed(&baker));
     HistoryBuilder::with_keys(baker, vec![key])
 }
 
-fn none(_: &Baker) -> Vec<HighWatermark> {
+fn nothing_closed(_: &Baker) -> Vec<HighWatermark> {
     Vec::new()
 }
 
 #[test]
 fn nothing_is_signed_below_the_first_level_r12() {
-    let mut history = with(6, none);
+    let mut history = history_with_policy(6, nothing_closed);
     history.sign(&Message::attestation(5, 1));
     assert_violation(
         &history.heal_and_check(),
@@ -26,7 +29,7 @@ fn nothing_is_signed_below_the_first_level_r12() {
         "below the first level 6",
     );
 
-    let mut history = with(6, none);
+    let mut history = history_with_policy(6, nothing_closed);
     history.sign(&Message::attestation(6, 1));
     assert_no_violation(&history.heal_and_check());
 }
@@ -35,32 +38,35 @@ fn nothing_is_signed_below_the_first_level_r12() {
 fn nothing_is_signed_up_to_a_closed_level_and_round_r42() {
     let closed = |baker: &Baker| vec![Message::attestation_at(5, 2, 1).closed(baker)];
     for (level, round) in [(5, 2), (5, 1), (4, 9)] {
-        let mut history = with(0, closed);
+        let mut history = history_with_policy(0, closed);
         history.sign(&Message::attestation_at(level, round, 1));
+
         assert_violation(
             &history.heal_and_check(),
             Invariant::I11,
             "is closed up to level 5 round 2",
         );
     }
-    let mut history = with(0, closed);
+    let mut history = history_with_policy(0, closed);
     history.sign(&Message::attestation_at(5, 3, 1));
     history.sign(&Message::preattestation(5, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn an_import_closes_levels_from_the_enrollment_on() {
-    // A new key: from the command on.
+fn imported_watermarks_apply_once_the_enrollment_takes_effect() {
+    // For a new key, the levels are closed as soon as the command is sent.
     let mut history = HistoryBuilder::with_keys(Baker::tz1(1), Vec::new());
     let closed = vec![Message::attestation(5, 1).closed(&history.baker)];
     let key = history.baker.enrollment(0, closed);
     let command = history.command(Action::Enroll(key.clone()));
     history.sign(&Message::attestation(5, 1));
     history.replied(command, OperatorReply::Committed);
+
     assert_violation(&history.heal_and_check(), Invariant::I11, "is closed");
 
-    // A known key: for requests after the reply.
+    // For an enrolled key, they are closed only to requests that follow the reply.
     for committed_first in [true, false] {
         let mut history = HistoryBuilder::new();
         let command = history.command(Action::Enroll(key.clone()));
@@ -87,6 +93,7 @@ fn a_higher_first_level_applies_after_the_reply() {
     history.sign(&Message::attestation(5, 1));
     history.replied(command, OperatorReply::Committed);
     history.sign(&Message::attestation(6, 1));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I11,
@@ -101,16 +108,18 @@ fn a_refused_first_level_has_no_effect() {
     let command = history.command(Action::Enroll(key));
     history.replied(command, OperatorReply::Refused);
     history.sign(&Message::attestation(6, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn a_refused_lower_first_level_allows_nothing_r12() {
-    let mut history = with(50, none);
+    let mut history = history_with_policy(50, nothing_closed);
     let key = history.baker.enrollment(0, Vec::new());
     let command = history.command(Action::Enroll(key));
     history.replied(command, OperatorReply::Refused);
     history.sign(&Message::attestation(6, 1));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I11,
@@ -127,8 +136,9 @@ fn nothing_is_signed_on_another_chain_r27() {
     history.sign(&Message::attestation(5, 1));
     history.healed();
     history.report_states();
+
     let result = history.check();
-    assert!(result.breaks(Invariant::I11), "{:#?}", result.violations);
+    assert!(result.violates(Invariant::I11), "{:#?}", result.violations);
     assert!(
         result.violations[0]
             .text
@@ -138,6 +148,7 @@ fn nothing_is_signed_on_another_chain_r27() {
     key.first_levels[0].0 = "*".to_owned();
     let mut history = HistoryBuilder::with_keys(Baker::tz1(1), vec![key]);
     history.sign(&Message::attestation(5, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -147,6 +158,7 @@ fn nothing_is_signed_with_an_unknown_key() {
     let first = std::mem::replace(&mut history.baker, Baker::tz1(2));
     history.sign(&Message::attestation(5, 1));
     history.baker = first;
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I11,
@@ -156,19 +168,22 @@ fn nothing_is_signed_with_an_unknown_key() {
 
 #[test]
 fn an_operation_needs_an_enrolled_key_too() {
-    let mut operation = Message::attestation(5, 1);
-    operation.bytes = vec![0x03, 1, 2, 3];
+    let operation = Message::operation();
     for is_enrolled in [true, false] {
         let other = Baker::tz1(2);
         let mut keys = vec![Baker::tz1(1).enrollment(0, Vec::new())];
-        keys.extend(is_enrolled.then(|| other.enrollment(0, Vec::new())));
+        if is_enrolled {
+            keys.push(other.enrollment(0, Vec::new()));
+        }
         let mut history = HistoryBuilder::with_keys(other, keys);
+
         let request = history.request(&operation);
         let signature = history.baker.sign(&operation);
         history.produced(1, &operation, &signature);
         let permit = history.record();
         history.released(1, Some(permit), &operation, &signature);
         history.answered(request, 200, Some(&signature));
+
         history.baker = Baker::tz1(1);
         let result = history.heal_and_check();
         if is_enrolled {

@@ -1,4 +1,4 @@
-//! Processes that start and end.
+//! Tests for the checks on process starts and exits.
 
 use checker::Invariant;
 use checker::history::Event;
@@ -6,43 +6,42 @@ use checker::history::Event;
 use crate::baker::Message;
 use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation, assert_violation_at};
 
-fn ended(history: &mut HistoryBuilder, node: u64) -> usize {
+fn kill(history: &mut HistoryBuilder, node: u64) -> usize {
     history.push(Event::Ended { node, code: None })
 }
 
-fn boot(history: &mut HistoryBuilder, node: u64, counter: u64) -> usize {
-    history.push(Event::Boot { node, counter })
-}
-
 #[test]
-fn an_ended_node_has_no_events_until_it_restarts() {
+fn a_stopped_node_must_not_act_until_it_restarts() {
     let mut history = HistoryBuilder::new();
-    let end = ended(&mut history, 2);
+    let exit_line = kill(&mut history, 2);
     let vote = history.vote(2, 2, 3);
+
     let text = "node 2 votes after its process ended";
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::Evidence,
         text,
-        &[end, vote],
+        &[exit_line, vote],
     );
 
     let mut history = HistoryBuilder::new();
-    ended(&mut history, 2);
-    boot(&mut history, 2, 2);
+    kill(&mut history, 2);
+    history.boot(2, 2);
     history.vote(2, 2, 3);
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn a_process_may_end_before_it_reports_its_start() {
+fn a_process_may_exit_before_it_reports_its_boot() {
     let mut history = HistoryBuilder::new();
     for _start in 0..3 {
-        ended(&mut history, 2);
+        kill(&mut history, 2);
     }
-    boot(&mut history, 2, 5);
+    history.boot(2, 5);
     history.elect(2);
     history.sign(&Message::attestation(5, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -55,28 +54,31 @@ fn a_copied_node_may_have_two_processes() {
         nodes: vec![1],
         proof: "two processes have one key".to_owned(),
     });
-    boot(&mut history, 1, 2);
-    boot(&mut history, 1, 2);
-    ended(&mut history, 1);
-    ended(&mut history, 1);
-    ended(&mut history, 1);
+    history.boot(1, 2);
+    history.boot(1, 2);
+    kill(&mut history, 1);
+    kill(&mut history, 1);
+    kill(&mut history, 1);
     history.sign(&Message::attestation(5, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn each_process_of_a_disk_has_a_higher_number_r11() {
+fn the_boot_counter_must_increase_on_the_same_disk_r11() {
     for counter in [1, 0] {
         let mut history = HistoryBuilder::new();
-        ended(&mut history, 2);
-        boot(&mut history, 2, counter);
+        kill(&mut history, 2);
+        history.boot(2, counter);
+
         assert_violation(&history.heal_and_check(), Invariant::I6, "after boot 1");
     }
 
     let mut history = HistoryBuilder::new();
-    ended(&mut history, 2);
+    kill(&mut history, 2);
     history.push(Event::OtherDisk { node: 2 });
-    boot(&mut history, 2, 1);
+    history.boot(2, 1);
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -88,6 +90,7 @@ fn nodes_must_report_starts_and_watermarks() {
         history.lines.retain(|line| !is_left_out(&line.event));
         history.check()
     };
+
     let result = without(|event| matches!(event, Event::Boot { node: 2, .. }));
     assert_violation(&result, Invariant::Evidence, "node 2 is active");
     let result = without(|event| matches!(event, Event::Applied { .. }));

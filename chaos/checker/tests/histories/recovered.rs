@@ -1,4 +1,4 @@
-//! Histories of a cluster, and of a new one that recovered its key.
+//! Tests for histories in which a new cluster recovers the key of a lost one.
 
 use checker::Invariant;
 
@@ -11,15 +11,17 @@ fn a_new_cluster_has_its_own_log() {
     history.sign(&Message::attestation(5, 1));
     history.recover();
     history.sign(&Message::attestation(6, 1));
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
-fn a_new_cluster_must_not_sign_another_message_than_the_old_one() {
+fn double_signing_is_detected_across_a_recovery() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     history.recover();
     history.sign(&Message::attestation(5, 2));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I1,

@@ -1,29 +1,38 @@
-//! I25, and the reasons of I14 for several bakers. The mutants of the simulator break I26.
+//! Tests for redundant bakers: I25, and the extra refusals that I14 accepts. I26 is covered by the
+//! simulator's mutants.
 
-use checker::history::{Event, Kind};
+use checker::history::Event;
 use checker::{CheckResult, Invariant};
 
+use self::Outcome::{Refused, Signed};
 use crate::baker::Message;
 use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation};
 
-fn preattestation(round: i32, choice: u8) -> Message {
-    let mut message = Message::attestation_at(5, round, choice);
-    (message.kind, message.bytes[0], message.bytes[37]) = (Kind::Preattestation, 0x12, 20);
-    message
+fn preattestation(round: i32, payload: u8) -> Message {
+    Message::preattestation_at(5, round, payload)
 }
 
-/// Each step has a client, its request, and whether that is signed.
-fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
+#[derive(Clone, Copy)]
+enum Outcome {
+    Signed,
+    Refused,
+}
+
+/// Checks a history in which each step is a client, its request and the outcome.
+fn run(steps: &[(u64, &Message, Outcome)]) -> CheckResult {
     let mut history = HistoryBuilder::new();
     history.push(Event::Bakers {
         key: history.baker.address.clone(),
     });
-    for &(client, message, is_signed) in steps {
+
+    for &(client, message, outcome) in steps {
         history.client = client;
         let request = history.request(message);
-        match is_signed {
-            true => history.serve(request, message),
-            false => drop(history.answered(request, 409, None)),
+        match outcome {
+            Signed => history.serve(request, message),
+            Refused => {
+                history.answered(request, 409, None);
+            }
         }
     }
     history.heal_and_check()
@@ -31,28 +40,32 @@ fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
 
 #[test]
 fn a_later_round_needs_the_consent_of_a_locked_baker() {
-    let (attestation, later, other) = (
-        &Message::attestation(5, 1),
-        &preattestation(1, 2),
-        &preattestation(1, 3),
-    );
+    let attestation = &Message::attestation(5, 1);
+    let later = &preattestation(1, 2);
+    let other = &preattestation(1, 3);
+
     assert_no_violation(&run(&[
-        (1, attestation, true),
-        (2, attestation, true),
-        (1, later, false),
-        (2, later, true),
+        (1, attestation, Signed),
+        (2, attestation, Signed),
+        (1, later, Refused),
+        (2, later, Signed),
     ]));
-    assert_no_violation(&run(&[(2, later, true), (1, attestation, false)]));
+    assert_no_violation(&run(&[(2, later, Signed), (1, attestation, Refused)]));
+
     for steps in [
-        &[(1, attestation, true), (2, later, true)][..],
-        &[(2, later, true), (1, attestation, true)],
+        &[(1, attestation, Signed), (2, later, Signed)][..],
+        &[(2, later, Signed), (1, attestation, Signed)],
         &[
-            (1, attestation, true),
-            (2, attestation, true),
-            (1, other, false),
-            (2, later, true),
+            (1, attestation, Signed),
+            (2, attestation, Signed),
+            (1, other, Refused),
+            (2, later, Signed),
         ],
-        &[(1, attestation, true), (2, later, true), (1, later, true)],
+        &[
+            (1, attestation, Signed),
+            (2, later, Signed),
+            (1, later, Signed),
+        ],
     ] {
         assert_violation(
             &run(steps),
@@ -67,24 +80,28 @@ fn only_another_baker_without_consent_justifies_a_refusal() {
     let attestation = &Message::attestation(5, 1);
     let later = &preattestation(1, 2);
     assert_no_violation(&run(&[
-        (1, attestation, true),
-        (2, later, false),
-        (2, later, false),
+        (1, attestation, Signed),
+        (2, later, Refused),
+        (2, later, Refused),
     ]));
 
     for steps in [
         // A baker never waits for itself.
-        &[(1, attestation, true), (1, later, false)][..],
-        &[(1, later, true), (1, attestation, false)],
+        &[(1, attestation, Signed), (1, later, Refused)][..],
+        &[(1, later, Signed), (1, attestation, Refused)],
         // Both bakers have consented.
         &[
-            (1, attestation, true),
-            (2, attestation, true),
-            (1, later, false),
-            (2, later, false),
+            (1, attestation, Signed),
+            (2, attestation, Signed),
+            (1, later, Refused),
+            (2, later, Refused),
         ],
         // The preattestation is already signed.
-        &[(1, attestation, true), (1, later, true), (2, later, false)],
+        &[
+            (1, attestation, Signed),
+            (1, later, Signed),
+            (2, later, Refused),
+        ],
     ] {
         assert_violation(
             &run(steps),
@@ -95,11 +112,11 @@ fn only_another_baker_without_consent_justifies_a_refusal() {
 }
 
 #[test]
-fn the_first_proposal_of_a_level_waits_for_nobody() {
+fn a_preattestation_needs_no_consent_if_no_baker_can_be_locked() {
     for (level, round) in [(5, 0), (4, 1)] {
         let result = run(&[
-            (1, &Message::attestation(level, 1), true),
-            (2, &preattestation(round, 1), false),
+            (1, &Message::attestation(level, 1), Signed),
+            (2, &preattestation(round, 1), Refused),
         ]);
         assert_violation(
             &result,

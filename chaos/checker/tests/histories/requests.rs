@@ -1,4 +1,4 @@
-//! I5, I13 and I14: requests, releases and refusals.
+//! Tests for how the cluster responds to requests: I5, I13 and I14.
 
 use checker::Invariant;
 use checker::history::{Action, Event, HighWatermark};
@@ -7,18 +7,21 @@ use crate::baker::{Baker, MAINNET, Message};
 use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation, assert_violation_at};
 
 #[test]
-fn a_new_level_must_be_signed_within_the_bound() {
+fn a_new_level_must_be_signed_before_the_deadline() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     let healed = history.healed();
+
     let message = Message::attestation(6, 1);
     let request = history.request(&message);
-    let asked = history.lines.len();
+    let request_line = history.lines.len();
+
     history.wait_us(1_000_000);
     let late = history.lines.len() + 1;
     history.serve(request, &message);
     history.report_states();
-    let lines = [healed, asked, late];
+
+    let lines = [healed, request_line, late];
     assert_violation_at(
         &history.check(),
         Invariant::I5,
@@ -33,17 +36,20 @@ fn a_level_requested_before_healing_is_not_new() {
     let message = Message::attestation(5, 1);
     let before = history.request(&message);
     history.answered(before, 502, None);
+
     history.healed();
     history.sign(&message);
+
     let fresh = history.request(&Message::attestation(6, 1));
     history.wait_us(1_000_000);
     history.answered(fresh, 502, None);
     history.report_states();
+
     assert_violation(&history.check(), Invariant::I5, "no new level");
 }
 
 #[test]
-fn a_fault_within_the_bound_starts_a_new_bound() {
+fn another_fault_cancels_the_deadline() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     history.healed();
@@ -55,6 +61,7 @@ fn a_fault_within_the_bound_starts_a_new_bound() {
     });
     history.wait_us(5_000_000);
     history.push(Event::FaultEnded { fault: 1 });
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -65,6 +72,7 @@ fn only_requested_messages_are_signed() {
     history.grant(&message);
     let signature = history.baker.sign(&message);
     let made = history.produced(1, &message, &signature);
+
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I13,
@@ -76,12 +84,12 @@ fn only_requested_messages_are_signed() {
 #[test]
 fn only_requested_operations_are_signed() {
     let mut history = HistoryBuilder::new();
-    let mut operation = Message::attestation(5, 1);
-    operation.bytes = vec![0x03, 1, 2, 3];
+    let operation = Message::operation();
     let signature = history.baker.sign(&operation);
     let made = history.produced(1, &operation, &signature);
     let permit = history.record();
     history.released(1, Some(permit), &operation, &signature);
+
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I13,
@@ -100,6 +108,7 @@ fn a_message_must_be_requested_before_it_is_signed() {
     let request = history.request(&message);
     history.released(1, Some(entry), &message, &signature);
     history.answered(request, 200, Some(&signature));
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I13,
@@ -114,10 +123,8 @@ fn an_invalid_message_is_not_signed_r35() {
     message.bytes.push(0);
     let request = history.request(&message);
     let permit = history.record();
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(permit), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    history.complete(request, &message, permit);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I13,
@@ -133,6 +140,7 @@ fn an_invalid_message_may_be_requested_and_refused() {
         let request = history.request_raw(key.clone(), bytes.to_owned());
         history.answered(request, 400, None);
     }
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -146,6 +154,7 @@ fn a_follower_releases_nothing_r20() {
     history.produced(2, &message, &signature);
     let released = history.released(2, Some(entry), &message, &signature);
     history.answered(request, 200, Some(&signature));
+
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I13,
@@ -162,10 +171,8 @@ fn a_former_leader_may_finish_its_own_grants() {
     let entry = history.grant(&message);
     history.elect(2);
     history.sign(&Message::attestation(6, 1));
-    let signature = history.baker.sign(&message);
-    history.produced(1, &message, &signature);
-    history.released(1, Some(entry), &message, &signature);
-    history.answered(request, 200, Some(&signature));
+    history.complete(request, &message, entry);
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -174,14 +181,15 @@ fn a_refusal_without_a_reason_is_a_violation_p4() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
     let request = history.request(&Message::attestation(6, 1));
-    let asked = history.lines.len();
+    let request_line = history.lines.len();
     let refused = history.answered(request, 409, None);
+
     let text = "without an equal or higher request";
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I14,
         text,
-        &[asked, refused],
+        &[request_line, refused],
     );
 }
 
@@ -192,14 +200,17 @@ fn an_equal_or_higher_request_explains_a_refusal() {
         history.request(&other);
         let request = history.request(&Message::attestation(5, 1));
         history.answered(request, 409, None);
+
         assert_no_violation(&history.heal_and_check());
     }
-    // The same message, or another kind, is no reason.
+
+    // A request for the same message or for another message type doesn't justify a refusal.
     for other in [Message::attestation(5, 1), Message::preattestation(6, 1)] {
         let mut history = HistoryBuilder::new();
         history.request(&other);
         let request = history.request(&Message::attestation(5, 1));
         history.answered(request, 409, None);
+
         assert_violation(
             &history.heal_and_check(),
             Invariant::I14,
@@ -219,6 +230,7 @@ fn a_command_or_the_policy_explains_a_refusal() {
     });
     let request = history.request(&Message::attestation(5, 1));
     history.answered(request, 409, None);
+
     assert_no_violation(&history.heal_and_check());
 
     let refused = |first_level, closed: fn(&Baker) -> Vec<HighWatermark>, level| {
@@ -230,21 +242,23 @@ fn a_command_or_the_policy_explains_a_refusal() {
         history.answered(request, 409, None);
         history.heal_and_check().broken()
     };
-    let none = |_: &Baker| Vec::new();
+    let nothing_closed = |_: &Baker| Vec::new();
     let closed = |baker: &Baker| vec![Message::preattestation(9, 1).closed(baker)];
-    assert!(refused(10, none, 9).is_empty());
-    assert_eq!(refused(10, none, 10), [Invariant::I14]);
+
+    assert!(refused(10, nothing_closed, 9).is_empty());
+    assert_eq!(refused(10, nothing_closed, 10), [Invariant::I14]);
     assert!(refused(0, closed, 9).is_empty());
     assert_eq!(refused(0, closed, 10), [Invariant::I14]);
-    assert!(refused(10, none, 1_011).is_empty());
-    assert_eq!(refused(10, none, 1_010), [Invariant::I14]);
+    assert!(refused(10, nothing_closed, 1_011).is_empty());
+    assert_eq!(refused(10, nothing_closed, 1_010), [Invariant::I14]);
+
     // With first level 0, the first request decides where the key starts.
-    assert!(refused(0, none, 1_021).is_empty());
-    assert_eq!(refused(0, none, 1_020), [Invariant::I14]);
+    assert!(refused(0, nothing_closed, 1_021).is_empty());
+    assert_eq!(refused(0, nothing_closed, 1_020), [Invariant::I14]);
 }
 
 #[test]
-fn the_limit_for_jumps_starts_at_the_first_level_signed() {
+fn level_jumps_are_measured_from_the_first_signed_level() {
     let refused = |level| {
         let mut history = HistoryBuilder::new();
         history.sign(&Message::attestation(20, 1));
@@ -253,13 +267,14 @@ fn the_limit_for_jumps_starts_at_the_first_level_signed() {
         history.answered(request, 409, None);
         history.heal_and_check().broken()
     };
+
     assert!(refused(1_021).is_empty());
     assert_eq!(refused(1_020), [Invariant::I14]);
 }
 
 /// The signature was lost with its node, but the watermark remains.
 #[test]
-fn the_limit_for_jumps_may_start_at_an_unreleased_watermark() {
+fn level_jumps_may_be_measured_from_an_unreleased_watermark() {
     let refused = |level| {
         let mut history = HistoryBuilder::new();
         history.sign(&Message::attestation(20, 1));
@@ -270,6 +285,7 @@ fn the_limit_for_jumps_may_start_at_an_unreleased_watermark() {
         history.answered(request, 409, None);
         history.heal_and_check().broken()
     };
+
     assert!(refused(1_021).is_empty());
     assert_eq!(refused(1_020), [Invariant::I14]);
 }
@@ -279,6 +295,7 @@ fn an_enrolled_key_is_never_unknown_p5() {
     let mut history = HistoryBuilder::new();
     let request = history.request(&Message::attestation(5, 1));
     history.answered(request, 404, None);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I14,
@@ -292,5 +309,6 @@ fn a_key_without_enrollment_is_unknown() {
     let key = Baker::tz1(2).address;
     let request = history.request_raw(key, Message::attestation(5, 1).to_hex());
     history.answered(request, 404, None);
+
     assert_no_violation(&history.heal_and_check());
 }

@@ -1,4 +1,4 @@
-//! I1, I7, I8 and I9: signatures.
+//! Tests for the signatures themselves: I1, I7, I8, I9 and I21.
 
 use checker::Invariant;
 use checker::history::Event;
@@ -9,15 +9,18 @@ use crate::builder::{HistoryBuilder, assert_no_violation, assert_violation, asse
 #[test]
 fn an_unreleased_second_message_is_a_violation_r1() {
     let mut history = HistoryBuilder::new();
-    let (one, other) = (Message::attestation(5, 1), Message::attestation(5, 2));
+    let message = Message::attestation(5, 1);
+    let other = Message::attestation(5, 2);
     history.request(&other);
-    history.sign(&one);
+    history.sign(&message);
     let first = history
         .lines
         .iter()
         .position(|line| matches!(line.event, Event::Signed { .. }));
+
     let signature = history.baker.sign(&other);
     let second = history.produced(2, &other, &signature);
+
     let result = history.heal_and_check();
     let lines = [first.unwrap() + 1, second];
     assert_violation_at(&result, Invariant::I1, "two messages are signed", &lines);
@@ -26,13 +29,15 @@ fn an_unreleased_second_message_is_a_violation_r1() {
 #[test]
 fn a_different_committee_slot_makes_a_second_message_r1() {
     let mut history = HistoryBuilder::new();
-    let one = Message::attestation(5, 1);
-    let mut other = one.clone();
+    let message = Message::attestation(5, 1);
+    let mut other = message.clone();
     other.bytes[39] ^= 1;
+
     history.request(&other);
-    history.sign(&one);
+    history.sign(&message);
     let signature = history.baker.sign(&other);
     history.produced(1, &other, &signature);
+
     assert_violation(&history.heal_and_check(), Invariant::I1, "level 5 round 0");
 }
 
@@ -41,12 +46,14 @@ fn a_second_signature_of_a_message_is_a_violation_r14() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
     let message = Message::attestation(5, 1);
     history.sign(&message);
+
     let request = history.request(&message);
     let other_signature = history.baker.other_signature(&message);
     history.produced(1, &message, &other_signature);
     let record = history.record();
     let second = history.released(1, Some(record), &message, &other_signature);
     history.answered(request, 200, Some(&other_signature));
+
     let result = history.heal_and_check();
     assert_violation(&result, Invariant::I7, "two signatures of one message");
     assert_eq!(result.violations[0].lines.last(), Some(&second));
@@ -58,14 +65,14 @@ fn released_and_answered_signatures_must_be_equal_r14() {
     let message = Message::attestation(5, 1);
     let request = history.request(&message);
     history.grant(&message);
-    let (signature, other_signature) = (
-        history.baker.sign(&message),
-        history.baker.other_signature(&message),
-    );
+    let signature = history.baker.sign(&message);
+    let other_signature = history.baker.other_signature(&message);
+
     history.produced(1, &message, &signature);
     let record = history.record();
     history.released(1, Some(record), &message, &signature);
     history.answered(request, 200, Some(&other_signature));
+
     assert_violation(&history.heal_and_check(), Invariant::I7, "two signatures");
 }
 
@@ -76,6 +83,7 @@ fn a_request_below_a_release_is_not_signed_r20() {
     history.sign(&old);
     history.sign(&Message::attestation(6, 1));
     history.replay(&old);
+
     assert_violation(
         &history.heal_and_check(),
         Invariant::I8,
@@ -90,10 +98,8 @@ fn an_earlier_request_may_be_signed_after_a_higher_one() {
     let request = history.request(&old);
     let entry = history.grant(&old);
     history.sign(&Message::attestation(6, 1));
-    let signature = history.baker.sign(&old);
-    history.produced(1, &old, &signature);
-    history.released(1, Some(entry), &old, &signature);
-    history.answered(request, 200, Some(&signature));
+    history.complete(request, &old, entry);
+
     assert_no_violation(&history.heal_and_check());
 }
 
@@ -103,10 +109,12 @@ fn an_invalid_signature_is_reported_once_r29() {
     let message = Message::attestation(5, 1);
     let request = history.request(&message);
     let entry = history.grant(&message);
+
     let signature = history.baker.sign(&Message::attestation(6, 1));
     history.produced(1, &message, &signature);
     let released = history.released(1, Some(entry), &message, &signature);
     history.answered(request, 200, Some(&signature));
+
     let text = "is not valid";
     assert_violation_at(&history.heal_and_check(), Invariant::I9, text, &[released]);
 }
@@ -120,18 +128,19 @@ fn an_unreleased_invalid_signature_is_accepted() {
     let signature = history.baker.sign(&Message::attestation(6, 1));
     history.produced(1, &message, &signature);
     history.answered(request, 500, None);
+
     assert_no_violation(&history.heal_and_check());
 }
 
 #[test]
 fn an_operation_may_have_two_valid_signatures() {
     let mut history = HistoryBuilder::for_baker(Baker::tz3(1));
-    let mut operation = Message::attestation(5, 1);
-    operation.bytes = vec![0x03, 1, 2, 3];
+    let operation = Message::operation();
     let signatures = [
         history.baker.sign(&operation),
         history.baker.other_signature(&operation),
     ];
+
     for signature in &signatures {
         let request = history.request(&operation);
         let permit = history.record();
@@ -139,6 +148,7 @@ fn an_operation_may_have_two_valid_signatures() {
         history.released(1, Some(permit), &operation, signature);
         history.answered(request, 200, Some(signature));
     }
+
     assert_no_violation(&history.heal_and_check());
 
     let mut history = HistoryBuilder::new();
@@ -148,20 +158,22 @@ fn an_operation_may_have_two_valid_signatures() {
     history.produced(1, &operation, &wrong);
     history.released(1, Some(permit), &operation, &wrong);
     history.answered(request, 200, Some(&wrong));
+
     assert_violation(&history.heal_and_check(), Invariant::I9, "is not valid");
 }
 
 #[test]
-fn each_kind_has_its_own_watermark() {
+fn each_message_type_has_its_own_watermark() {
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(9, 1));
     history.sign(&Message::preattestation(5, 2));
+
     let result = history.heal_and_check();
     assert_no_violation(&result);
 }
 
 #[test]
-fn a_finding_of_an_own_signature_is_a_violation_r24() {
+fn attributing_our_own_signature_to_another_signer_is_a_violation_r24() {
     for (level, is_own) in [(5, true), (6, false)] {
         let mut history = HistoryBuilder::new();
         history.sign(&Message::preattestation(5, 1));
@@ -172,13 +184,12 @@ fn a_finding_of_an_own_signature_is_a_violation_r24() {
             key,
             bytes,
         });
-        match is_own {
-            true => assert_violation(
-                &history.heal_and_check(),
-                Invariant::I21,
-                "the cluster released it",
-            ),
-            false => assert_no_violation(&history.heal_and_check()),
+
+        let result = history.heal_and_check();
+        if is_own {
+            assert_violation(&result, Invariant::I21, "the cluster released it");
+        } else {
+            assert_no_violation(&result);
         }
     }
 }

@@ -1,69 +1,129 @@
-//! The entries on a disk.
+//! Tracks which log entries are durable on one node's disk.
 
 use std::collections::BTreeMap;
 
-use super::{Advanced, advanced};
 use crate::history::{Entry, HighWatermark};
+use crate::message::LevelRound;
+use crate::parsed::{Message, WatermarkKey};
 
-/// The content of all entries that were durable on any disk.
-pub(super) type Known<'c> = BTreeMap<Entry, Option<&'c HighWatermark>>;
+/// Log entries, each with the watermark that it grants, if any.
+pub(super) type EntryContents<'h> = BTreeMap<Entry, Option<&'h HighWatermark>>;
 
 #[derive(Default)]
-pub(super) struct Disk<'c> {
-    pub(super) log: BTreeMap<u64, (u64, Option<&'c HighWatermark>)>,
-    /// The entries that it had when a fault replaced it.
-    taken: Known<'c>,
-    /// The last entry of its newest snapshot.
-    pub(super) snapshot: Option<Entry>,
+pub(super) struct Disk<'h> {
+    /// The current log, by index.
+    log: BTreeMap<u64, StoredEntry<'h>>,
+    /// The entries that were in the log when a fault replaced the disk.
+    replaced: EntryContents<'h>,
+    /// The last entry in the newest snapshot.
+    snapshot: Option<Entry>,
 }
 
-/// What an entry must do to allow a release.
-#[derive(Clone, Copy)]
-pub(super) enum Needed<'c> {
-    /// Grant this message.
-    Advance(Advanced<'c>),
-    /// Record a signature, or permit another message.
-    Other,
-    /// Either of them, because the signature mode of the key changed.
-    Either(Advanced<'c>),
+struct StoredEntry<'h> {
+    entry: Entry,
+    watermark: Option<&'h HighWatermark>,
 }
 
-impl Needed<'_> {
-    fn is_done_by(self, watermark: Option<&HighWatermark>) -> bool {
-        match self {
-            Self::Advance(needed) => watermark.map(advanced) == Some(needed),
-            Self::Other => watermark.is_none(),
-            Self::Either(needed) => watermark.is_none_or(|watermark| advanced(watermark) == needed),
+impl<'h> Disk<'h> {
+    pub(super) fn store(&mut self, entry: Entry, watermark: Option<&'h HighWatermark>) {
+        self.log
+            .insert(entry.index, StoredEntry { entry, watermark });
+    }
+
+    pub(super) fn store_snapshot(&mut self, last_entry: Entry) {
+        self.snapshot = self.snapshot.max(Some(last_entry));
+    }
+
+    pub(super) fn truncate(&mut self, from_index: u64) {
+        self.log.split_off(&from_index);
+    }
+
+    /// Starts an empty log. The old entries still count, because the node had stored them properly
+    /// when it acknowledged them.
+    pub(super) fn replace(&mut self) {
+        for stored in std::mem::take(&mut self.log).into_values() {
+            self.replaced.insert(stored.entry, stored.watermark);
         }
     }
-}
 
-impl Disk<'_> {
-    /// Returns whether the disk has the entry, and the entry does what is needed. A snapshot does
-    /// not contain the entries, so their content is known from other disks. An entry that no disk
-    /// had was never committed.
-    pub(super) fn has(&self, entry: Entry, needed: Needed<'_>, known: &Known<'_>) -> bool {
-        let is_covered = self
-            .snapshot
-            .is_some_and(|upto| entry.index <= upto.index && entry.term <= upto.term);
-        if is_covered {
+    /// Returns whether `entry` is durable here with the expected content. `known` contains every
+    /// entry that any disk has stored.
+    pub(super) fn contains(
+        &self,
+        entry: Entry,
+        expected: ExpectedContent<'_>,
+        known: &EntryContents<'_>,
+    ) -> bool {
+        // A snapshot doesn't list its entries, so their content has to come from some node's log.
+        // An entry that no disk ever stored can't have been committed.
+        if let Some(last) = self.snapshot
+            && entry.index <= last.index
+            && entry.term <= last.term
+        {
             return known
                 .get(&entry)
-                .is_some_and(|watermark| needed.is_done_by(*watermark));
+                .is_some_and(|watermark| expected.matches(*watermark));
         }
-        let here = self
-            .log
-            .get(&entry.index)
-            .filter(|(term, _)| *term == entry.term);
-        match (here, self.taken.get(&entry)) {
-            (Some((_, watermark)), _) | (None, Some(watermark)) => needed.is_done_by(*watermark),
-            (None, None) => false,
+
+        if let Some(stored) = self.log.get(&entry.index)
+            && stored.entry == entry
+        {
+            return expected.matches(stored.watermark);
+        }
+
+        self.replaced
+            .get(&entry)
+            .is_some_and(|watermark| expected.matches(*watermark))
+    }
+}
+
+/// What an entry must contain to authorize a release.
+#[derive(Clone, Copy)]
+pub(super) enum ExpectedContent<'h> {
+    Grant(Grant<'h>),
+    /// The entry records a signature or permits a generic operation. The history shows only that
+    /// such an entry has no watermark.
+    NoGrant,
+    /// Either of the above, because the key's signature mode varies.
+    Either(Grant<'h>),
+}
+
+impl ExpectedContent<'_> {
+    fn matches(self, watermark: Option<&HighWatermark>) -> bool {
+        let actual = watermark.map(Grant::from_watermark);
+        match self {
+            Self::Grant(grant) => actual == Some(grant),
+            Self::NoGrant => actual.is_none(),
+            Self::Either(grant) => actual.is_none() || actual == Some(grant),
+        }
+    }
+}
+
+/// Permission to sign one particular consensus message.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Grant<'h> {
+    watermark_key: WatermarkKey<'h>,
+    level_round: LevelRound,
+    digest: &'h str,
+}
+
+impl<'h> Grant<'h> {
+    pub(super) fn from_watermark(watermark: &'h HighWatermark) -> Self {
+        let (watermark_key, level_round) = WatermarkKey::split(watermark);
+        Self {
+            watermark_key,
+            level_round,
+            digest: &watermark.digest,
         }
     }
 
-    pub(super) fn take(&mut self) {
-        for (index, (term, watermark)) in std::mem::take(&mut self.log) {
-            self.taken.insert(Entry { term, index }, watermark);
-        }
+    /// Returns the grant that `message` needs, or `None` if it isn't a consensus message.
+    pub(super) fn for_message(message: &'h Message<'h>) -> Option<Self> {
+        let (watermark_key, level_round) = message.consensus()?;
+        Some(Self {
+            watermark_key,
+            level_round,
+            digest: &message.digest,
+        })
     }
 }

@@ -1,80 +1,66 @@
-//! I3: when a signature is released, a majority of disks has the entry that allows it (R5).
+//! I3: a signature is released only after the entry that authorizes it is durable on a quorum of
+//! disks (R5). Which entry that is depends on the signature:
 //!
-//! - Deterministic signatures: this is the entry that grants the message.
-//! - Recorded signatures: this is the entry that records the signature, which grants nothing.
-//! - Signatures that were recorded earlier: this is an entry that grants the message again, after
-//!   the record, in a term that the node led.
+//! - A deterministic signature needs the entry that grants its message.
+//! - A recorded signature needs the entry that records it, which must follow a grant.
+//! - A replay of a recorded signature needs a new grant that follows the record, in a term that the
+//!   releasing node led.
 //!
-//! A disk that a fault replaced still counts with its old entries. Other invariants check that it
-//! is not used again.
-
-use std::collections::{BTreeMap, BTreeSet};
-
-use super::Check;
-use crate::history::{Entry, Event, HighWatermark, SignatureMode};
-use crate::memberships::is_quorum;
-use crate::message::LevelRound;
-use crate::parsed::{Message, ParsedHistory, ParsedLine, WatermarkKey};
-use crate::result::Invariant;
-use crate::violations::Violations;
+//! A disk that a fault replaced still counts for the entries that it held. Other invariants catch
+//! the damage if the cluster goes on trusting that node.
 
 mod disk;
 mod replayed;
 
-use disk::{Disk, Known, Needed};
-use replayed::Replays;
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::disk::{Disk, EntryContents, ExpectedContent, Grant};
+use self::replayed::Replays;
+use super::Check;
+use crate::history::{Entry, Event, HighWatermark, SignatureMode};
+use crate::memberships::is_quorum;
+use crate::parsed::{Message, ParsedHistory, ParsedLine};
+use crate::result::Invariant;
+use crate::violations::Violations;
 
 #[derive(Default)]
-pub(super) struct Durability<'c> {
-    disks: BTreeMap<u64, Disk<'c>>,
-    known: Known<'c>,
+pub(super) struct Durability<'h> {
+    disks: BTreeMap<u64, Disk<'h>>,
+    /// Every entry that has been durable on any disk.
+    known_entries: EntryContents<'h>,
+    /// The entries that contain each grant. Retries can grant a message more than once.
+    grants: BTreeMap<Grant<'h>, BTreeSet<Entry>>,
     replays: Replays,
-    /// The entries that grant each message, on any disk.
-    advances: BTreeMap<Advanced<'c>, BTreeSet<Entry>>,
 }
 
-/// The high watermark of a message, with the digest of the message.
-type Advanced<'c> = (WatermarkKey<'c>, LevelRound, &'c str);
-
-impl<'c> Check<'c> for Durability<'c> {
+impl<'h> Check<'h> for Durability<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::Durable {
                 node,
                 entry,
                 watermark,
-            } => {
-                let watermark = watermark.as_ref();
-                self.known.entry(*entry).or_insert(watermark);
-                self.replays.durable(*entry, watermark);
-                if let Some(watermark) = watermark {
-                    let entries = self.advances.entry(advanced(watermark)).or_default();
-                    entries.insert(*entry);
-                }
-                let log = &mut self.disks.entry(*node).or_default().log;
-                log.insert(entry.index, (entry.term, watermark));
-            }
-            Event::BecameLeader { node, term } => self.replays.leads(*node, *term),
-            Event::Truncated { node, from } => {
-                let log = &mut self.disks.entry(*node).or_default().log;
-                log.split_off(from);
-            }
-            Event::SnapshotDurable { node, upto } => {
-                let snapshot = &mut self.disks.entry(*node).or_default().snapshot;
-                *snapshot = (*snapshot).max(Some(*upto));
-            }
-            Event::OtherDisk { node } => self.disks.entry(*node).or_default().take(),
+            } => self.on_durable(*node, *entry, watermark.as_ref()),
+            Event::BecameLeader { node, term } => self.replays.on_leader(*node, *term),
+            Event::Truncated { node, from } => self.disk_mut(*node).truncate(*from),
+            Event::SnapshotDurable { node, upto } => self.disk_mut(*node).store_snapshot(*upto),
+            Event::OtherDisk { node } => self.disk_mut(*node).replace(),
             Event::Released { node, entry, .. } => {
-                if let Some((_, message)) = history.message(parsed) {
-                    match entry {
-                        Some(entry) => self.released(parsed, *entry, message, history, found),
-                        None => self.replayed(parsed, *node, message, history, found),
-                    }
+                let Some((_, message)) = history.message(line) else {
+                    return;
+                };
+
+                let verdict = match entry {
+                    Some(entry) => self.check_release(*entry, message, history),
+                    None => self.check_replay(*node, message, history),
+                };
+                if let Err(text) = verdict {
+                    violations.report(Invariant::I3, line, &[], text);
                 }
             }
             _ => {}
@@ -82,134 +68,136 @@ impl<'c> Check<'c> for Durability<'c> {
     }
 }
 
-impl<'c> Durability<'c> {
-    fn released(
-        &self,
-        parsed: &ParsedLine<'_>,
-        entry: Entry,
-        message: &'c Message<'c>,
-        history: &ParsedHistory<'_>,
-        found: &mut Violations,
-    ) {
-        let advance = advance_to(message);
-        let needed = match (advance, history.signature_mode(message.key)) {
-            (None, _) | (Some(_), Some(SignatureMode::Recorded)) => Needed::Other,
-            (Some(advance), Some(SignatureMode::Deterministic)) => Needed::Advance(advance),
-            (Some(advance), None | Some(SignatureMode::Auto)) => Needed::Either(advance),
-        };
-        let follows = advance.is_none_or(|advance| self.follows(entry, &advance));
-        let most = follows.then(|| self.disks_with(entry, needed, history));
-        let what = format!("entry {} of term {}", entry.index, entry.term);
-        few(most, &what, parsed, message, history, found);
+impl<'h> Durability<'h> {
+    fn disk_mut(&mut self, node: u64) -> &mut Disk<'h> {
+        self.disks.entry(node).or_default()
     }
 
-    /// Checks a signature that was recorded by an earlier entry.
-    fn replayed(
+    fn on_durable(&mut self, node: u64, entry: Entry, watermark: Option<&'h HighWatermark>) {
+        self.disk_mut(node).store(entry, watermark);
+        self.known_entries.entry(entry).or_insert(watermark);
+
+        match watermark {
+            Some(watermark) => {
+                let grant = Grant::from_watermark(watermark);
+                self.grants.entry(grant).or_default().insert(entry);
+            }
+            None => self.replays.on_possible_record(entry),
+        }
+    }
+
+    /// Checks a release that names `entry` as its authorization.
+    fn check_release(
         &self,
-        parsed: &ParsedLine<'_>,
+        entry: Entry,
+        message: &'h Message<'h>,
+        history: &ParsedHistory<'_>,
+    ) -> Result<(), String> {
+        let grant = Grant::for_message(message);
+        let expected = match (grant, history.signature_mode(message.key)) {
+            (None, _) | (Some(_), Some(SignatureMode::Recorded)) => ExpectedContent::NoGrant,
+            (Some(grant), Some(SignatureMode::Deterministic)) => ExpectedContent::Grant(grant),
+            (Some(grant), None | Some(SignatureMode::Auto)) => ExpectedContent::Either(grant),
+        };
+
+        let copies = match grant {
+            Some(grant) if !self.is_granted_at_or_before(grant, entry) => Copies::none(history),
+            Some(_) | None => self.count_copies(entry, expected, history),
+        };
+        let entry_name = format!("entry {} of term {}", entry.index, entry.term);
+        copies.require_quorum(&entry_name, message)
+    }
+
+    /// Checks the release of a previously recorded signature.
+    fn check_replay(
+        &self,
         node: u64,
-        message: &'c Message<'c>,
+        message: &'h Message<'h>,
         history: &ParsedHistory<'_>,
-        found: &mut Violations,
-    ) {
-        let advance = advance_to(message);
-        let records = history.signature_mode(message.key) != Some(SignatureMode::Deterministic);
-        let Some(advance) = advance.filter(|_| records) else {
-            let text = format!(
-                "a signature{} is released as recorded before, but its key records none",
-                of(message)
-            );
-            found.add(Invariant::I3, parsed, &[], text);
-            return;
+    ) -> Result<(), String> {
+        let grant = match Grant::for_message(message) {
+            Some(grant) if history.may_record_signatures(message.key) => grant,
+            Some(_) | None => {
+                return Err(format!(
+                    "{} is released as recorded before, but its key records none",
+                    describe_signature(message)
+                ));
+            }
         };
-        let advances = self.advances.get(&advance);
-        let confirmed = advances
+
+        // A replay doesn't name its entry, so judge it by the best-replicated candidate.
+        let copies = self
+            .grants
+            .get(&grant)
             .into_iter()
-            .flat_map(|all| self.replays.confirmed(node, all));
-        let most = confirmed
-            .map(|entry| self.disks_with(entry, Needed::Advance(advance), history))
-            .max_by_key(|stored| (stored.is_enough(), stored.disks));
-        let what = format!("an entry of node {node}'s terms that found the record");
-        few(most, &what, parsed, message, history, found);
+            .flat_map(|entries| self.replays.candidates(node, entries))
+            .map(|entry| self.count_copies(entry, ExpectedContent::Grant(grant), history))
+            .max_by_key(|copies| (copies.has_quorum(), copies.count))
+            .unwrap_or_else(|| Copies::none(history));
+        let entry_name = format!("an entry of node {node}'s terms that found the record");
+        copies.require_quorum(&entry_name, message)
     }
 
-    /// Returns whether an entry grants the message, or follows one that does.
-    fn follows(&self, entry: Entry, advance: &Advanced<'c>) -> bool {
-        let mut advances = self.advances.get(advance).into_iter().flatten();
-        advances.any(|advance| advance.index <= entry.index)
+    fn is_granted_at_or_before(&self, grant: Grant<'h>, entry: Entry) -> bool {
+        self.grants
+            .get(&grant)
+            .is_some_and(|entries| entries.iter().any(|granting| granting.index <= entry.index))
     }
 
-    /// Returns how many of the voters have the entry on disk.
-    fn disks_with<'h>(
+    fn count_copies<'a>(
         &self,
         entry: Entry,
-        needed: Needed<'_>,
-        history: &ParsedHistory<'h>,
-    ) -> Stored<'h> {
+        expected: ExpectedContent<'_>,
+        history: &ParsedHistory<'a>,
+    ) -> Copies<'a> {
         let voters = history.memberships.voters_at(entry.index);
-        let disks = voters
+        let count = voters
             .iter()
             .filter_map(|voter| self.disks.get(voter))
-            .filter(|disk| disk.has(entry, needed, &self.known));
-        Stored {
-            disks: disks.count(),
-            voters,
-        }
+            .filter(|disk| disk.contains(entry, expected, &self.known_entries))
+            .count();
+        Copies { count, voters }
     }
 }
 
 /// How many of the voters have an entry on disk.
-#[derive(Clone, Copy)]
-struct Stored<'h> {
-    disks: usize,
+struct Copies<'h> {
+    count: usize,
     voters: &'h [u64],
 }
 
-impl Stored<'_> {
-    const fn is_enough(&self) -> bool {
-        is_quorum(self.disks, self.voters)
+impl<'h> Copies<'h> {
+    /// The count for an entry that should exist but doesn't.
+    fn none(history: &ParsedHistory<'h>) -> Self {
+        Self {
+            count: 0,
+            voters: history.memberships.final_voters(),
+        }
+    }
+
+    const fn has_quorum(&self) -> bool {
+        is_quorum(self.count, self.voters)
+    }
+
+    fn require_quorum(&self, entry_name: &str, message: &Message<'_>) -> Result<(), String> {
+        if self.has_quorum() {
+            return Ok(());
+        }
+
+        Err(format!(
+            "{} is released, but {entry_name}, which must allow it, is durable on {} of {} disks",
+            describe_signature(message),
+            self.count,
+            self.voters.len()
+        ))
     }
 }
 
-/// Adds a violation if the entry is on too few disks.
-fn few(
-    most: Option<Stored<'_>>,
-    what: &str,
-    parsed: &ParsedLine<'_>,
-    message: &Message<'_>,
-    history: &ParsedHistory<'_>,
-    found: &mut Violations,
-) {
-    let most = most.unwrap_or_else(|| Stored {
-        disks: 0,
-        voters: history.memberships.final_voters(),
-    });
-    if !most.is_enough() {
-        let text = format!(
-            "a signature{} is released, but {what}, which must allow it, is durable on {} of {} \
-             disks",
-            of(message),
-            most.disks,
-            most.voters.len()
-        );
-        found.add(Invariant::I3, parsed, &[], text);
+fn describe_signature(message: &Message<'_>) -> String {
+    match message.consensus() {
+        Some((watermark_key, level_round)) => {
+            format!("a signature of {watermark_key} at {level_round}")
+        }
+        None => "a signature".to_owned(),
     }
-}
-
-/// Returns the description of a consensus message.
-fn of(message: &Message<'_>) -> String {
-    let consensus = message.consensus();
-    consensus.map_or_else(String::new, |(watermark_key, level_round)| {
-        format!(" of {watermark_key} at {level_round}")
-    })
-}
-
-fn advance_to<'m>(message: &'m Message<'m>) -> Option<Advanced<'m>> {
-    let (watermark_key, level_round) = message.consensus()?;
-    Some((watermark_key, level_round, &message.digest))
-}
-
-fn advanced(watermark: &HighWatermark) -> Advanced<'_> {
-    let (watermark_key, level_round) = WatermarkKey::split(watermark);
-    (watermark_key, level_round, &watermark.digest)
 }

@@ -1,48 +1,52 @@
-//! Signatures that an earlier entry recorded. The node found the record when it committed another
-//! entry for the same message.
+//! Finds the entries that could have authorized the replay of a recorded signature.
+//!
+//! When a baker retries a message, the leader commits another grant for it, and applying that entry
+//! returns the recorded signature. The log must therefore contain a grant, a record and a second
+//! grant, in that order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use crate::history::{Entry, HighWatermark};
+use crate::history::Entry;
 
-/// The terms and entries that allow recorded signatures.
 #[derive(Default)]
 pub(super) struct Replays {
     /// The terms that each node led.
-    terms: BTreeMap<u64, BTreeSet<u64>>,
-    /// The indexes of entries that grant nothing. One of them may have recorded a signature.
-    records: BTreeSet<u64>,
+    led_terms: BTreeMap<u64, BTreeSet<u64>>,
+    /// The indexes of the entries without a watermark. The history doesn't show which of them
+    /// record a signature.
+    possible_records: BTreeSet<u64>,
 }
 
 impl Replays {
-    pub(super) fn leads(&mut self, node: u64, term: u64) {
-        self.terms.entry(node).or_default().insert(term);
+    pub(super) fn on_leader(&mut self, node: u64, term: u64) {
+        self.led_terms.entry(node).or_default().insert(term);
     }
 
-    pub(super) fn durable(&mut self, entry: Entry, watermark: Option<&HighWatermark>) {
-        if watermark.is_none() {
-            self.records.insert(entry.index);
-        }
+    pub(super) fn on_possible_record(&mut self, entry: Entry) {
+        self.possible_records.insert(entry.index);
     }
 
-    /// Returns the entries through which `node` learned that the signature was recorded: it led
-    /// their term, and a record is between the first entry for the message and this one.
-    pub(super) fn confirmed<'e>(
-        &'e self,
-        node: u64,
-        advances: &'e BTreeSet<Entry>,
-    ) -> impl Iterator<Item = Entry> + 'e {
-        let first = advances.iter().map(|entry| entry.index).min();
-        advances.iter().copied().filter(move |entry| {
-            let led = self.terms.get(&node);
-            led.is_some_and(|terms| terms.contains(&entry.term))
-                && first.is_some_and(|first| self.is_record_between(first, entry.index))
-        })
+    /// Given all grants for a message, returns those that `node` proposed after a possible record.
+    pub(super) fn candidates(&self, node: u64, grants: &BTreeSet<Entry>) -> Vec<Entry> {
+        let Some(terms) = self.led_terms.get(&node) else {
+            return Vec::new();
+        };
+        let Some(first_grant) = grants.iter().map(|entry| entry.index).min() else {
+            return Vec::new();
+        };
+
+        grants
+            .iter()
+            .copied()
+            .filter(|entry| terms.contains(&entry.term))
+            .filter(|entry| self.has_record_between(first_grant, entry.index))
+            .collect()
     }
 
-    fn is_record_between(&self, first: u64, last: u64) -> bool {
-        let inside = (Bound::Excluded(first), Bound::Excluded(last));
-        first < last && self.records.range(inside).next().is_some()
+    fn has_record_between(&self, first: u64, last: u64) -> bool {
+        // `range` panics if two excluded bounds are equal or reversed.
+        let between = (Bound::Excluded(first), Bound::Excluded(last));
+        first < last && self.possible_records.range(between).next().is_some()
     }
 }

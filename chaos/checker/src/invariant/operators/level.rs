@@ -1,25 +1,28 @@
-//! The levels up to which nothing may be signed.
+//! Records how far operators have raised a key's watermarks over time.
 
-/// The highest level so far, by line.
+/// The running maximum of the raised levels, which keeps the list sorted by both line and level.
 #[derive(Default)]
-pub(super) struct Levels(Vec<(usize, i64)>);
+pub(super) struct RaisedLevels(Vec<Raise>);
 
-impl Levels {
-    /// Adds a level that applies from `line` on.
+/// From `line` onward, nothing at or below `level` can be signed.
+#[derive(Clone, Copy)]
+pub(super) struct Raise {
+    pub(super) line: usize,
+    pub(super) level: i64,
+}
+
+impl RaisedLevels {
     pub(super) fn add(&mut self, line: usize, level: i64) {
-        let highest = self
-            .0
-            .last()
-            .map_or(level, |(_, highest)| level.max(*highest));
-        self.0.push((line, highest));
+        let level = match self.0.last() {
+            Some(previous) => level.max(previous.level),
+            None => level,
+        };
+        self.0.push(Raise { line, level });
     }
 
-    /// Returns the level that forbids `level` before `line`, and since when.
-    pub(super) fn at_or_above(&self, level: i64, line: usize) -> Option<(usize, i64)> {
-        let barring = self.0.partition_point(|(_, highest)| *highest < level);
-        self.0
-            .get(barring)
-            .copied()
-            .filter(|(since, _)| *since < line)
+    /// Returns the first raise that forbids `level`, provided that it took effect before `line`.
+    pub(super) fn forbidding(&self, level: i64, line: usize) -> Option<Raise> {
+        let index = self.0.partition_point(|raise| raise.level < level);
+        self.0.get(index).copied().filter(|raise| raise.line < line)
     }
 }

@@ -1,240 +1,296 @@
-//! I10: commands take effect before the operator gets the reply (R25).
+//! I10: a command takes effect before the operator receives the reply (R25).
 //!
-//! - After `disable` is committed, no later request is signed until a command enables the key.
-//! - After `disable` is drained, nothing is released with the key.
-//! - After `raise`, the same holds permanently for all levels up to that one.
+//! - Once `disable` is *committed*, no new request is signed until a command enables the key.
+//! - Once `disable` is *drained*, nothing is released even for earlier requests.
+//! - `raise` gives the same two guarantees, permanently, for all levels up to the raised one.
 //!
-//! A signature that was released or recorded before `disable` may be released again (P3).
+//! The one exception is that a disabled key can repeat a consensus signature that was already
+//! released or recorded.
+
+mod level;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::level::RaisedLevels;
 use super::Check;
-use crate::history::{Action, Event, OperatorReply, SignatureMode};
+use crate::history::{Action, Event, Key, OperatorReply};
 use crate::parsed::{MessageId, ParsedHistory, ParsedLine, SignedMessage, Stage};
 use crate::result::Invariant;
 use crate::violations::Violations;
 
-mod level;
-
-use level::Levels;
-
 #[derive(Default)]
-pub(super) struct Operators<'c> {
-    commands: BTreeMap<u64, Command<'c>>,
-    keys: BTreeMap<&'c str, Service>,
-    raised: BTreeMap<(&'c str, &'c str), Raised>,
-    /// The line in which each message was first signed, and first released.
-    made: BTreeMap<MessageId, usize>,
-    released: BTreeMap<MessageId, usize>,
+pub(super) struct Operators<'h> {
+    commands: BTreeMap<u64, Command<'h>>,
+    keys: BTreeMap<&'h str, KeyStatus>,
+    /// The raises for each key and chain.
+    raises: BTreeMap<(&'h str, &'h str), Raises>,
+    first_signed_lines: BTreeMap<MessageId, usize>,
+    first_release_lines: BTreeMap<MessageId, usize>,
+    /// The messages that have been reported, so that each causes only one violation.
     reported: BTreeSet<MessageId>,
 }
 
 #[derive(Clone, Copy)]
-struct Command<'c> {
-    action: &'c Action,
-    line: usize,
+struct Command<'h> {
+    action: &'h Action,
+    sent_line: usize,
 }
 
-/// The state of a key, as an operator knows it.
 #[derive(Default)]
-struct Service {
-    /// When it was disabled.
-    disabled: Option<Stages>,
-    /// The commands that enable it: the lines of the command and of its reply.
-    enabling: BTreeMap<u64, (usize, Option<usize>)>,
+struct Raises {
+    committed: RaisedLevels,
+    drained: RaisedLevels,
 }
 
+/// When a signature was requested and released.
 #[derive(Clone, Copy)]
-struct Stages {
-    committed: usize,
-    drained: Option<usize>,
+struct Timing {
+    request_line: usize,
+    /// `None` for a delivery. A baker can read its response arbitrarily late, so only the node's
+    /// own release has to precede a drain.
+    release_line: Option<usize>,
 }
 
-#[derive(Default)]
-struct Raised {
-    committed: Levels,
-    drained: Levels,
+/// A reply to an operator that a later signature proved wrong.
+struct ContradictedReply {
+    line: usize,
+    text: String,
 }
 
-impl<'c> Check<'c> for Operators<'c> {
+impl<'h> Check<'h> for Operators<'h> {
     fn on_line(
         &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Violations,
+        line: &ParsedLine<'h>,
+        history: &'h ParsedHistory<'h>,
+        violations: &mut Violations,
     ) {
-        match parsed.event {
+        match line.event {
             Event::OperatorAsked { command, action } => {
-                let line = parsed.line;
-                self.commands.insert(*command, Command { action, line });
-                if let Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. }) =
-                    action
-                {
-                    let service = self.keys.entry(key).or_default();
-                    service.disabled = None;
-                    service.enabling.insert(*command, (line, None));
-                }
+                self.on_command(*command, action, line.number)
             }
             Event::OperatorReplied { command, reply } => {
-                self.replied(*command, *reply, parsed.line)
+                self.on_reply(*command, *reply, line.number)
             }
             _ => {}
         }
-        if let Some(signed) = history.signed_message(parsed) {
-            if signed.stage != Stage::Signed {
-                self.released(parsed, signed, history, found);
-                self.released.entry(signed.id).or_insert(parsed.line);
-            }
-            self.made.entry(signed.id).or_insert(parsed.line);
+
+        let Some(signed) = history.signed_message(line) else {
+            return;
+        };
+        if signed.stage != Stage::Signed {
+            self.check_release(signed, line, history, violations);
+            self.first_release_lines
+                .entry(signed.id)
+                .or_insert(line.number);
         }
+        self.first_signed_lines
+            .entry(signed.id)
+            .or_insert(line.number);
     }
 }
 
-impl<'c> Operators<'c> {
-    fn replied(&mut self, id: u64, reply: OperatorReply, line: usize) {
+impl<'h> Operators<'h> {
+    fn on_command(&mut self, id: u64, action: &'h Action, sent_line: usize) {
+        self.commands.insert(id, Command { action, sent_line });
+
+        // The key can start signing before the operator receives the reply.
+        if let Action::Enable { key } | Action::Enroll(Key { key, .. }) = action {
+            let status = self.keys.entry(key).or_default();
+            status.disabled = None;
+            status.enable_replies.insert(id, None);
+        }
+    }
+
+    fn on_reply(&mut self, id: u64, reply: OperatorReply, line: usize) {
         let Some(command) = self.commands.get(&id).copied() else {
             return;
         };
-        let drained = match reply {
-            OperatorReply::Committed => false,
-            OperatorReply::Drained => true,
-            OperatorReply::Refused | OperatorReply::Unknown => {
-                self.not_known(id, command, reply, line);
-                return;
-            }
-        };
+        let is_drained = reply == OperatorReply::Drained;
+        let is_committed = is_drained || reply == OperatorReply::Committed;
+
         match command.action {
-            Action::Disable { key } => {
-                let service = self.keys.entry(key).or_default();
-                service.disable(command.line, line, drained);
+            Action::Enable { key } | Action::Enroll(Key { key, .. }) => {
+                let status = self.keys.entry(key).or_default();
+                status.on_enable_reply(id, reply, line);
             }
-            Action::Raise { key, chain, level } => {
-                let raised = self.raised.entry((key, chain)).or_default();
-                raised.committed.add(line, *level);
-                if drained {
-                    raised.drained.add(line, *level);
+            Action::Disable { key } if is_committed => {
+                let status = self.keys.entry(key).or_default();
+                status.on_disabled(command.sent_line, line, is_drained);
+            }
+            Action::Raise { key, chain, level } if is_committed => {
+                let raises = self.raises.entry((key, chain)).or_default();
+                raises.committed.add(line, *level);
+                if is_drained {
+                    raises.drained.add(line, *level);
                 }
             }
-            Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. }) => {
-                let service = self.keys.entry(key).or_default();
-                service.answered(id, line);
-            }
+            Action::Disable { .. } | Action::Raise { .. } => {}
         }
     }
 
-    /// Handles a command that may not have been applied. A refused one enables nothing. An unknown
-    /// one has an old generation, so a later `disable` wins.
-    fn not_known(&mut self, id: u64, command: Command<'c>, reply: OperatorReply, line: usize) {
-        let (Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. })) =
-            command.action
-        else {
-            return;
-        };
-        let service = self.keys.entry(key).or_default();
-        if reply == OperatorReply::Refused {
-            service.enabling.remove(&id);
-        } else {
-            service.answered(id, line);
-        }
-    }
-
-    fn released(
+    fn check_release(
         &mut self,
-        parsed: &ParsedLine<'_>,
-        signed: SignedMessage<'c>,
+        signed: SignedMessage<'h>,
+        line: &ParsedLine<'_>,
         history: &ParsedHistory<'_>,
-        found: &mut Violations,
+        violations: &mut Violations,
     ) {
-        // The history does not show which request this answers, so assume the first one. A baker
-        // may read an answer late, so only the node's release must come before `drained`.
-        let (asked, left) = match signed.stage {
-            Stage::Answered => (parsed.asked, 0),
-            Stage::Signed | Stage::Released => (signed.message.first_request_line, parsed.line),
-        };
-        let Some(asked) = asked.filter(|_| !self.reported.contains(&signed.id)) else {
+        if self.reported.contains(&signed.id) {
+            return;
+        }
+        let Some(request_line) = signed.request_line else {
             return;
         };
-        let broken = self
-            .disabled(asked, left, signed, history)
-            .or_else(|| self.raised(asked, left, signed));
-        if let Some((since, text)) = broken {
+
+        let release_line = match signed.stage {
+            Stage::Answered => None,
+            Stage::Signed | Stage::Released => Some(line.number),
+        };
+        let timing = Timing {
+            request_line,
+            release_line,
+        };
+
+        let contradicted = self
+            .contradicted_disable(signed, timing, history)
+            .or_else(|| self.contradicted_raise(signed, timing));
+        if let Some(reply) = contradicted {
             self.reported.insert(signed.id);
-            found.add(Invariant::I10, parsed, &[since, asked], text);
+            violations.report(
+                Invariant::I10,
+                line,
+                &[reply.line, request_line],
+                reply.text,
+            );
         }
     }
 
-    fn disabled(
+    fn contradicted_disable(
         &self,
-        asked: usize,
-        left: usize,
         signed: SignedMessage<'_>,
+        timing: Timing,
         history: &ParsedHistory<'_>,
-    ) -> Option<(usize, String)> {
+    ) -> Option<ContradictedReply> {
         let key = signed.message.key;
-        let stages = self.keys.get(key)?.disabled?;
-        let (since, text) = match stages.drained {
-            Some(drained) if left > drained => (drained, "drained"),
-            Some(_) | None if asked > stages.committed => {
-                (stages.committed, "committed, and requested after that")
-            }
-            Some(_) | None => return None,
-        };
-        if self.is_out(signed, stages.committed, history) {
+        let disabled = self.keys.get(key)?.disabled?;
+        if self.is_repeat(signed, disabled.committed_line, history) {
             return None;
         }
-        Some((since, format!("released after {key} was disabled: {text}")))
+
+        if let Some(drained_line) = disabled.drained_line
+            && timing.release_line.is_some_and(|line| line > drained_line)
+        {
+            let text = format!("released after {key} was disabled: drained");
+            return Some(ContradictedReply {
+                line: drained_line,
+                text,
+            });
+        }
+
+        if timing.request_line > disabled.committed_line {
+            let text =
+                format!("released after {key} was disabled: committed, and requested after that");
+            return Some(ContradictedReply {
+                line: disabled.committed_line,
+                text,
+            });
+        }
+        None
     }
 
-    /// Returns whether the signature was released, or may have been recorded, before `line`.
-    fn is_out(&self, signed: SignedMessage<'_>, line: usize, history: &ParsedHistory<'_>) -> bool {
-        let before = |lines: &BTreeMap<MessageId, usize>| {
-            lines.get(&signed.id).is_some_and(|first| *first < line)
-        };
-        let may_be_recorded =
-            history.signature_mode(signed.message.key) != Some(SignatureMode::Deterministic);
-        signed.message.consensus().is_some()
-            && (before(&self.released) || (may_be_recorded && before(&self.made)))
-    }
-
-    fn raised(
+    /// Returns whether this is a consensus signature that was released, or may have been recorded,
+    /// before `line`.
+    fn is_repeat(
         &self,
-        asked: usize,
-        left: usize,
-        signed: SignedMessage<'c>,
-    ) -> Option<(usize, String)> {
+        signed: SignedMessage<'_>,
+        line: usize,
+        history: &ParsedHistory<'_>,
+    ) -> bool {
+        if signed.message.consensus().is_none() {
+            return false;
+        }
+
+        let was_released = self
+            .first_release_lines
+            .get(&signed.id)
+            .is_some_and(|first| *first < line);
+        let was_signed = self
+            .first_signed_lines
+            .get(&signed.id)
+            .is_some_and(|first| *first < line);
+        was_released || (was_signed && history.may_record_signatures(signed.message.key))
+    }
+
+    fn contradicted_raise(
+        &self,
+        signed: SignedMessage<'h>,
+        timing: Timing,
+    ) -> Option<ContradictedReply> {
         let (watermark_key, level_round) = signed.message.consensus()?;
-        let raised = self.raised.get(&(watermark_key.key, watermark_key.chain))?;
-        let (since, level) = raised
-            .committed
-            .at_or_above(level_round.level, asked)
-            .or_else(|| raised.drained.at_or_above(level_round.level, left))?;
+        let raises = self.raises.get(&(watermark_key.key, watermark_key.chain))?;
+
+        let level = level_round.level;
+        let raise = match raises.committed.forbidding(level, timing.request_line) {
+            Some(raise) => raise,
+            None => raises.drained.forbidding(level, timing.release_line?)?,
+        };
+
         let text = format!(
-            "{watermark_key} is released at {level_round} after it was raised to level {level}"
+            "{watermark_key} is released at {level_round} after it was raised to level {}",
+            raise.level
         );
-        Some((since, text))
+        Some(ContradictedReply {
+            line: raise.line,
+            text,
+        })
     }
 }
 
-impl Service {
-    fn answered(&mut self, command: u64, line: usize) {
-        if let Some((_, known)) = self.enabling.get_mut(&command) {
-            known.get_or_insert(line);
+/// What the operators can conclude about a key from their commands and the replies.
+#[derive(Default)]
+struct KeyStatus {
+    /// Set while the key is certainly disabled.
+    disabled: Option<Disabled>,
+    /// For each command that could enable the key, the line of its reply, or `None` while pending.
+    enable_replies: BTreeMap<u64, Option<usize>>,
+}
+
+#[derive(Clone, Copy)]
+struct Disabled {
+    committed_line: usize,
+    drained_line: Option<usize>,
+}
+
+impl KeyStatus {
+    fn on_enable_reply(&mut self, command: u64, reply: OperatorReply, line: usize) {
+        if reply == OperatorReply::Refused {
+            self.enable_replies.remove(&command);
+            return;
+        }
+
+        // Even an unknown outcome counts as final. The command names the key's generation, so it
+        // can't take effect after a later `disable`.
+        if let Some(reply_line) = self.enable_replies.get_mut(&command) {
+            reply_line.get_or_insert(line);
         }
     }
 
-    /// Handles a reply to `disable`. If a command to enable the key was open at the same time, the
-    /// order of the two is unknown.
-    fn disable(&mut self, ordered: usize, line: usize, drained: bool) {
-        let is_open = |known: &Option<usize>| known.is_none_or(|known| known > ordered);
-        if self.enabling.values().any(|(_, known)| is_open(known)) {
+    fn on_disabled(&mut self, sent_line: usize, reply_line: usize, is_drained: bool) {
+        // Overlapping commands can be committed in either order, so the key may be enabled.
+        let overlaps_enable = self
+            .enable_replies
+            .values()
+            .any(|enable_reply| enable_reply.is_none_or(|line| line > sent_line));
+        if overlaps_enable {
             return;
         }
-        let stages = self.disabled.get_or_insert(Stages {
-            committed: line,
-            drained: None,
+
+        let disabled = self.disabled.get_or_insert(Disabled {
+            committed_line: reply_line,
+            drained_line: None,
         });
-        if drained {
-            stages.drained.get_or_insert(line);
+        if is_drained {
+            disabled.drained_line.get_or_insert(reply_line);
         }
     }
 }

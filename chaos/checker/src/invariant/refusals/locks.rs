@@ -1,7 +1,7 @@
-//! Decides whether the rule for redundant bakers explains a refused vote.
+//! Decides whether the rules for redundant bakers explain a refused vote.
 //!
-//! Any request may have been granted, whatever its client was told, so requests are evidence that a baker may be locked.
-//! Consent is certain only once the baker has received its answer.
+//! Any request may have been granted, whatever its client was told, so a request is enough to show
+//! that a baker may be locked. Consent is certain only once the baker has received its response.
 
 use std::collections::BTreeMap;
 
@@ -11,42 +11,43 @@ use crate::parsed::{MessageId, WatermarkKey};
 
 /// A request for a consensus message.
 #[derive(Clone, Copy)]
-pub(super) struct Request<'c> {
+pub(super) struct Request<'h> {
     pub(super) client: u64,
     pub(super) message: MessageId,
-    pub(super) watermark_key: WatermarkKey<'c>,
+    pub(super) watermark_key: WatermarkKey<'h>,
     pub(super) level_round: LevelRound,
     pub(super) line: usize,
 }
 
 #[derive(Default)]
-pub(super) struct Locks<'c> {
+pub(super) struct Locks<'h> {
     /// The highest request of each client.
-    highest: BTreeMap<WatermarkKey<'c>, BTreeMap<u64, LevelRound>>,
+    highest: BTreeMap<WatermarkKey<'h>, BTreeMap<u64, LevelRound>>,
     /// The line at which a client was first told that a message must wait for another baker.
     consents: BTreeMap<(MessageId, u64), usize>,
     /// The line at which a message was first delivered with a signature.
     signed: BTreeMap<MessageId, usize>,
 }
 
-impl<'c> Locks<'c> {
-    pub(super) fn requested(&mut self, request: Request<'c>) {
+impl<'h> Locks<'h> {
+    pub(super) fn on_request(&mut self, request: Request<'h>) {
         let clients = self.highest.entry(request.watermark_key).or_default();
         let highest = clients.entry(request.client).or_insert(request.level_round);
         *highest = request.level_round.max(*highest);
     }
 
-    pub(super) fn consented(&mut self, request: Request<'c>, line: usize) {
+    pub(super) fn on_consent(&mut self, request: Request<'h>, line: usize) {
         self.consents
             .entry((request.message, request.client))
             .or_insert(line);
     }
 
-    pub(super) fn signed(&mut self, request: Request<'c>, line: usize) {
+    pub(super) fn on_signature(&mut self, request: Request<'h>, line: usize) {
         self.signed.entry(request.message).or_insert(line);
     }
 
-    pub(super) fn explain_refusal(&self, request: Request<'c>) -> bool {
+    /// Returns whether another baker's requests could have caused the refusal of `request`.
+    pub(super) fn explain_refusal(&self, request: Request<'h>) -> bool {
         let other_bakers = |kind| {
             let clients = self.highest.get(&WatermarkKey {
                 kind,
@@ -69,7 +70,9 @@ impl<'c> Locks<'c> {
                 {
                     return false;
                 }
-                // The cluster remembers only a baker's latest attestation, so a later one may hide a lock.
+
+                // The cluster remembers only a baker's latest attestation, so one at a later level
+                // may hide a lock at this level.
                 other_bakers(Kind::Attestation).any(|(client, highest)| {
                     highest.level >= request.level_round.level
                         && !precedes_request(self.consents.get(&(request.message, *client)))
