@@ -1,4 +1,4 @@
-//! The content of a sparse file, in pages. The live and the durable image share unchanged pages.
+//! Stores a sparse file as copy-on-write pages, which makes it cheap to clone a whole image.
 
 use std::{
     collections::BTreeMap,
@@ -9,14 +9,15 @@ use std::{
 
 use crate::convert::{to_u64, to_usize};
 
-/// The size of a page. Space is counted in pages.
+/// The unit in which space is allocated and counted.
 pub(crate) const PAGE_SIZE: u64 = 4096;
 
-/// The maximum size of a file.
+/// The largest supported file, which keeps arithmetic on offsets far from overflowing.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 44;
 
 type Page = [u8; 4096];
 
+/// Shared by all pages that are allocated but haven't been written.
 static ZEROS: LazyLock<Arc<Page>> = LazyLock::new(|| Arc::new([0; 4096]));
 
 /// The content of a file. Missing pages read as zero.
@@ -58,17 +59,19 @@ impl Content {
         self.size = self.size.max(end);
     }
 
-    /// Changes the length. Frees the pages behind the new end.
+    /// Sets the length and frees the pages beyond it.
     pub(crate) fn truncate(&mut self, size: u64) {
-        let kept = size.div_ceil(PAGE_SIZE);
-        self.pages.split_off(&kept);
+        let kept_pages = size.div_ceil(PAGE_SIZE);
+        self.pages.split_off(&kept_pages);
+
+        // Clear the rest of the last page, or its old bytes would reappear when the file grows.
         if size < self.size {
-            self.zero(size, kept * PAGE_SIZE);
+            self.zero(size, kept_pages * PAGE_SIZE);
         }
         self.size = size;
     }
 
-    /// Allocates pages (`fallocate`).
+    /// Allocates the pages in a range without changing the file's length.
     pub(crate) fn reserve(&mut self, offset: u64, length: u64) {
         for span in page_spans(offset, offset + length) {
             self.pages
@@ -80,12 +83,15 @@ impl Content {
     /// Clears a range and frees its whole pages (`FALLOC_FL_PUNCH_HOLE`).
     pub(crate) fn punch(&mut self, offset: u64, length: u64) {
         let end = offset + length;
+
+        // Pages at either end that the hole covers only in part stay allocated.
         self.zero(offset, end.min(offset.next_multiple_of(PAGE_SIZE)));
         self.zero(offset.max(end / PAGE_SIZE * PAGE_SIZE), end);
-        let whole = offset.div_ceil(PAGE_SIZE)..end / PAGE_SIZE;
-        if whole.start < whole.end {
-            let mut tail = self.pages.split_off(&whole.start);
-            self.pages.append(&mut tail.split_off(&whole.end));
+
+        let whole_pages = offset.div_ceil(PAGE_SIZE)..end / PAGE_SIZE;
+        if whole_pages.start < whole_pages.end {
+            let mut tail = self.pages.split_off(&whole_pages.start);
+            self.pages.append(&mut tail.split_off(&whole_pages.end));
         }
     }
 
@@ -94,12 +100,13 @@ impl Content {
         if length == 0 {
             return 0;
         }
+
         let pages = offset / PAGE_SIZE..(offset + length).div_ceil(PAGE_SIZE);
         let present = to_u64(self.pages.range(pages.clone()).count());
         pages.end - pages.start - present
     }
 
-    /// Clears a range in the existing pages.
+    /// Zeroes a range without allocating any pages.
     fn zero(&mut self, from: u64, to: u64) {
         for span in page_spans(from, to) {
             if self.pages.contains_key(&span.page) {
@@ -110,7 +117,7 @@ impl Content {
 
     #[expect(
         clippy::indexing_slicing,
-        reason = "a piece lies within its page by construction"
+        reason = "a span lies within its page by construction"
     )]
     fn page_mut(&mut self, number: u64, within: Range<usize>) -> &mut [u8] {
         let page = self
@@ -121,27 +128,31 @@ impl Content {
     }
 }
 
-/// The part of a range that is in one page.
+/// The part of a byte range that falls within one page.
 struct PageSpan {
     page: u64,
+    /// Relative to the start of the page.
     within: Range<usize>,
+    /// Relative to the start of the range.
     source: Range<usize>,
 }
 
+/// Splits the range from `offset` to `end` at page boundaries.
 fn page_spans(offset: u64, end: u64) -> impl Iterator<Item = PageSpan> {
-    let mut at = offset;
+    let mut position = offset;
     iter::from_fn(move || {
-        if at >= end {
+        if position >= end {
             return None;
         }
-        let page = at / PAGE_SIZE;
+
+        let page = position / PAGE_SIZE;
         let stop = end.min((page + 1) * PAGE_SIZE);
         let span = PageSpan {
             page,
-            within: to_usize(at % PAGE_SIZE)..to_usize(stop - page * PAGE_SIZE),
-            source: to_usize(at - offset)..to_usize(stop - offset),
+            within: to_usize(position % PAGE_SIZE)..to_usize(stop - page * PAGE_SIZE),
+            source: to_usize(position - offset)..to_usize(stop - offset),
         };
-        at = stop;
+        position = stop;
         Some(span)
     })
 }
@@ -150,9 +161,11 @@ fn page_spans(offset: u64, end: u64) -> impl Iterator<Item = PageSpan> {
 mod tests {
     use super::*;
 
-    /// Does the same with a flat array.
-    fn flat(steps: &[(&str, u64, u64)]) -> (Vec<u8>, Content) {
-        let (mut array, mut content) = (Vec::new(), Content::default());
+    /// Applies each step (an operation, offset and length) to a plain array and to a [`Content`].
+    fn apply_to_both(steps: &[(&str, u64, u64)]) -> (Vec<u8>, Content) {
+        let mut array = Vec::new();
+        let mut content = Content::default();
+
         for (number, (step, offset, length)) in steps.iter().copied().enumerate() {
             let end = to_usize(offset + length);
             match step {
@@ -180,7 +193,7 @@ mod tests {
 
     #[test]
     fn pages_behave_like_a_flat_array() {
-        let (array, content) = flat(&[
+        let (array, content) = apply_to_both(&[
             ("write", 4000, 9000),
             ("reserve", 20_000, 8192),
             ("punch", 4096, 4096),
@@ -191,6 +204,7 @@ mod tests {
             ("write", 12_288, 4096),
             ("punch", 12_000, 100),
         ]);
+
         assert_eq!(content.size(), 30_000);
         assert_eq!(content.read(0, 40_000), array);
         assert_eq!(content.read(8000, 3000), array[8000..11_000]);
@@ -199,11 +213,13 @@ mod tests {
 
     #[test]
     fn truncated_and_punched_pages_are_free() {
-        let (_, mut content) = flat(&[("write", 0, 10_000), ("reserve", 12_288, 8192)]);
+        let (_, mut content) = apply_to_both(&[("write", 0, 10_000), ("reserve", 12_288, 8192)]);
         assert_eq!(content.pages(), 5);
         assert_eq!(content.missing_pages(0, 30_000), 3);
+
         content.punch(0, 8192);
         assert_eq!(content.pages(), 3);
+
         content.truncate(1);
         assert_eq!(content.pages(), 0);
     }

@@ -1,31 +1,30 @@
-//! Controls a mounted file system.
+//! The interface through which a test injects faults into a mounted file system.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
     fault::{AfterEio, Cut, Slow, Trigger, When},
-    shared::Shared,
+    shared::{Shared, deadline_after},
     stats::Stats,
     survival::{Reboot, Survival},
 };
 
-/// Controls a mount, from any thread. Fsyncs and operations are counted from the call, beginning
-/// with 1.
+/// A handle for injecting faults, usable from any thread.
 ///
-/// An *fsync* is an fsync or fdatasync of a file, or an fsync of a directory. An *operation* is an
-/// fsync or a change: a write, a truncation, an allocation, or a change of a name, mode or owner.
-/// The kernel may split a write into several.
+/// Faults are scheduled by counting fsyncs or operations, where 1 means the next one. An *fsync* is
+/// an fsync or fdatasync of a file, or an fsync of a directory. An *operation* is an fsync or any
+/// modification. The kernel can split one write into several operations.
 #[derive(Clone, Debug)]
 pub struct Control {
     shared: Arc<Shared>,
 }
 
-/// An event did not happen in time.
+/// Waiting for a power cut or another condition timed out.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} did not happen within {limit:?}: {stats:?}")]
+#[error("{description} did not happen within {timeout:?}: {stats:?}")]
 pub struct TimeoutError {
-    what: String,
-    limit: Duration,
+    description: String,
+    timeout: Duration,
     stats: Box<Stats>,
 }
 
@@ -34,7 +33,7 @@ impl Control {
         Self { shared }
     }
 
-    /// Cuts the power. Afterwards, all requests fail with EIO, also fsyncs that had started.
+    /// Cuts the power. Until the reboot, all requests fail with EIO, including fsyncs in progress.
     pub fn cut(&self) -> Cut {
         let cut = self.shared.lock().disk.power_off(Trigger::Command);
         self.shared.notify();
@@ -48,46 +47,46 @@ impl Control {
         state.disk.faults.cut_at_fsync = Some((number, when));
     }
 
-    /// Cuts the power instead of the `n`-th operation from now.
+    /// Cuts the power just before the `n`-th operation from now.
     pub fn cut_at_op(&self, n: u64) {
         let mut state = self.shared.lock();
         let number = state.disk.stats().ops.saturating_add(n.max(1));
         state.disk.faults.cut_at_op = Some(number);
     }
 
-    /// Returns the current power cut.
+    /// Returns the details of the power cut if the power is off.
     pub fn is_cut(&self) -> Option<Cut> {
         self.shared.lock().disk.cut()
     }
 
     /// Waits for a power cut.
-    pub fn wait_cut(&self, limit: Duration) -> Result<Cut, TimeoutError> {
+    pub fn wait_cut(&self, timeout: Duration) -> Result<Cut, TimeoutError> {
         self.shared
-            .wait_until(limit, |disk| disk.cut())
-            .map_err(|stats| timeout_error("a power cut", limit, stats))
+            .wait_until(timeout, |disk| disk.cut())
+            .map_err(|stats| timeout_error("a power cut", timeout, stats))
     }
 
-    /// Waits until a condition holds, for example `|stats| stats.eios > 0`. The disk is locked
-    /// during the check, so `happened` must not access the mount.
+    /// Waits until a condition such as `|stats| stats.eios > 0` holds.
+    ///
+    /// The condition is reevaluated after every fsync, failed request or power cut. It runs with
+    /// the disk locked, so accessing the mount from it would deadlock.
     pub fn wait(
         &self,
-        what: &str,
-        limit: Duration,
-        happened: impl Fn(&Stats) -> bool,
+        description: &str,
+        timeout: Duration,
+        condition: impl Fn(&Stats) -> bool,
     ) -> Result<Stats, TimeoutError> {
         self.shared
-            .wait_until(limit, |disk| Some(disk.stats()).filter(&happened))
-            .map_err(|stats| timeout_error(what, limit, stats))
+            .wait_until(timeout, |disk| Some(disk.stats()).filter(&condition))
+            .map_err(|stats| timeout_error(description, timeout, stats))
     }
 
-    /// Restores the power, after a power cut if necessary. The processes that used the mount must
-    /// have ended: their open files return errors from now on.
+    /// Restores the power, cutting it first if it's still on. Files that were open keep returning
+    /// errors, so stop the program under test first.
     ///
-    /// Planned power cuts and EIO errors are removed, but the disk remains slow, lying or small.
+    /// Scheduled faults are canceled, but delays, space limits and lying stay in effect.
     pub fn reboot(&self, survival: Survival, seed: u64) -> Reboot {
-        let mut state = self.shared.lock();
-        let report = state.disk.reboot(survival, seed);
-        drop(state);
+        let report = self.shared.lock().disk.reboot(survival, seed);
         self.shared.notify();
         report
     }
@@ -102,7 +101,7 @@ impl Control {
         let mut state = self.shared.lock();
         let first = state.disk.stats().fsyncs.saturating_add(n.max(1));
         let last = first.saturating_add(count.saturating_sub(1));
-        state.disk.faults.eio_at_fsync = Some((first, last)).filter(|_| count > 0);
+        state.disk.faults.eio_at_fsync = if count > 0 { Some(first..=last) } else { None };
     }
 
     /// Sets what processes read after a failed fsync.
@@ -110,13 +109,13 @@ impl Control {
         self.shared.lock().disk.faults.after_eio = after;
     }
 
-    /// Limits the remaining space, in pages of 4096 bytes. Then writes fail with ENOSPC until a
-    /// file is deleted or [`Control::space`] is called.
+    /// Limits the free space to `bytes`, rounded down to whole pages. Once that is used up, writes
+    /// fail with ENOSPC until a file is deleted or [`Control::space`] is called.
     pub fn enospc_after(&self, bytes: u64) {
         self.shared.lock().disk.limit_space(Some(bytes));
     }
 
-    /// Removes the limit of the space.
+    /// Removes the limit that [`Control::enospc_after`] set.
     pub fn space(&self) {
         self.shared.lock().disk.limit_space(None);
     }
@@ -126,32 +125,34 @@ impl Control {
         self.shared.lock().disk.faults.slow = slow;
     }
 
-    /// Answers no request for this time. Even `kill -9` waits for that. A shorter time ends an earlier one.
-    pub fn hang(&self, time: Duration) {
-        self.shared.lock().hangs_until = crate::shared::deadline_after(time);
+    /// Blocks all new requests for `duration`. Even `kill -9` can't interrupt a blocked process.
+    ///
+    /// Each call replaces the previous one, so a zero duration ends a hang.
+    pub fn hang(&self, duration: Duration) {
+        self.shared.lock().hangs_until = deadline_after(duration);
         self.shared.notify();
     }
 
-    /// Sets whether fsyncs succeed but store nothing. The first fsync after that stores everything.
+    /// Sets whether fsyncs succeed without persisting anything. The changes stay pending, so a
+    /// later honest fsync still persists them.
     pub fn lie(&self, lying: bool) {
         self.shared.lock().disk.faults.lying = lying;
     }
 
-    /// Ends all faults except a power cut.
+    /// Clears all faults except a power cut or a hang.
     pub fn heal(&self) {
         self.shared.lock().disk.faults.heal();
     }
 
-    /// Returns the current counts.
     pub fn stats(&self) -> Stats {
         self.shared.lock().disk.stats()
     }
 }
 
-fn timeout_error(what: &str, limit: Duration, stats: Box<Stats>) -> TimeoutError {
+fn timeout_error(description: &str, timeout: Duration, stats: Box<Stats>) -> TimeoutError {
     TimeoutError {
-        what: what.to_owned(),
-        limit,
+        description: description.to_owned(),
+        timeout,
         stats,
     }
 }

@@ -1,6 +1,6 @@
-//! Converts between 64-bit numbers and `usize`.
+//! Converts between file offsets (`u64`) and in-memory indexes (`usize`) without `as` casts.
 
-/// Converts an offset or length. Larger numbers than any file needs become the maximum.
+/// Saturates, because a value that doesn't fit is beyond the end of any buffer anyway.
 pub(crate) fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }

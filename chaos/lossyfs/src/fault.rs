@@ -1,6 +1,9 @@
-//! The faults of the disk.
+//! The kinds of faults that can be injected, and the schedule that decides when they strike.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::RangeInclusive,
+    time::{Duration, Instant},
+};
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -10,9 +13,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum When {
-    /// Before the fsync: its data is lost.
+    /// Before the fsync has persisted anything.
     Before,
-    /// After the fsync: its data is stored.
+    /// After the data is durable, but before the program learns that.
     After,
 }
 
@@ -20,36 +23,33 @@ pub enum When {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "trigger")]
 pub enum Trigger {
-    /// A command.
+    /// An explicit request to cut the power, reboot or unmount.
     Command,
-    /// An fsync.
+    /// A cut that was scheduled at an fsync.
     Fsync {
-        /// Its number since the start of the mount, from 1.
+        /// Counts the fsyncs since mounting, starting at 1.
         number: u64,
-        /// Whether its data was stored.
         when: When,
     },
-    /// An operation, which was not done.
+    /// A cut that was scheduled at an operation, which wasn't performed.
     Op {
-        /// Its number since the start of the mount, from 1.
+        /// Counts the operations since mounting, starting at 1.
         number: u64,
     },
 }
 
-/// A power cut. From then on, all requests fail with EIO.
+/// When and why the power was cut.
 #[derive(Clone, Copy, Debug)]
 pub struct Cut {
-    /// Its reason.
     pub trigger: Trigger,
-    /// Its time.
     pub at: Instant,
-    /// The number of operations before it.
+    /// The number of operations so far, including any that triggered the cut.
     pub ops: u64,
-    /// The number of fsyncs before it, with the one that was cut.
+    /// The number of fsyncs so far, including any that triggered the cut.
     pub fsyncs: u64,
 }
 
-/// What processes read after a failed fsync, until the power is cut. The data is always lost.
+/// What reads return after a failed fsync. Either way, the data is gone after the next power cut.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AfterEio {
@@ -60,7 +60,7 @@ pub enum AfterEio {
     Evicted,
 }
 
-/// The delay of fsyncs.
+/// How long each fsync is delayed.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Slow {
@@ -71,29 +71,26 @@ pub enum Slow {
     Fixed(Duration),
     /// A random delay between two bounds.
     Between(Duration, Duration),
-    /// Mostly short, but sometimes long delays.
+    /// The `usual` delay, except that `per_mille` out of 1,000 fsyncs stall for the `rare` one.
     Stalls {
-        /// The usual delay.
         usual: Duration,
-        /// The long delay.
         rare: Duration,
-        /// How many of 1000 fsyncs have the long delay.
         per_mille: u16,
     },
 }
 
 impl Slow {
-    fn draw(self, random: &mut ChaCha8Rng) -> Duration {
+    fn draw(self, rng: &mut ChaCha8Rng) -> Duration {
         match self {
             Self::Not => Duration::ZERO,
             Self::Fixed(delay) => delay,
-            Self::Between(low, high) => random.random_range(low.min(high)..=high.max(low)),
+            Self::Between(low, high) => rng.random_range(low.min(high)..=high.max(low)),
             Self::Stalls {
                 usual,
                 rare,
                 per_mille,
             } => {
-                if random.random_range(0..1000) < per_mille {
+                if rng.random_range(0..1000) < per_mille {
                     rare
                 } else {
                     usual
@@ -103,7 +100,6 @@ impl Slow {
     }
 }
 
-/// What an fsync does.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum SyncOutcome {
     Sync,
@@ -111,18 +107,19 @@ pub(crate) enum SyncOutcome {
     Cut(When),
 }
 
-/// The current and planned faults. Numbers count from the start of the mount.
+/// The active and scheduled faults. Operations and fsyncs are numbered from the time of mounting.
 #[derive(Debug)]
 pub(crate) struct Faults {
     pub(crate) cut_at_op: Option<u64>,
     pub(crate) cut_at_fsync: Option<(u64, When)>,
-    pub(crate) eio_at_fsync: Option<(u64, u64)>,
+    pub(crate) eio_at_fsync: Option<RangeInclusive<u64>>,
     pub(crate) after_eio: AfterEio,
     pub(crate) slow: Slow,
+    /// Whether fsyncs succeed without persisting anything.
     pub(crate) lying: bool,
-    /// The limit of the space, in pages.
+    /// A temporary limit on the total number of allocated pages.
     pub(crate) pages_max: Option<u64>,
-    random: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 impl Faults {
@@ -135,24 +132,32 @@ impl Faults {
             slow: Slow::Not,
             lying: false,
             pages_max: None,
-            random: ChaCha8Rng::seed_from_u64(seed),
+            rng: ChaCha8Rng::seed_from_u64(seed),
         }
     }
 
-    /// Returns what the fsync with this number does.
+    /// Returns the outcome of an fsync. A power cut takes precedence over an I/O error.
     pub(crate) fn sync_outcome(&self, number: u64) -> SyncOutcome {
-        match (self.cut_at_fsync, self.eio_at_fsync) {
-            (Some((at, when)), _) if at == number => SyncOutcome::Cut(when),
-            (_, Some((first, last))) if (first..=last).contains(&number) => SyncOutcome::Fail,
-            _ => SyncOutcome::Sync,
+        if let Some((scheduled, when)) = self.cut_at_fsync
+            && scheduled == number
+        {
+            return SyncOutcome::Cut(when);
         }
+
+        if let Some(failing) = &self.eio_at_fsync
+            && failing.contains(&number)
+        {
+            return SyncOutcome::Fail;
+        }
+        SyncOutcome::Sync
     }
 
+    /// Draws the delay for the next fsync.
     pub(crate) fn delay(&mut self) -> Duration {
-        self.slow.draw(&mut self.random)
+        self.slow.draw(&mut self.rng)
     }
 
-    /// Removes planned faults. The disk remains slow, lying or small.
+    /// Cancels the scheduled faults. Delays, space limits and lying stay in effect.
     pub(crate) fn disarm(&mut self) {
         self.cut_at_op = None;
         self.cut_at_fsync = None;

@@ -1,6 +1,10 @@
-//! The state of a whole file system.
+//! One version of the whole file system: either what processes see, or what is durable.
+//!
+//! A power cut can keep a change while losing the ones that it built on. Applying a change
+//! therefore never fails. Missing inodes are created on demand, and removing a missing entry does
+//! nothing.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use crate::{
     content::Content,
@@ -8,13 +12,15 @@ use crate::{
     op::{DirEntryKey, Op},
 };
 
-/// All inodes, as they were created.
+/// The state in which each inode was created, for images that don't contain it yet.
 pub(crate) type InitialInodes = BTreeMap<Ino, InitialInode>;
 
-/// Inodes by number. Some have no name: they are still open, or their name is not durable yet.
+/// A set of inodes. An inode without links is either still open or waiting for its directory entry
+/// to become durable.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Image {
     inodes: BTreeMap<Ino, Inode>,
+    /// The total number of allocated pages, kept up to date because every write needs it.
     pages: u64,
 }
 
@@ -43,7 +49,6 @@ impl Image {
         self.inodes.len()
     }
 
-    /// Returns how many pages all files have.
     pub(crate) fn pages(&self) -> u64 {
         self.pages
     }
@@ -54,7 +59,6 @@ impl Image {
         }
     }
 
-    /// Applies a change. Creates the inode if this image does not have it yet.
     pub(crate) fn apply(&mut self, op: &Op, initial_inodes: &InitialInodes) {
         match op {
             Op::Write { ino, offset, bytes } => {
@@ -84,8 +88,8 @@ impl Image {
                     inode.access = *access;
                 }
             }
-            Op::Add { place, ino } => self.link(place, *ino, initial_inodes),
-            Op::Remove { place, ino } => self.unlink(place, *ino, initial_inodes),
+            Op::Add { entry, ino } => self.link(entry, *ino, initial_inodes),
+            Op::Remove { entry, ino } => self.unlink(entry, *ino, initial_inodes),
             Op::Move { from, to, ino, .. } => {
                 self.unlink(from, *ino, initial_inodes);
                 self.link(to, *ino, initial_inodes);
@@ -93,7 +97,6 @@ impl Image {
         }
     }
 
-    /// Copies the content of a file from another image.
     pub(crate) fn set_content(
         &mut self,
         ino: Ino,
@@ -103,28 +106,33 @@ impl Image {
         self.edit_content(ino, initial_inodes, |old| *old = content);
     }
 
-    /// Creates all inodes, so that surviving changes can refer to them.
+    /// Adds every inode that this image lacks, so that surviving changes can refer to it.
     pub(crate) fn create_missing_inodes(&mut self, initial_inodes: &InitialInodes) {
         for ino in initial_inodes.keys() {
             self.get_or_create(*ino, initial_inodes);
         }
     }
 
-    /// Frees inodes without names, like a file system check after a power cut.
+    /// Frees the inodes that can't be reached from the root and recounts links, like `fsck`.
     pub(crate) fn remove_unreachable(&mut self) {
-        // The root has no name, but belongs to the mount.
+        // No directory contains the root, so the mount counts as its link.
         let mut links: BTreeMap<Ino, u32> = BTreeMap::from([(Ino::ROOT, 1)]);
-        let mut seen = BTreeSet::from([Ino::ROOT]);
-        let mut open = vec![Ino::ROOT];
-        while let Some(directory) = open.pop() {
-            for ino in self.get(directory).iter().flat_map(|d| d.entries.values()) {
-                *links.entry(*ino).or_default() += 1;
-                if seen.insert(*ino) {
-                    open.push(*ino);
+        let mut to_visit = vec![Ino::ROOT];
+        while let Some(ino) = to_visit.pop() {
+            let Some(inode) = self.get(ino) else {
+                continue;
+            };
+
+            for child in inode.entries.values() {
+                let count = links.entry(*child).or_default();
+                *count += 1;
+                if *count == 1 {
+                    to_visit.push(*child);
                 }
             }
         }
-        self.inodes.retain(|ino, _| seen.contains(ino));
+
+        self.inodes.retain(|ino, _| links.contains_key(ino));
         self.pages = 0;
         for (ino, inode) in &mut self.inodes {
             inode.links = links.get(ino).copied().unwrap_or(0);
@@ -135,7 +143,7 @@ impl Image {
     fn get_or_create(&mut self, ino: Ino, initial_inodes: &InitialInodes) -> Option<&mut Inode> {
         match self.inodes.entry(ino) {
             Entry::Occupied(inode) => Some(inode.into_mut()),
-            Entry::Vacant(place) => Some(place.insert(Inode::new(initial_inodes.get(&ino)?))),
+            Entry::Vacant(entry) => Some(entry.insert(Inode::new(initial_inodes.get(&ino)?))),
         }
     }
 
@@ -143,25 +151,28 @@ impl Image {
         &mut self,
         ino: Ino,
         initial_inodes: &InitialInodes,
-        change: impl FnOnce(&mut Content),
+        edit: impl FnOnce(&mut Content),
     ) {
         let Some(inode) = self.get_or_create(ino, initial_inodes) else {
             return;
         };
+
         let before = inode.content.pages();
-        change(&mut inode.content);
+        edit(&mut inode.content);
         let after = inode.content.pages();
         self.pages = self.pages - before + after;
     }
 
-    fn link(&mut self, place: &DirEntryKey, ino: Ino, initial_inodes: &InitialInodes) {
+    fn link(&mut self, entry: &DirEntryKey, ino: Ino, initial_inodes: &InitialInodes) {
         if self.get_or_create(ino, initial_inodes).is_none() {
             return;
         }
-        let Some(directory) = self.get_or_create(place.directory, initial_inodes) else {
+        let Some(directory) = self.get_or_create(entry.directory, initial_inodes) else {
             return;
         };
-        if let Some(replaced) = directory.entries.insert(place.name.clone(), ino) {
+
+        let replaced = directory.entries.insert(entry.name.clone(), ino);
+        if let Some(replaced) = replaced {
             self.decrement_links(replaced);
         }
         if let Some(inode) = self.get_mut(ino) {
@@ -169,12 +180,14 @@ impl Image {
         }
     }
 
-    fn unlink(&mut self, place: &DirEntryKey, ino: Ino, initial_inodes: &InitialInodes) {
-        let Some(directory) = self.get_or_create(place.directory, initial_inodes) else {
+    fn unlink(&mut self, entry: &DirEntryKey, ino: Ino, initial_inodes: &InitialInodes) {
+        let Some(directory) = self.get_or_create(entry.directory, initial_inodes) else {
             return;
         };
-        if directory.entries.get(&place.name) == Some(&ino) {
-            directory.entries.remove(&place.name);
+
+        // If an earlier change was lost, the name may belong to a different inode.
+        if directory.entries.get(&entry.name) == Some(&ino) {
+            directory.entries.remove(&entry.name);
             self.decrement_links(ino);
         }
     }

@@ -1,19 +1,17 @@
-//! A file or directory, independent of its names.
+//! Inodes: files, directories and other objects, independent of the entries that link to them.
 
 use std::{collections::BTreeMap, ffi::OsString, sync::Arc, time::SystemTime};
 
-use crate::content::Content;
+use crate::{content::Content, convert::to_u64};
 
-/// The number of an inode. It is never reused.
+/// An inode number. Numbers are never reused, so a pending change can't affect the wrong file.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Ino(pub(crate) u64);
 
 impl Ino {
-    /// The root directory.
     pub(crate) const ROOT: Self = Self(1);
 }
 
-/// The type of an inode.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Kind {
     File,
@@ -32,7 +30,12 @@ pub(crate) struct Access {
     pub(crate) gid: u32,
 }
 
-/// An inode when it was created. This remains if only its name survives.
+/// Extracts the permission bits from a mode that may also contain the file type.
+pub(crate) fn permission_bits(mode: u32) -> u16 {
+    u16::try_from(mode & 0o7777).unwrap_or(0)
+}
+
+/// An inode as it was created, which is all that remains if only its directory entry survives.
 #[derive(Clone, Debug)]
 pub(crate) struct InitialInode {
     pub(crate) kind: Kind,
@@ -40,7 +43,7 @@ pub(crate) struct InitialInode {
     pub(crate) at: SystemTime,
 }
 
-/// The times of an inode. A power cut does not affect them.
+/// An inode's timestamps, which power cuts don't affect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
     pub(crate) accessed: SystemTime,
@@ -48,20 +51,21 @@ pub(crate) struct Times {
     pub(crate) changed: SystemTime,
 }
 
-/// An inode in an image.
 #[derive(Clone, Debug)]
 pub(crate) struct Inode {
     pub(crate) kind: Kind,
     pub(crate) access: Access,
     pub(crate) times: Times,
-    /// The number of its names.
+    /// The number of directory entries that refer to this inode.
     pub(crate) links: u32,
+    /// Empty unless this is a regular file.
     pub(crate) content: Content,
+    /// Empty unless this is a directory.
     pub(crate) entries: BTreeMap<OsString, Ino>,
 }
 
 impl Inode {
-    /// Creates an empty inode without a name.
+    /// Creates an empty inode without links.
     pub(crate) fn new(initial: &InitialInode) -> Self {
         Self {
             kind: initial.kind.clone(),
@@ -80,7 +84,7 @@ impl Inode {
     /// Returns the length for `stat`.
     pub(crate) fn size(&self) -> u64 {
         match &self.kind {
-            Kind::Symlink(target) => crate::convert::to_u64(target.len()),
+            Kind::Symlink(target) => to_u64(target.len()),
             Kind::File | Kind::Directory | Kind::Socket | Kind::Fifo => self.content.size(),
         }
     }

@@ -1,8 +1,8 @@
-//! A file system that loses unsynced writes on command.
+//! An in-memory FUSE file system for testing how a program handles power cuts and disk faults.
 //!
-//! It uses FUSE and is in memory. It has two images: the *live* one, which processes see, and the
-//! *durable* one, which a power cut would leave. An fsync copies changes from the first to the
-//! second. After a power cut, you choose what survives of the other changes.
+//! It maintains two images: the *live* one, which processes see, and the *durable* one, which would
+//! survive a power cut. An fsync copies changes from the first to the second. When you restore the
+//! power, you choose which of the unsynced changes survive.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -11,16 +11,16 @@
 //! let mount = Mount::start("data", Options::strict())?;
 //! let control = mount.control();
 //! control.cut_at_fsync(7, When::After);
-//! // ... start the program under test on `data`, and ...
+//! // Start the program under test on `data`.
 //! control.wait_cut(Duration::from_secs(10))?;
-//! // ... kill it, then
+//! // Kill the program before restoring the power.
 //! let report = control.reboot(Survival::Torn, 42);
 //! println!("{} changes were lost", report.dropped_ops);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![expect(
     clippy::arithmetic_side_effects,
-    reason = "offsets are below FILE_BYTES_MAX where requests enter, counts are of what is in \
+    reason = "offsets are checked against FILE_BYTES_MAX on entry, counts are bounded by \
               memory, and overflow checks are on in every profile"
 )]
 

@@ -1,4 +1,4 @@
-//! The program `lossyfs`.
+//! The standalone `lossyfs` executable.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Mounts the file system and serves it.
+//! Mounts and unmounts the file system, and checks whether the host supports FUSE.
 
 use std::{
     fmt,
@@ -17,7 +17,12 @@ use rustix::{
 };
 
 use crate::{
-    control::Control, disk::Disk, inode::Access, options::Options, server::Server, shared::Shared,
+    control::Control,
+    disk::Disk,
+    inode::{Access, permission_bits},
+    options::Options,
+    server::Server,
+    shared::Shared,
 };
 
 /// The file system cannot be mounted.
@@ -26,23 +31,18 @@ pub enum MountError {
     /// The machine or the user cannot mount FUSE file systems.
     #[error("{0}")]
     Unavailable(#[from] Unavailable),
-    /// The directory cannot be used.
+    /// Mounting on this directory failed.
     #[error("cannot mount on {}: {error}", point.display())]
-    Point {
-        /// The directory.
-        point: PathBuf,
-        /// The error of the system.
-        error: io::Error,
-    },
+    Point { point: PathBuf, error: io::Error },
 }
 
-/// Something that FUSE needs.
+/// Why FUSE can't be used on this host.
 #[derive(Debug, thiserror::Error)]
 pub enum Unavailable {
     /// `/dev/fuse` cannot be opened.
     #[error("cannot open /dev/fuse: {0}; load the module `fuse`, or give the container the device")]
     Device(io::Error),
-    /// `fusermount3` is missing, which other users than root need.
+    /// `fusermount3` is missing, and only root can mount without it.
     #[error("not root, and there is no fusermount3; install the package fuse3")]
     Helper,
     /// Everything is installed, but the system refuses the mount.
@@ -50,13 +50,14 @@ pub enum Unavailable {
     Forbidden(io::Error),
 }
 
-/// Checks whether FUSE file systems can be mounted here. It mounts one, because a container may have
-/// the device without the right to use it.
+/// Checks that FUSE works by mounting a temporary file system. Finding `/dev/fuse` isn't enough,
+/// because a container can have the device without permission to mount.
 pub fn available() -> Result<(), Unavailable> {
     check_installed()?;
+
     let point = tempfile::tempdir().map_err(Unavailable::Forbidden)?;
     match Mount::start(&point, Options::default()) {
-        Ok(_unmounted) => Ok(()),
+        Ok(_mount) => Ok(()),
         Err(MountError::Unavailable(missing)) => Err(missing),
         Err(MountError::Point { error, .. }) => Err(Unavailable::Forbidden(error)),
     }
@@ -68,6 +69,7 @@ fn check_installed() -> Result<(), Unavailable> {
         .write(true)
         .open("/dev/fuse")
         .map_err(Unavailable::Device)?;
+
     if rustix::process::geteuid().is_root() || has_fusermount() {
         Ok(())
     } else {
@@ -80,11 +82,11 @@ fn has_fusermount() -> bool {
     std::env::split_paths(&path).any(|directory| directory.join("fusermount3").exists())
 }
 
-/// A mounted file system. Dropping it unmounts it, and open files return errors.
+/// A mounted file system. Dropping it unmounts it, after which any open files return errors.
 pub struct Mount {
     point: PathBuf,
     shared: Arc<Shared>,
-    session: Option<BackgroundSession>,
+    session: BackgroundSession,
 }
 
 impl fmt::Debug for Mount {
@@ -96,44 +98,49 @@ impl fmt::Debug for Mount {
 }
 
 impl Mount {
-    /// Mounts an empty file system on an existing directory. Threads of this process serve it.
+    /// Mounts an empty file system on an existing directory and serves it from background threads.
     ///
-    /// **Invariant:** these threads access no file system. Other threads may use the mount, unless
-    /// they hold something that these threads need.
+    /// **Invariant:** those threads never access a file system themselves. The rest of this process
+    /// can therefore use the mount without deadlocking, unless it holds a lock that they need.
     pub fn start(point: impl AsRef<Path>, options: Options) -> Result<Self, MountError> {
         let point = point.as_ref();
-        let refused = |error| MountError::Point {
+        let mount_error = |error| MountError::Point {
             point: point.to_owned(),
             error,
         };
+
+        // The root directory inherits the mount point's mode and owner.
         let point = resolve_mount_point(point)?;
-        let metadata = fs::metadata(&point).map_err(refused)?;
+        let metadata = fs::metadata(&point).map_err(mount_error)?;
         let access = Access {
-            mode: permissions(metadata.mode()),
+            mode: permission_bits(metadata.mode()),
             uid: metadata.uid(),
             gid: metadata.gid(),
         };
+
         let shared = Shared::new(Disk::new(options, access));
         let session = fuser::spawn_mount(Server::new(Arc::clone(&shared)), &point, &config())
-            .map_err(refused)?;
+            .map_err(mount_error)?;
         let mount = Self {
             point,
             shared: Arc::clone(&shared),
-            session: Some(session),
+            session,
         };
+
+        // If the thread can't be started, dropping `mount` unmounts the file system again.
         thread::Builder::new()
             .name("lossyfs-slow".to_owned())
             .spawn(move || shared.complete_delayed_syncs())
-            .map_err(refused)?;
+            .map_err(mount_error)?;
         Ok(mount)
     }
 
-    /// Returns a control. It may outlive the mount.
+    /// Returns a handle for injecting faults, which can outlive the mount.
     pub fn control(&self) -> Control {
         Control::new(Arc::clone(&self.shared))
     }
 
-    /// Returns the directory.
+    /// Returns the canonical path of the mount point.
     pub fn path(&self) -> &Path {
         &self.point
     }
@@ -141,50 +148,54 @@ impl Mount {
     /// Returns whether another process has unmounted the file system.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.session
-            .as_ref()
-            .is_none_or(|session| session.guard.is_finished())
+        self.session.guard.is_finished()
     }
 }
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // Unmount first, so that no more files are opened. The thread ends with the last open file.
-        if self.session.is_some() {
-            detach(&self.point);
-        }
+        // Unmount first, so that no more files can be opened. The FUSE thread exits once the last
+        // open file is closed.
+        detach(&self.point);
         self.shared.shut_down();
     }
 }
 
-/// Returns the full path of the directory. A mount on a file would fail later and less clearly.
+/// Returns the canonical path of a mount point, after removing any stale mount from it.
 pub(crate) fn resolve_mount_point(point: &Path) -> Result<PathBuf, MountError> {
     check_installed()?;
-    let refused = |error| MountError::Point {
+    let mount_error = |error| MountError::Point {
         point: point.to_owned(),
         error,
     };
+
     detach_if_stale(point);
-    let whole = point.canonicalize().map_err(refused)?;
-    if whole.is_dir() {
-        return Ok(whole);
+    let canonical = point.canonicalize().map_err(mount_error)?;
+
+    // Mounting on a file would fail later, with a more confusing error.
+    if !canonical.is_dir() {
+        let text = "not a directory; use an existing one";
+        return Err(mount_error(io::Error::new(
+            io::ErrorKind::NotADirectory,
+            text,
+        )));
     }
-    let text = "not a directory; use an existing one";
-    Err(refused(io::Error::new(io::ErrorKind::NotADirectory, text)))
+    Ok(canonical)
 }
 
-/// Unmounts a directory, even if files are open. Returns false if that fails: another process has
-/// unmounted it, or root is needed. In that case, the session uses `fusermount3` when it is
-/// dropped.
+/// Unmounts a directory even if files are open, and returns whether that succeeded.
+///
+/// It fails if nothing is mounted or the user isn't root. For other users, dropping the FUSE
+/// session unmounts with `fusermount3` instead.
 pub(crate) fn detach(point: &Path) -> bool {
     unmount(point, UnmountFlags::DETACH).is_ok()
 }
 
-/// Unmounts what a killed process left. Otherwise, each access would fail with ENOTCONN.
+/// Removes a mount whose server was killed, on which every access fails with ENOTCONN.
 fn detach_if_stale(point: &Path) {
-    let dead = fs::metadata(point)
+    let is_stale = fs::metadata(point)
         .is_err_and(|error| error.raw_os_error() == Some(Errno::NOTCONN.raw_os_error()));
-    if dead {
+    if is_stale {
         detach(point);
     }
 }
@@ -197,14 +208,13 @@ fn config() -> Config {
         // The kernel checks modes and owners.
         MountOption::DefaultPermissions,
     ];
+
+    // Let the program under test run as another user.
     if rustix::process::geteuid().is_root() {
         config.acl = SessionACL::All;
     }
-    // One thread keeps the order of operations.
+
+    // A single thread keeps the operations in order.
     config.n_threads = Some(1);
     config
-}
-
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0)
 }

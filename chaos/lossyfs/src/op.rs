@@ -1,13 +1,14 @@
-//! A change that a power cut can lose.
+//! The individual changes to the file system, each of which a power cut can keep or lose.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use crate::{
     convert::to_u64,
     inode::{Access, Ino},
 };
 
-/// A change. It refers to inodes by number, so that it does not depend on earlier changes.
+/// A change. It refers to inodes by number instead of by path, so that it still applies if earlier
+/// changes are lost.
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
     Write {
@@ -19,28 +20,34 @@ pub(crate) enum Op {
         ino: Ino,
         size: u64,
     },
+    /// Allocates space without changing the file's length.
     Reserve {
         ino: Ino,
         offset: u64,
         length: u64,
     },
+    /// Zeroes a range and frees its space.
     Punch {
         ino: Ino,
         offset: u64,
         length: u64,
     },
+    /// Sets the mode and owner.
     Access {
         ino: Ino,
         access: Access,
     },
+    /// Adds a directory entry for a new inode or a hard link.
     Add {
-        place: DirEntryKey,
+        entry: DirEntryKey,
         ino: Ino,
     },
+    /// Removes a directory entry.
     Remove {
-        place: DirEntryKey,
+        entry: DirEntryKey,
         ino: Ino,
     },
+    /// Renames a directory entry atomically.
     Move {
         from: DirEntryKey,
         to: DirEntryKey,
@@ -56,7 +63,16 @@ pub(crate) struct DirEntryKey {
     pub(crate) name: OsString,
 }
 
-/// The fsync that makes a change durable.
+impl DirEntryKey {
+    pub(crate) fn new(directory: Ino, name: &OsStr) -> Self {
+        Self {
+            directory,
+            name: name.to_owned(),
+        }
+    }
+}
+
+/// What a change belongs to, which determines the fsync that makes it durable.
 pub(crate) enum Owner {
     /// An fsync or fdatasync of this file.
     Content(Ino),
@@ -76,7 +92,7 @@ impl Op {
             | Self::Reserve { ino, .. }
             | Self::Punch { ino, .. } => Owner::Content(*ino),
             Self::Access { ino, .. } => Owner::Attributes(*ino),
-            Self::Add { place, .. } | Self::Remove { place, .. } => Owner::Entry(place.directory),
+            Self::Add { entry, .. } | Self::Remove { entry, .. } => Owner::Entry(entry.directory),
             Self::Move { from, to, .. } if from.directory == to.directory => {
                 Owner::Entry(to.directory)
             }
@@ -84,7 +100,12 @@ impl Op {
         }
     }
 
-    /// Returns the directories that this changes.
+    /// Returns whether a journaling file system would write this change to its journal.
+    pub(crate) fn is_metadata(&self) -> bool {
+        !matches!(self.owner(), Owner::Content(_))
+    }
+
+    /// Returns the inodes that gain or lose a directory entry.
     pub(crate) fn linked_inodes(&self) -> impl Iterator<Item = Ino> {
         let (first, second) = match self {
             Self::Add { ino, .. } | Self::Remove { ino, .. } => (Some(*ino), None),
@@ -98,7 +119,7 @@ impl Op {
         first.into_iter().chain(second)
     }
 
-    /// Returns how many bytes of data this contains.
+    /// Returns how many bytes of file data this change writes.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Self::Write { bytes, .. } => to_u64(bytes.len()),

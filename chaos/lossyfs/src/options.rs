@@ -1,27 +1,25 @@
-//! The options of a mount.
+//! The settings that are fixed when the file system is mounted.
 
 use serde::{Deserialize, Serialize};
 
-/// What an fsync stores in addition to the file.
+/// What an fsync persists besides the file's own contents.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
-    /// Like ext4 and XFS, which have a journal: all earlier changes of names, modes and owners.
+    /// All earlier changes to any name, mode or owner, as the journals of ext4 and XFS do.
     #[default]
     Journal,
-    /// Only what POSIX promises: a name is durable only if its directory was fsynced.
+    /// Only what POSIX guarantees: a directory entry is durable once its directory is fsynced.
     Strict,
 }
 
-/// The options of a mount.
+/// The settings for [`Mount::start`](crate::Mount::start).
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// What an fsync stores.
     pub order: Order,
-    /// The size of the disk in bytes. Its data is in memory.
+    /// The size of the disk. Memory is allocated only as it's used.
     pub capacity_bytes: u64,
-    /// How many bytes may wait for an fsync. If there are more, the oldest become durable, as a
-    /// kernel also writes old data.
+    /// The limit on unsynced data, beyond which the oldest becomes durable as in kernel writeback.
     pub pending_bytes_max: u64,
     /// The seed for the delays of [`Slow`](crate::Slow).
     pub seed: u64,

@@ -1,4 +1,4 @@
-//! The changes that are not durable yet, in order.
+//! Queues the changes that aren't durable yet, and decides which of them an fsync persists.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,9 +22,10 @@ pub(crate) enum SyncScope {
     Directory,
 }
 
-/// The position of a change among all changes.
+/// Numbers the changes in the order in which they were made.
 pub(crate) type Sequence = u64;
 
+/// The part of an inode that a change affects.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Class {
     Content,
@@ -32,37 +33,39 @@ enum Class {
     Entries,
 }
 
-/// The pending changes, with an index of the fsyncs that store them.
+/// The pending changes, indexed so that an fsync doesn't have to scan all of them.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     ops: BTreeMap<Sequence, Op>,
     index: BTreeMap<(Class, Ino), BTreeSet<Sequence>>,
-    /// Changes of names and attributes. A journal stores them together.
+    /// The changes to directory entries and attributes, which a journal persists together.
     metadata: BTreeSet<Sequence>,
-    /// The number of pending name changes for each inode.
-    named: BTreeMap<Ino, usize>,
+    /// How many pending changes link, unlink or rename each inode.
+    link_changes: BTreeMap<Ino, usize>,
     bytes: u64,
     next: Sequence,
 }
 
 impl Pending {
     pub(crate) fn push(&mut self, op: Op) {
-        let at = self.next;
+        let sequence = self.next;
         self.next += 1;
         self.bytes += op.bytes();
+
         for key in index_keys(&op) {
-            self.index.entry(key).or_default().insert(at);
+            self.index.entry(key).or_default().insert(sequence);
         }
-        if !matches!(op.owner(), Owner::Content(_)) {
-            self.metadata.insert(at);
+        if op.is_metadata() {
+            self.metadata.insert(sequence);
         }
         for ino in op.linked_inodes() {
-            *self.named.entry(ino).or_default() += 1;
+            *self.link_changes.entry(ino).or_default() += 1;
         }
-        self.ops.insert(at, op);
+
+        self.ops.insert(sequence, op);
     }
 
-    /// Returns the position of the next change. An fsync stores everything before its start.
+    /// Returns the sequence number that the next change will have.
     pub(crate) fn next(&self) -> Sequence {
         self.next
     }
@@ -80,12 +83,13 @@ impl Pending {
         self.ops.values()
     }
 
-    /// Returns whether a name change of this inode is pending.
+    /// Returns whether a pending change links, unlinks or renames `ino`.
     pub(crate) fn has_link_changes(&self, ino: Ino) -> bool {
-        self.named.contains_key(&ino)
+        self.link_changes.contains_key(&ino)
     }
 
-    /// Removes and returns what an fsync of `ino` stores that started at `before`.
+    /// Removes and returns, in order, the changes that an fsync of `ino` persists. `before` is the
+    /// value that [`Pending::next`] had when the fsync began.
     pub(crate) fn take_synced(
         &mut self,
         ino: Ino,
@@ -93,73 +97,81 @@ impl Pending {
         before: Sequence,
         order: Order,
     ) -> Vec<Op> {
-        let mut chosen: BTreeSet<Sequence> = BTreeSet::new();
-        chosen.extend(self.indexed_before(Class::Content, ino, before));
+        let mut selected: BTreeSet<Sequence> = BTreeSet::new();
+        selected.extend(self.indexed_before(Class::Content, ino, before));
+
         match (order, scope) {
             (Order::Journal, SyncScope::File | SyncScope::Data | SyncScope::Directory) => {
-                chosen.extend(self.metadata.range(..before));
+                selected.extend(self.metadata.range(..before));
             }
             (Order::Strict, SyncScope::Data) => {}
             (Order::Strict, SyncScope::File | SyncScope::Directory) => {
-                chosen.extend(self.indexed_before(Class::Attributes, ino, before));
-                self.select_entry_changes(ino, before, &mut chosen);
+                selected.extend(self.indexed_before(Class::Attributes, ino, before));
+                self.select_entry_changes(ino, before, &mut selected);
             }
         }
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+
+        self.take_all(selected)
     }
 
     /// Removes and returns the oldest changes, until at most `bytes` are pending. In strict mode,
-    /// names stay, because only an fsync of their directory may store them.
+    /// metadata stays pending because only an fsync can persist it.
     pub(crate) fn take_oldest(&mut self, bytes: u64, order: Order) -> Vec<Op> {
-        let mut spare = self.bytes.saturating_sub(bytes);
-        let mut chosen = Vec::new();
-        for (at, op) in &self.ops {
-            if spare == 0 {
+        let mut excess = self.bytes.saturating_sub(bytes);
+        let mut selected = Vec::new();
+        for (sequence, op) in &self.ops {
+            if excess == 0 {
                 break;
             }
-            if order == Order::Journal || !self.metadata.contains(at) {
-                spare = spare.saturating_sub(op.bytes());
-                chosen.push(*at);
+            if order == Order::Journal || !self.metadata.contains(sequence) {
+                excess = excess.saturating_sub(op.bytes());
+                selected.push(*sequence);
             }
         }
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+
+        self.take_all(selected)
     }
 
-    /// Removes and returns what a failed fsync of `ino` loses: the data of the file, or the names
-    /// in the directory.
+    /// Removes and returns what a failed fsync of `ino` loses: the changes to a file's contents or
+    /// to a directory's entries.
     pub(crate) fn take_failed(&mut self, ino: Ino, scope: SyncScope) -> Vec<Op> {
         let class = match scope {
             SyncScope::File | SyncScope::Data => Class::Content,
             SyncScope::Directory => Class::Entries,
         };
-        let chosen: Vec<_> = self.indexed_before(class, ino, Sequence::MAX).collect();
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+        let selected: Vec<_> = self.indexed_before(class, ino, Sequence::MAX).collect();
+        self.take_all(selected)
     }
 
-    /// Removes and returns the changes of an inode that cannot be reached any longer, except names
-    /// that moved to another directory.
+    /// Removes and returns the changes to an inode that is gone from both images.
     pub(crate) fn take_unreachable(&mut self, ino: Ino) -> Vec<Op> {
-        let mut chosen = Vec::new();
+        let mut selected = Vec::new();
         for class in [Class::Content, Class::Attributes, Class::Entries] {
-            chosen.extend(self.indexed_before(class, ino, Sequence::MAX).filter(|at| {
-                let owner = self.ops.get(at).map(Op::owner);
-                !matches!(owner, Some(Owner::Entries(..)))
-            }));
+            for sequence in self.indexed_before(class, ino, Sequence::MAX) {
+                // A rename across directories still matters to the other directory.
+                let owner = self.ops.get(&sequence).map(Op::owner);
+                if !matches!(owner, Some(Owner::Entries(..))) {
+                    selected.push(sequence);
+                }
+            }
         }
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+
+        self.take_all(selected)
     }
 
-    /// Returns the name changes of a directory. If a name moved, earlier changes of the other
-    /// directory belong to them too.
-    fn select_entry_changes(&self, ino: Ino, before: Sequence, chosen: &mut BTreeSet<Sequence>) {
-        let mut open = vec![(ino, before)];
-        while let Some((directory, before)) = open.pop() {
-            for at in self.indexed_before(Class::Entries, directory, before) {
-                if !chosen.insert(at) {
-                    continue;
-                }
-                if let Some(Owner::Entries(from, to)) = self.ops.get(&at).map(Op::owner) {
-                    open.extend([(from, at), (to, at)]);
+    /// Adds the changes to a directory's entries to `selected`.
+    ///
+    /// A rename across directories also pulls in the earlier changes to the other directory, so
+    /// that each directory's changes become durable in order.
+    fn select_entry_changes(&self, ino: Ino, before: Sequence, selected: &mut BTreeSet<Sequence>) {
+        let mut to_visit = vec![(ino, before)];
+        while let Some((directory, before)) = to_visit.pop() {
+            for sequence in self.indexed_before(Class::Entries, directory, before) {
+                let is_new = selected.insert(sequence);
+                if is_new
+                    && let Some(Owner::Entries(from, to)) = self.ops.get(&sequence).map(Op::owner)
+                {
+                    to_visit.extend([(from, sequence), (to, sequence)]);
                 }
             }
         }
@@ -171,32 +183,42 @@ impl Pending {
         ino: Ino,
         before: Sequence,
     ) -> impl Iterator<Item = Sequence> {
-        let waiting = self.index.get(&(class, ino));
-        waiting
+        self.index
+            .get(&(class, ino))
             .into_iter()
-            .flat_map(move |set| set.range(..before).copied())
+            .flat_map(move |sequences| sequences.range(..before).copied())
     }
 
-    fn take(&mut self, at: Sequence) -> Option<Op> {
-        let op = self.ops.remove(&at)?;
+    fn take_all(&mut self, sequences: impl IntoIterator<Item = Sequence>) -> Vec<Op> {
+        sequences
+            .into_iter()
+            .filter_map(|sequence| self.take(sequence))
+            .collect()
+    }
+
+    fn take(&mut self, sequence: Sequence) -> Option<Op> {
+        let op = self.ops.remove(&sequence)?;
         self.bytes -= op.bytes();
-        self.metadata.remove(&at);
+        self.metadata.remove(&sequence);
+
         for key in index_keys(&op) {
-            if let Some(waiting) = self.index.get_mut(&key) {
-                waiting.remove(&at);
-                if waiting.is_empty() {
+            if let Some(sequences) = self.index.get_mut(&key) {
+                sequences.remove(&sequence);
+                if sequences.is_empty() {
                     self.index.remove(&key);
                 }
             }
         }
+
         for ino in op.linked_inodes() {
-            if let Some(count) = self.named.get_mut(&ino) {
+            if let Some(count) = self.link_changes.get_mut(&ino) {
                 *count -= 1;
                 if *count == 0 {
-                    self.named.remove(&ino);
+                    self.link_changes.remove(&ino);
                 }
             }
         }
+
         Some(op)
     }
 }

@@ -1,10 +1,11 @@
-//! Answers the requests of the kernel.
+//! Translates the kernel's FUSE requests into calls to the [`Disk`].
 //!
-//! The kernel caches what processes read, but writes go to the disk immediately, and it checks
-//! names and attributes each time. So reads of cached data fail too when there is no power. Data in
-//! a shared mapping stays in the kernel until `msync`, so a power cut loses it.
+//! The kernel's caches must not hide a power cut. Writes are passed through immediately, and the
+//! kernel revalidates a file's attributes before using cached pages, so even cached reads fail
+//! while the power is off. The exception is data in a shared mapping, which stays in the kernel
+//! until `msync`, so a power cut always loses it.
 //!
-//! The kernel manages file locks itself. They end with their process.
+//! File locks aren't implemented here, which makes the kernel manage them itself.
 
 use std::{
     ffi::OsStr,
@@ -26,7 +27,8 @@ use crate::{
     content::PAGE_SIZE,
     convert::to_usize,
     disk::{Allocation, Disk, INODES_MAX, NAME_BYTES_MAX, RemoveKind, now},
-    inode::{Access, Ino, Inode, Kind, Times},
+    inode::{Access, Ino, Inode, Kind, Times, permission_bits},
+    op::DirEntryKey,
     pending::SyncScope,
     shared::{Shared, State, deadline_after},
 };
@@ -37,7 +39,16 @@ const TTL: Duration = Duration::ZERO;
 /// The maximum size of a write in one request, in bytes.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
-/// The file system for the FUSE session.
+// File types in a mode, from linux/stat.h.
+const S_IFMT: u32 = 0o170_000;
+const S_IFSOCK: u32 = 0o140_000;
+const S_IFREG: u32 = 0o100_000;
+const S_IFIFO: u32 = 0o010_000;
+
+// Modes of `fallocate`, from linux/falloc.h. Punching a hole requires keeping the size.
+const KEEP_SIZE: i32 = 0x01;
+const PUNCH_HOLE_AND_KEEP_SIZE: i32 = 0x02 | KEEP_SIZE;
+
 pub(crate) struct Server {
     shared: Arc<Shared>,
 }
@@ -51,19 +62,21 @@ impl Server {
         self.shared.lock_after_hang()
     }
 
-    /// Runs an operation. If it caused a power cut, wakes the threads that wait for that.
     fn with_disk<T>(
         &self,
         operation: impl FnOnce(&mut Disk) -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let result = operation(&mut self.state().disk);
+
+        // The error may come from a scheduled power cut or another fault that a test is waiting
+        // for.
         if result.is_err() {
             self.shared.notify();
         }
         result
     }
 
-    /// Runs an operation that returns an inode, and answers with its attributes.
+    /// Runs an operation that returns an inode, and reads its attributes under the same lock.
     fn stat_after(
         &self,
         operation: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
@@ -98,6 +111,7 @@ impl Server {
     }
 
     fn sync(&self, handle: FileHandle, scope: SyncScope, reply: ReplyEmpty) {
+        // Reply while holding the lock, so that no fsync is acknowledged after a power cut.
         let mut state = self.state();
         match state.disk.begin_sync(handle.0, scope) {
             Ok((sync, delay)) if delay.is_zero() => match state.disk.finish_sync(&sync) {
@@ -110,6 +124,7 @@ impl Server {
             }
             Err(error) => reply.error(error),
         }
+
         drop(state);
         self.shared.notify();
     }
@@ -122,7 +137,7 @@ impl Filesystem for Server {
             .map_err(|missing| io::Error::other(format!("this kernel's FUSE lacks {missing:?}")))?;
         config
             .set_max_write(WRITE_BYTES_MAX)
-            .map_err(|most| io::Error::other(format!("the largest write is {most} bytes")))?;
+            .map_err(|maximum| io::Error::other(format!("the largest write is {maximum} bytes")))?;
         Ok(())
     }
 
@@ -163,27 +178,31 @@ impl Filesystem for Server {
             if let Some(handle) = handle {
                 disk.check_handle(handle.0)?;
             }
+
             if mode.is_some() || uid.is_some() || gid.is_some() {
-                let before = disk.inode(ino)?.access;
+                let current = disk.inode(ino)?.access;
                 let access = Access {
-                    mode: mode.map_or(before.mode, permissions),
-                    uid: uid.unwrap_or(before.uid),
-                    gid: gid.unwrap_or(before.gid),
+                    mode: mode.map_or(current.mode, permission_bits),
+                    uid: uid.unwrap_or(current.uid),
+                    gid: gid.unwrap_or(current.gid),
                 };
                 disk.set_access(ino, access)?;
             }
+
             if let Some(size) = size {
                 disk.truncate(ino, size)?;
             }
+
             if accessed.is_some() || modified.is_some() {
-                let before = disk.inode(ino)?.times;
+                let current = disk.inode(ino)?.times;
                 let times = Times {
-                    accessed: accessed.map_or(before.accessed, time),
-                    modified: modified.map_or(before.modified, time),
+                    accessed: accessed.map_or(current.accessed, resolve_time),
+                    modified: modified.map_or(current.modified, resolve_time),
                     changed: now(),
                 };
                 disk.set_times(ino, times)?;
             }
+
             Ok(ino)
         });
         reply_attr(reply, result);
@@ -203,13 +222,14 @@ impl Filesystem for Server {
         _: u32,
         reply: ReplyEntry,
     ) {
-        let kind = match mode & 0o170_000 {
-            0o100_000 | 0 => Kind::File,
-            0o140_000 => Kind::Socket,
-            0o010_000 => Kind::Fifo,
+        let kind = match mode & S_IFMT {
+            S_IFREG | 0 => Kind::File,
+            S_IFSOCK => Kind::Socket,
+            S_IFIFO => Kind::Fifo,
             // A device file would give access to the real machine.
             _ => return reply.error(Errno::EPERM),
         };
+
         let access = access(request, mode, umask);
         self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
@@ -269,7 +289,9 @@ impl Filesystem for Server {
             none if none.is_empty() => true,
             _ => return reply.error(Errno::EINVAL),
         };
-        let (from, to) = ((Ino(parent.0), name), (Ino(new_parent.0), new_name));
+
+        let from = DirEntryKey::new(Ino(parent.0), name);
+        let to = DirEntryKey::new(Ino(new_parent.0), new_name);
         self.reply_empty(reply, |disk| disk.rename(from, to, may_replace));
     }
 
@@ -301,6 +323,7 @@ impl Filesystem for Server {
             handle = FileHandle(disk.open(ino)?);
             Ok(ino)
         });
+
         match result {
             Ok((attributes, generation)) => {
                 reply.created(&TTL, &attributes, generation, handle, FopenFlags::empty());
@@ -360,8 +383,15 @@ impl Filesystem for Server {
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, data: bool, reply: ReplyEmpty) {
-        let scope = if data {
+    fn fsync(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        datasync: bool,
+        reply: ReplyEmpty,
+    ) {
+        let scope = if datasync {
             SyncScope::Data
         } else {
             SyncScope::File
@@ -385,22 +415,17 @@ impl Filesystem for Server {
         mut reply: ReplyDirectory,
     ) {
         let result = self.with_disk(|disk| {
-            for (entry, next) in disk
-                .list(handle.0, to_usize(offset))?
-                .iter()
-                .zip(offset + 1..)
-            {
-                if reply.add(
-                    INodeNo(entry.ino.0),
-                    next,
-                    file_type(&entry.kind),
-                    &entry.name,
-                ) {
+            let entries = disk.list(handle.0, to_usize(offset))?;
+            for (entry, next_offset) in entries.iter().zip(offset + 1..) {
+                let ino = INodeNo(entry.ino.0);
+                let is_full = reply.add(ino, next_offset, file_type(&entry.kind), &entry.name);
+                if is_full {
                     break;
                 }
             }
             Ok(())
         });
+
         match result {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
@@ -424,12 +449,20 @@ impl Filesystem for Server {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let page = u32::try_from(PAGE_SIZE).unwrap_or(u32::MAX);
-        let name = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
+        let block_size = u32::try_from(PAGE_SIZE).unwrap_or(u32::MAX);
+        let max_name_length = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
+
         match self.with_disk(Disk::capacity) {
-            Ok((total, free, inodes)) => {
-                reply.statfs(total, free, free, INODES_MAX, inodes, page, name, page);
-            }
+            Ok(capacity) => reply.statfs(
+                capacity.total_pages,
+                capacity.free_pages,
+                capacity.free_pages,
+                INODES_MAX,
+                capacity.free_inodes,
+                block_size,
+                max_name_length,
+                block_size,
+            ),
             Err(error) => reply.error(error),
         }
     }
@@ -444,13 +477,13 @@ impl Filesystem for Server {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        // See linux/falloc.h: 1 keeps the size, 2 punches a hole.
         let allocation = match mode {
             0 => Allocation::Extend,
-            1 => Allocation::KeepSize,
-            3 => Allocation::Punch,
+            KEEP_SIZE => Allocation::KeepSize,
+            PUNCH_HOLE_AND_KEEP_SIZE => Allocation::Punch,
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
+
         self.reply_empty(reply, |disk| {
             disk.allocate(handle.0, offset, length, allocation)
         });
@@ -473,33 +506,30 @@ fn reply_data(reply: ReplyData, result: Result<Vec<u8>, Errno>) {
 
 fn reply_open(reply: ReplyOpen, result: Result<u64, Errno>) {
     match result {
-        // Without KEEP_CACHE, the kernel drops the pages of the file.
+        // Omitting KEEP_CACHE makes the kernel drop the file's cached pages on every open.
         Ok(handle) => reply.opened(FileHandle(handle), FopenFlags::empty()),
         Err(error) => reply.error(error),
     }
 }
 
+/// Returns the mode and owner for an inode that `request` creates.
 fn access(request: &Request, mode: u32, umask: u32) -> Access {
     Access {
-        mode: permissions(mode & !umask),
+        mode: permission_bits(mode & !umask),
         uid: request.uid(),
         gid: request.gid(),
     }
 }
 
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0)
-}
-
-fn time(time: TimeOrNow) -> SystemTime {
+fn resolve_time(time: TimeOrNow) -> SystemTime {
     match time {
         TimeOrNow::SpecificTime(time) => time,
         TimeOrNow::Now => now(),
     }
 }
 
-/// Returns the generation of an inode. After a power cut, the kernel treats old inodes as different
-/// files. The root stays the same.
+/// Changes an inode's generation with each reboot, so that the kernel treats it as a new file and
+/// doesn't reuse cached state. The root must keep its identity while it's mounted.
 fn generation(ino: Ino, boot: u64) -> Generation {
     Generation(if ino == Ino::ROOT { 0 } else { boot })
 }
@@ -515,6 +545,7 @@ fn attributes(ino: Ino, inode: &Inode) -> FileAttr {
         crtime: inode.times.changed,
         kind: file_type(&inode.kind),
         perm: inode.access.mode,
+        // A directory also links to itself, as `.`.
         nlink: if inode.is_directory() {
             inode.links + 1
         } else {

@@ -1,4 +1,7 @@
-//! Shares the disk between threads, and lets them wait for events.
+//! Shares the disk between the FUSE thread, the thread that completes slow fsyncs, and the test.
+//!
+//! One mutex protects everything, so a power cut always falls between two operations. All waiting
+//! threads use the same condition variable, and recheck their own condition when they wake up.
 
 use std::{
     collections::BTreeMap,
@@ -14,20 +17,24 @@ use crate::{
     stats::Stats,
 };
 
-/// The state that the server, the controls and the thread for slow fsyncs share.
 pub(crate) struct Shared {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-/// The state behind the lock.
 pub(crate) struct State {
     pub(crate) disk: Disk,
-    slow: BTreeMap<(Instant, u64), (PendingSync, ReplyEmpty)>,
-    slow_next: u64,
-    ended: bool,
-    /// Until when no request is answered.
+    /// New requests block until this time.
     pub(crate) hangs_until: Instant,
+    /// The slow fsyncs in progress, by due time. An ID breaks ties in order of arrival.
+    delayed: BTreeMap<(Instant, u64), DelayedSync>,
+    last_delayed_id: u64,
+    is_shut_down: bool,
+}
+
+struct DelayedSync {
+    sync: PendingSync,
+    reply: ReplyEmpty,
 }
 
 impl fmt::Debug for Shared {
@@ -37,17 +44,12 @@ impl fmt::Debug for Shared {
 }
 
 impl State {
-    /// A slow fsync that is complete, or was interrupted by a power cut.
-    fn take_due(&mut self, now: Instant) -> Option<(PendingSync, ReplyEmpty)> {
-        let disk = &self.disk;
-        let is_due =
-            |due: Instant, sync: &PendingSync| due <= now || !disk.has_had_power_since(sync);
-        let key = self
-            .slow
-            .iter()
-            .find(|((due, _), (sync, _))| is_due(*due, sync))
-            .map(|(key, _)| *key)?;
-        self.slow.remove(&key)
+    /// Removes the first fsync whose delay has elapsed or that a power cut has interrupted.
+    fn take_due(&mut self, now: Instant) -> Option<DelayedSync> {
+        let (&key, _) = self.delayed.iter().find(|((due, _), delayed)| {
+            *due <= now || !self.disk.has_had_power_since(&delayed.sync)
+        })?;
+        self.delayed.remove(&key)
     }
 }
 
@@ -56,38 +58,41 @@ impl Shared {
         Arc::new(Self {
             state: Mutex::new(State {
                 disk,
-                slow: BTreeMap::new(),
-                slow_next: 0,
-                ended: false,
+                delayed: BTreeMap::new(),
+                last_delayed_id: 0,
+                is_shut_down: false,
                 hangs_until: Instant::now(),
             }),
             changed: Condvar::new(),
         })
     }
 
-    /// Locks the disk, even if a thread panicked: otherwise, other processes would hang.
+    /// Locks the state. Poisoning is ignored, because processes that use the mount would hang if a
+    /// panicking test stopped it from responding.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the disk once it does not hang.
+    /// Locks the state once any injected hang is over. The lock is released while waiting, so the
+    /// test can still control the disk.
     pub(crate) fn lock_after_hang(&self) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         loop {
-            let left = state.hangs_until.saturating_duration_since(Instant::now());
-            if left.is_zero() || state.ended {
+            let remaining = state.hangs_until.saturating_duration_since(Instant::now());
+            if remaining.is_zero() || state.is_shut_down {
                 return state;
             }
-            state = self.wait(state, left);
+            state = self.wait(state, remaining);
         }
     }
 
-    /// Wakes the threads that wait for an event.
+    /// Wakes all waiting threads.
     pub(crate) fn notify(&self) {
         self.changed.notify_all();
     }
 
-    /// Delays the answer to an fsync.
+    /// Hands an fsync to [`Shared::complete_delayed_syncs`], so that the single FUSE thread can
+    /// serve other requests in the meantime.
     pub(crate) fn delay(
         &self,
         state: &mut State,
@@ -95,17 +100,20 @@ impl Shared {
         sync: PendingSync,
         reply: ReplyEmpty,
     ) {
-        state.slow_next += 1;
-        state.slow.insert((due, state.slow_next), (sync, reply));
+        state.last_delayed_id += 1;
+        state
+            .delayed
+            .insert((due, state.last_delayed_id), DelayedSync { sync, reply });
         self.notify();
     }
 
-    /// Answers slow fsyncs, each at its time, or all of them when the power is cut.
+    /// Completes each slow fsync when it's due, or fails it as soon as the power is cut. Runs on
+    /// its own thread until the file system is shut down.
     pub(crate) fn complete_delayed_syncs(&self) {
         let mut state = self.lock();
         loop {
             let now = Instant::now();
-            if let Some((sync, reply)) = state.take_due(now) {
+            if let Some(DelayedSync { sync, reply }) = state.take_due(now) {
                 match state.disk.finish_sync(&sync) {
                     Ok(()) => reply.ok(),
                     Err(error) => reply.error(error),
@@ -113,9 +121,10 @@ impl Shared {
                 self.notify();
                 continue;
             }
-            match state.slow.first_key_value().map(|((due, _), _)| *due) {
+
+            match state.delayed.first_key_value().map(|((due, _), _)| *due) {
                 Some(due) => state = self.wait(state, due.saturating_duration_since(now)),
-                None if state.ended => return,
+                None if state.is_shut_down => return,
                 None => {
                     state = self
                         .changed
@@ -126,47 +135,49 @@ impl Shared {
         }
     }
 
-    /// Waits until `happened` returns a value.
+    /// Waits until `condition` returns a value. On a timeout, returns the latest statistics.
     pub(crate) fn wait_until<T>(
         &self,
-        limit: Duration,
-        mut happened: impl FnMut(&Disk) -> Option<T>,
+        timeout: Duration,
+        mut condition: impl FnMut(&Disk) -> Option<T>,
     ) -> Result<T, Box<Stats>> {
-        let end = deadline_after(limit);
+        let deadline = deadline_after(timeout);
         let mut state = self.lock();
+
         loop {
-            if let Some(found) = happened(&state.disk) {
-                return Ok(found);
+            if let Some(value) = condition(&state.disk) {
+                return Ok(value);
             }
-            let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return Err(Box::new(state.disk.stats()));
             }
-            state = self.wait(state, left);
+            state = self.wait(state, remaining);
         }
     }
 
-    /// Ends the mount: all requests fail, and the memory is freed.
+    /// Frees the disk's memory and makes all current and future requests fail.
     pub(crate) fn shut_down(&self) {
         let mut state = self.lock();
         state.disk.discard();
-        state.ended = true;
+        state.is_shut_down = true;
         self.notify();
     }
 
-    fn wait<'a>(&self, state: MutexGuard<'a, State>, limit: Duration) -> MutexGuard<'a, State> {
+    fn wait<'a>(&self, state: MutexGuard<'a, State>, timeout: Duration) -> MutexGuard<'a, State> {
         self.changed
-            .wait_timeout(state, limit)
+            .wait_timeout(state, timeout)
             .unwrap_or_else(PoisonError::into_inner)
             .0
     }
 }
 
-/// Returns a time from now on. If the clock cannot represent it, returns a time far away.
+/// Returns the instant `delay` from now, or one in the distant future if that would overflow.
 pub(crate) fn deadline_after(delay: Duration) -> Instant {
-    const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+    const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
     let now = Instant::now();
-    now.checked_add(delay).unwrap_or_else(|| now + NEVER)
+    now.checked_add(delay).unwrap_or_else(|| now + CENTURY)
 }
 
 #[cfg(test)]
@@ -174,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_beyond_the_clock_does_not_panic() {
+    fn an_overflowing_delay_yields_a_distant_deadline() {
         let year = Duration::from_secs(365 * 86_400);
         for delay in [Duration::from_secs(u64::MAX), Duration::MAX] {
             assert!(deadline_after(delay) > Instant::now() + year);

@@ -1,4 +1,4 @@
-//! Unmounts what killed processes left.
+//! Cleans up the mounts that a killed test leaves behind, so that its directory can be deleted.
 
 use std::{
     ffi::OsString,
@@ -10,32 +10,34 @@ use std::{
 
 use crate::mount::detach;
 
-/// The kernel's table of mounts.
 const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
-/// Unmounts everything inside a directory, even if it is in use. Returns the mounts.
+/// Unmounts everything inside a directory, even if it's in use, and returns the mount points.
 pub fn detach_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = directory.canonicalize()?;
     let found = mounts_below(&fs::read(MOUNT_TABLE)?, &directory);
-    // The newest mount is on top.
+
+    // Newer mounts can cover older ones, so start with the newest.
     for point in found.iter().rev() {
-        if !detach(point) {
+        let is_detached = detach(point);
+        if !is_detached {
             detach_with_fusermount(point);
         }
     }
+
     match mounts_below(&fs::read(MOUNT_TABLE)?, &directory).first() {
         None => Ok(found),
-        Some(left) => Err(io::Error::other(format!(
+        Some(remaining) => Err(io::Error::other(format!(
             "{} is still mounted; unmount it as root with `umount -l`",
-            left.display()
+            remaining.display()
         ))),
     }
 }
 
-/// Unmounts as another user than root.
+/// Unmounts without root privileges.
 fn detach_with_fusermount(point: &Path) {
-    // The table of mounts shows whether it worked.
-    let _seen_later: io::Result<_> = Command::new("fusermount3")
+    // The caller rereads the mount table to see whether this worked.
+    let _ignored: io::Result<_> = Command::new("fusermount3")
         .args(["-u", "-z", "--"])
         .arg(point)
         .stdin(Stdio::null())
@@ -45,33 +47,35 @@ fn detach_with_fusermount(point: &Path) {
 }
 
 fn mounts_below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
-    let points = table.split(|byte| *byte == b'\n').filter_map(|line| {
-        // 36 35 98:0 /root /point options ...
-        let field = line.split(|byte| *byte == b' ').nth(4)?;
-        Some(PathBuf::from(OsString::from_vec(unescape(field))))
-    });
-    points
+    table
+        .split(|byte| *byte == b'\n')
+        .filter_map(parse_mount_point)
         .filter(|point| point.starts_with(directory))
         .collect()
 }
 
-/// Decodes a path. The kernel encodes special characters as `\` and three octal digits.
+/// Extracts the fifth field from a line such as `36 35 98:0 /root /mount/point rw ...`.
+fn parse_mount_point(line: &[u8]) -> Option<PathBuf> {
+    let field = line.split(|byte| *byte == b' ').nth(4)?;
+    Some(PathBuf::from(OsString::from_vec(unescape(field))))
+}
+
 fn unescape(field: &[u8]) -> Vec<u8> {
-    let mut rest = field;
     let mut bytes = Vec::new();
-    while let Some((byte, after)) = rest.split_first() {
-        rest = after;
-        let code = (*byte == b'\\')
-            .then(|| after.get(..3))
-            .flatten()
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        bytes.push(code.unwrap_or(*byte));
-        if code.is_some() {
-            rest = after.get(3..).unwrap_or_default();
-        }
+    let mut rest = field;
+    while let Some((first, tail)) = rest.split_first() {
+        let (byte, remaining) = split_escape(rest).unwrap_or((*first, tail));
+        bytes.push(byte);
+        rest = remaining;
     }
     bytes
+}
+
+/// Decodes a leading `\` and three octal digits, which is how the kernel writes special characters.
+fn split_escape(text: &[u8]) -> Option<(u8, &[u8])> {
+    let (digits, rest) = text.strip_prefix(b"\\")?.split_at_checked(3)?;
+    let byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok()?;
+    Some((byte, rest))
 }
 
 #[cfg(test)]
@@ -85,6 +89,7 @@ mod tests {
 41 22 0:41 / /out/run-7/node\\0401/data rw - fuse.lossyfs lossyfs rw\n\
 42 22 0:42 / /out/run-77/data rw - fuse.lossyfs lossyfs rw\n\
 43 22 0:43 / /out/run-7\\134 rw - fuse.lossyfs lossyfs rw\n";
+
         let found = mounts_below(table, Path::new("/out/run-7"));
         assert_eq!(found, [PathBuf::from("/out/run-7/node 1/data")]);
         assert_eq!(mounts_below(table, Path::new("/out")).len(), 3);

@@ -1,50 +1,46 @@
-//! Counts the operations and faults of a mount, which prove that a fault had an effect.
+//! Counters that let a test confirm that its fault actually had an effect.
 
 use serde::{Deserialize, Serialize};
 
-/// The counts since the start of the mount, and the current state.
+/// Totals since the file system was mounted, along with its current usage.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Stats {
     /// Changes and fsyncs.
     pub ops: u64,
     /// All fsyncs, fdatasyncs and fsyncs of directories.
     pub fsyncs: u64,
-    /// Successful fsyncs that stored their data.
+    /// Fsyncs that persisted their data.
     pub synced: u64,
-    /// Successful fsyncs that stored nothing.
+    /// Fsyncs that only pretended to persist their data.
     pub lies: u64,
-    /// Failed fsyncs.
+    /// Fsyncs that failed with an injected EIO.
     pub eios: u64,
-    /// Bytes that failed fsyncs have lost.
+    /// Bytes that those fsyncs discarded.
     pub eio_dropped_bytes: u64,
-    /// Requests without enough space.
+    /// Requests that failed with ENOSPC.
     pub enospcs: u64,
-    /// Slow fsyncs.
+    /// Fsyncs that were delayed.
     pub slowed: u64,
     /// The sum of their delays, in microseconds.
     pub slowed_us: u64,
     /// Power cuts.
     pub cuts: u64,
-    /// Requests that failed because there was no power, or the file was opened before a power cut.
+    /// Requests that failed because the power was off, or had been cut since the file was opened.
     pub dark: u64,
-    /// How often the power was restored.
     pub reboots: u64,
-    /// Bytes written.
     pub written_bytes: u64,
     /// Bytes that became durable without an fsync.
     pub written_back_bytes: u64,
-    /// Changes that are not durable.
+    /// Changes that aren't durable yet.
     pub pending_ops: u64,
-    /// Bytes of data that are not durable.
+    /// Bytes of file data that aren't durable yet.
     pub pending_bytes: u64,
-    /// Allocated bytes.
     pub used_bytes: u64,
-    /// Free bytes.
     pub free_bytes: u64,
-    /// Whether there is no power.
+    /// Whether the power is currently off.
     pub is_cut: bool,
-    /// Bytes that all power cuts have lost.
+    /// Bytes lost in power cuts.
     pub dropped_bytes: u64,
-    /// Changes that all power cuts have lost.
+    /// Changes lost in power cuts, entirely or in part.
     pub dropped_ops: u64,
 }

@@ -10,7 +10,7 @@ use crate::{
     convert::{to_u64, to_usize},
     image::{Image, InitialInodes},
     inode::Ino,
-    op::{Op, Owner},
+    op::Op,
     options::Order,
 };
 
@@ -21,21 +21,20 @@ pub const SECTOR: u64 = 512;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Survival {
-    /// None.
+    /// No unsynced change survives.
     Drop,
-    /// All.
+    /// Every change survives.
     Keep,
     /// The oldest changes, up to a random point.
     Prefix,
-    /// The same, and the first sectors of the next write.
+    /// The oldest changes up to a random write, plus the first sectors of that write.
     Torn,
-    /// Each sector of each write by chance. In strict mode, also each name by chance; with a
-    /// journal, the oldest changes of names.
+    /// A random subset of the written sectors and other changes. A journal is written in order, so
+    /// with [`Order::Journal`], the surviving metadata changes are always the oldest ones.
     Random,
 }
 
 impl Survival {
-    /// All modes.
     pub const ALL: [Self; 5] = [
         Self::Drop,
         Self::Keep,
@@ -57,7 +56,7 @@ impl fmt::Display for Survival {
     }
 }
 
-/// An unknown mode.
+/// The text isn't the name of a [`Survival`] mode.
 #[derive(Debug, thiserror::Error)]
 #[error("unknown mode {0}; use drop, keep, prefix, torn or random")]
 pub struct ParseSurvivalError(String);
@@ -73,14 +72,12 @@ impl FromStr for Survival {
     }
 }
 
-/// The result of a power cut.
+/// A report of what a power cut kept and lost.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Reboot {
-    /// Which changes should survive.
     pub survival: Survival,
-    /// The seed for the random choice.
     pub seed: u64,
-    /// Changes that were not durable.
+    /// Changes that weren't durable when the power was cut.
     pub pending_ops: u64,
     /// Changes that survived completely.
     pub kept_ops: u64,
@@ -92,7 +89,7 @@ pub struct Reboot {
     pub dropped_bytes: u64,
 }
 
-/// The state at a power cut.
+/// The state of the disk at the moment of a power cut.
 pub(crate) struct CrashState<'a> {
     pub(crate) durable: &'a Image,
     pub(crate) pending: Vec<&'a Op>,
@@ -103,7 +100,7 @@ pub(crate) struct CrashState<'a> {
 impl CrashState<'_> {
     /// Returns the image after the power cut. The same changes, mode and seed give the same image.
     pub(crate) fn survivors(&self, survival: Survival, seed: u64) -> (Image, Reboot) {
-        let mut left = Survivors {
+        let mut survivors = Survivors {
             image: self.durable.clone(),
             initial_inodes: self.initial_inodes,
             report: Reboot {
@@ -116,88 +113,103 @@ impl CrashState<'_> {
                 dropped_bytes: 0,
             },
         };
-        left.image.create_missing_inodes(self.initial_inodes);
-        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        survivors.image.create_missing_inodes(self.initial_inodes);
+
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         match survival {
-            Survival::Drop => self.keep_prefix(0, 0, &mut left),
-            Survival::Keep => self.keep_prefix(self.pending.len(), 0, &mut left),
+            Survival::Drop => self.keep_prefix(0, 0, &mut survivors),
+            Survival::Keep => self.keep_prefix(self.pending.len(), 0, &mut survivors),
             Survival::Prefix => {
-                let point = random.random_range(0..=self.pending.len());
-                self.keep_prefix(point, 0, &mut left);
+                let count = rng.random_range(0..=self.pending.len());
+                self.keep_prefix(count, 0, &mut survivors);
             }
             Survival::Torn => {
-                let (point, sectors) = self.choose_tear(&mut random);
-                self.keep_prefix(point, sectors, &mut left);
+                let tear = self.choose_tear(&mut rng);
+                self.keep_prefix(tear.position, tear.kept_sectors, &mut survivors);
             }
-            Survival::Random => self.keep_random(&mut random, &mut left),
+            Survival::Random => self.keep_random(&mut rng, &mut survivors),
         }
-        left.image.remove_unreachable();
-        (left.image, left.report)
+
+        survivors.image.remove_unreachable();
+        (survivors.image, survivors.report)
     }
 
-    /// Keeps the changes before `point`, and some sectors of the next one.
-    fn keep_prefix(&self, point: usize, sectors: usize, left: &mut Survivors<'_>) {
-        for (at, op) in self.pending.iter().enumerate() {
-            if at < point {
-                left.keep(op);
-            } else if at == point {
+    /// Keeps the first `count` changes, plus the first `sectors` sectors of the next one.
+    fn keep_prefix(&self, count: usize, sectors: usize, survivors: &mut Survivors<'_>) {
+        for (position, op) in self.pending.iter().enumerate() {
+            if position < count {
+                survivors.keep(op);
+            } else if position == count {
                 let mut remaining = sectors;
-                left.keep_sectors(op, || {
+                survivors.keep_sectors(op, || {
                     let kept = remaining > 0;
                     remaining = remaining.saturating_sub(1);
                     kept
                 });
             } else {
-                left.discard(op);
+                survivors.discard(op);
             }
         }
     }
 
-    /// Draws how many sectors of a write survive: some, but not all.
-    fn choose_tear(&self, random: &mut ChaCha8Rng) -> (usize, usize) {
-        let writes: Vec<(usize, usize)> = self
-            .pending
-            .iter()
-            .enumerate()
-            .filter(|(_, op)| matches!(op, Op::Write { .. }))
-            .map(|(at, op)| (at, sectors(op).count()))
-            .collect();
-        if writes.is_empty() {
-            return (random.random_range(0..=self.pending.len()), 0);
+    /// Picks the write that the power cut interrupts, or any position if no write is pending.
+    fn choose_tear(&self, rng: &mut ChaCha8Rng) -> Tear {
+        let mut writes = Vec::new();
+        for (position, op) in self.pending.iter().enumerate() {
+            if let Op::Write { offset, bytes, .. } = op {
+                writes.push((position, sectors(*offset, bytes).count()));
+            }
         }
-        let chosen = random.random_range(0..writes.len());
-        let (at, count) = writes.get(chosen).copied().unwrap_or_default();
-        (
-            at,
-            random
-                .random_range(0..count.max(2))
-                .max(usize::from(count > 1)),
-        )
+        if writes.is_empty() {
+            return Tear {
+                position: rng.random_range(0..=self.pending.len()),
+                kept_sectors: 0,
+            };
+        }
+
+        let chosen = rng.random_range(0..writes.len());
+        let (position, sector_count) = writes.get(chosen).copied().unwrap_or_default();
+
+        // Keep some sectors but not all. A single sector can't tear, so it's either kept or lost.
+        let kept_sectors = if sector_count > 1 {
+            rng.random_range(0..sector_count).max(1)
+        } else {
+            rng.random_range(0..2)
+        };
+        Tear {
+            position,
+            kept_sectors,
+        }
     }
 
-    fn keep_random(&self, random: &mut ChaCha8Rng, left: &mut Survivors<'_>) {
-        let is_metadata = |op: &Op| !matches!(op.owner(), Owner::Content(_));
-        let metadata = self.pending.iter().filter(|op| is_metadata(op)).count();
-        let mut committed = match self.order {
-            Order::Journal => random.random_range(0..=metadata),
+    fn keep_random(&self, rng: &mut ChaCha8Rng, survivors: &mut Survivors<'_>) {
+        let metadata_count = self.pending.iter().filter(|op| op.is_metadata()).count();
+        let mut journaled_to_keep = match self.order {
+            Order::Journal => rng.random_range(0..=metadata_count),
             Order::Strict => 0,
         };
+
         for op in &self.pending {
-            if is_metadata(op) && self.order == Order::Journal {
-                if committed > 0 {
-                    committed -= 1;
-                    left.keep(op);
-                } else {
-                    left.discard(op);
-                }
+            let is_journaled = self.order == Order::Journal && op.is_metadata();
+            if !is_journaled {
+                survivors.keep_sectors(op, || rng.random());
+            } else if journaled_to_keep > 0 {
+                journaled_to_keep -= 1;
+                survivors.keep(op);
             } else {
-                left.keep_sectors(op, || random.random());
+                survivors.discard(op);
             }
         }
     }
 }
 
-/// The surviving image while it is created.
+/// Where a power cut interrupts the pending changes.
+struct Tear {
+    position: usize,
+    kept_sectors: usize,
+}
+
+/// Builds the image and the report as each pending change is kept or discarded.
 struct Survivors<'a> {
     image: Image,
     initial_inodes: &'a InitialInodes,
@@ -215,25 +227,29 @@ impl Survivors<'_> {
         self.report.dropped_bytes += op.bytes();
     }
 
-    /// Keeps the sectors of a write for which `keeps` returns true. Any other change is kept or
-    /// lost as a whole.
-    fn keep_sectors(&mut self, op: &Op, mut keeps: impl FnMut() -> bool) {
-        let Op::Write { ino, .. } = op else {
-            return if keeps() {
-                self.keep(op)
+    /// Calls `survives` for each sector of a write, or once for any other change, and keeps the
+    /// parts for which it returns true.
+    fn keep_sectors(&mut self, op: &Op, mut survives: impl FnMut() -> bool) {
+        let Op::Write { ino, offset, bytes } = op else {
+            if survives() {
+                self.keep(op);
             } else {
-                self.discard(op)
-            };
+                self.discard(op);
+            }
+            return;
         };
-        let (mut kept, mut lost) = (0, 0);
-        for (offset, bytes) in sectors(op) {
-            if keeps() {
+
+        let mut kept = 0;
+        let mut lost = 0;
+        for (offset, bytes) in sectors(*offset, bytes) {
+            if survives() {
                 kept += to_u64(bytes.len());
                 self.write(*ino, offset, bytes);
             } else {
                 lost += to_u64(bytes.len());
             }
         }
+
         self.report.dropped_bytes += lost;
         match (kept, lost) {
             (0, _) => self.report.dropped_ops += 1,
@@ -252,28 +268,18 @@ impl Survivors<'_> {
     }
 }
 
-/// Returns the sectors of a write. They are aligned to the start of the file.
-fn sectors(op: &Op) -> impl Iterator<Item = (u64, &[u8])> {
-    let (start, mut rest) = match op {
-        Op::Write { offset, bytes, .. } => (*offset, bytes.as_slice()),
-        Op::Truncate { .. }
-        | Op::Reserve { .. }
-        | Op::Punch { .. }
-        | Op::Access { .. }
-        | Op::Add { .. }
-        | Op::Remove { .. }
-        | Op::Move { .. } => (0, [].as_slice()),
-    };
-    let mut at = start;
+/// Splits a write at the file's sector boundaries, yielding the offset and bytes of each piece.
+fn sectors(mut offset: u64, mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     iter::from_fn(move || {
-        if rest.is_empty() {
+        if bytes.is_empty() {
             return None;
         }
-        let room = to_usize(SECTOR - at % SECTOR);
-        let (sector, after) = rest.split_at(room.min(rest.len()));
-        let offset = at;
-        at += to_u64(sector.len());
-        rest = after;
-        Some((offset, sector))
+
+        let start = offset;
+        let to_boundary = to_usize(SECTOR - start % SECTOR);
+        let (sector, rest) = bytes.split_at(to_boundary.min(bytes.len()));
+        offset += to_u64(sector.len());
+        bytes = rest;
+        Some((start, sector))
     })
 }

@@ -1,4 +1,4 @@
-//! The commands.
+//! Parses and executes the commands that arrive on the control socket.
 
 use std::{num::ParseIntError, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::{
     survival::{ParseSurvivalError, Survival},
 };
 
-/// A command.
+/// The command list in `lossyfs ctl --help`.
 pub(super) const HELP: &str = "\
 Commands:
   cut                              the power goes now
@@ -32,7 +32,6 @@ Commands:
 
 For a lossyfs that still starts it waits 5 seconds. Once it has answered, the disk is mounted.";
 
-/// An invalid command.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CommandError {
     #[error("unknown command {0:?}; see `lossyfs ctl --help`")]
@@ -49,31 +48,31 @@ pub(super) enum CommandError {
     Timeout(#[from] TimeoutError),
 }
 
-/// The result of a command.
 pub(super) enum Response {
+    /// A line to send to the client.
     Text(String),
+    /// The caller must acknowledge the command and unmount the file system.
     Stop,
 }
 
-/// Runs a command.
 pub(super) fn execute(line: &str, control: &Control) -> Result<Response, CommandError> {
-    let text: Vec<&str> = line.split_whitespace().collect();
-    match text.as_slice() {
-        ["cut"] => return Ok(cut(control.cut())),
+    let words: Vec<&str> = line.split_whitespace().collect();
+    match words.as_slice() {
+        ["cut"] => return Ok(describe_cut(control.cut())),
         ["cut-at-fsync", n, "before"] => control.cut_at_fsync(parse_positive(n)?, When::Before),
         ["cut-at-fsync", n, "after"] => control.cut_at_fsync(parse_positive(n)?, When::After),
         ["cut-at-op", n] => control.cut_at_op(parse_positive(n)?),
         ["wait-cut", seconds] => {
-            let limit = Duration::from_secs(seconds.parse()?);
-            return Ok(cut(control.wait_cut(limit)?));
+            let timeout = Duration::from_secs(seconds.parse()?);
+            return Ok(describe_cut(control.wait_cut(timeout)?));
         }
         ["reboot", survival, seed] => {
             let report = control.reboot(survival.parse::<Survival>()?, seed.parse()?);
             return Ok(Response::Text(json!(report).to_string()));
         }
         ["eio-fsync", n] => control.eio_at_fsync(parse_positive(n)?),
-        ["eio-fsync", n, times] => {
-            control.eio_at_fsyncs(parse_positive(n)?, parse_positive(times)?)
+        ["eio-fsync", n, count] => {
+            control.eio_at_fsyncs(parse_positive(n)?, parse_positive(count)?)
         }
         ["after-eio", "cached"] => control.after_eio(AfterEio::Cached),
         ["after-eio", "evicted"] => control.after_eio(AfterEio::Evicted),
@@ -82,7 +81,8 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Response, Command
         ["slow", "0"] => control.slow(Slow::Not),
         ["slow", delay] => control.slow(Slow::Fixed(parse_millis(delay)?)),
         ["slow", low, high] => {
-            let (low, high) = (parse_millis(low)?, parse_millis(high)?);
+            let low = parse_millis(low)?;
+            let high = parse_millis(high)?;
             if low > high {
                 return Err(CommandError::Bounds {
                     low: low.as_millis(),
@@ -103,16 +103,17 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Response, Command
         ["stop"] => return Ok(Response::Stop),
         _ => return Err(CommandError::Unknown(line.to_owned())),
     }
+
     Ok(Response::Text("ok".to_owned()))
 }
 
-fn cut(cut: Cut) -> Response {
-    let mut text = json!(cut.trigger);
-    if let Some(fields) = text.as_object_mut() {
+fn describe_cut(cut: Cut) -> Response {
+    let mut description = json!(cut.trigger);
+    if let Some(fields) = description.as_object_mut() {
         fields.insert("ops".to_owned(), json!(cut.ops));
         fields.insert("fsyncs".to_owned(), json!(cut.fsyncs));
     }
-    Response::Text(text.to_string())
+    Response::Text(description.to_string())
 }
 
 fn parse_positive(word: &str) -> Result<u64, CommandError> {

@@ -1,4 +1,5 @@
-//! The command line: mounts a file system, or sends a command to one.
+//! The command line, which either serves a file system or sends a command to a running one. It's
+//! part of the library so that `quorate-chaos` can offer it as a subcommand.
 
 mod command;
 mod socket;
@@ -58,7 +59,6 @@ enum Command {
     },
 }
 
-/// An error of the command line.
 #[derive(Debug, thiserror::Error)]
 enum CliError {
     #[error(transparent)]
@@ -79,7 +79,7 @@ enum CliError {
     Print(#[from] io::Error),
 }
 
-/// Runs the command. A mount ends with the command `stop`, with `umount`, SIGINT or SIGTERM.
+/// Runs the command line. Mounting blocks until a `stop` command, `umount`, SIGINT or SIGTERM.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
     let result = match (&args.command, &args.mountpoint, &args.control) {
@@ -89,21 +89,23 @@ pub fn run(args: &Args) -> ExitCode {
             "a directory and --control are needed; see --help".to_owned(),
         )),
     };
+
     match result {
         Ok(code) => code,
-        Err(failure) => {
-            // If standard error fails, only the exit code is left.
-            let _unread: io::Result<()> = writeln!(io::stderr(), "error: {failure}");
+        Err(error) => {
+            // If standard error is closed, the exit code still reports the failure.
+            let _ignored: io::Result<()> = writeln!(io::stderr(), "error: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
 fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, CliError> {
-    let at = |error| CliError::Socket {
+    let socket_error = |error| CliError::Socket {
         path: control.to_owned(),
         error,
     };
+
     let directory = mount::resolve_mount_point(point)?;
     if is_inside(control, &directory) {
         return Err(CliError::ControlInside {
@@ -111,24 +113,31 @@ fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, CliError
             point: point.to_owned(),
         });
     }
+
+    // Threads inherit the signal mask, so this must precede the mount, which starts the first ones.
     let signals = Signals::block().map_err(CliError::Signals)?;
-    // Both are dropped when this function returns: first the mount, then the socket.
-    let bound = socket::listen(control).map_err(at)?;
+
+    // Bind first, so that a bad socket path fails before anything is mounted. Commands are served
+    // only after mounting, which lets clients use any response as a sign of readiness.
+    let control_socket = socket::listen(control).map_err(socket_error)?;
     let mount = Mount::start(point, args.options())?;
-    let (stop, stopped) = mpsc::channel();
+
+    let (stop, stop_requests) = mpsc::channel();
     signals
         .forward_to(stop.clone())
         .map_err(CliError::Signals)?;
-    socket::spawn_server(&bound, mount.control(), stop).map_err(at)?;
+    socket::spawn_server(&control_socket, mount.control(), stop).map_err(socket_error)?;
     writeln!(
         io::stdout(),
         "mounted on {}; commands on {}",
         mount.path().display(),
         control.display()
     )?;
+
+    // An external `umount` sends no notification, so poll for it.
     while !mount.has_ended() {
-        match stopped.recv_timeout(Duration::from_millis(200)) {
-            Ok(why) => return Ok(why.exit_code()),
+        match stop_requests.recv_timeout(Duration::from_millis(200)) {
+            Ok(reason) => return Ok(reason.exit_code()),
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {}
         }

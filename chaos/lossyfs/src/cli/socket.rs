@@ -1,4 +1,4 @@
-//! Receives and sends commands over a Unix socket, one line each.
+//! Both ends of the control socket, a Unix socket on which each command and response is one line.
 
 use std::{
     fs,
@@ -19,10 +19,9 @@ use super::{
 };
 use crate::control::Control;
 
-/// How long a command waits for the socket.
+/// How long a client waits for a server that is still starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum length of a line, in bytes.
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// A socket that accepts commands. Dropping it removes its file.
@@ -34,73 +33,84 @@ pub(super) struct ControlSocket {
 impl Drop for ControlSocket {
     fn drop(&mut self) {
         // The file may have been removed already.
-        let _gone: io::Result<()> = fs::remove_file(&self.path);
+        let _ignored: io::Result<()> = fs::remove_file(&self.path);
     }
 }
 
-/// Binds the socket, for this user only. Replaces a socket that no process uses, but no other file.
+/// Binds the socket and restricts it to the current user.
 pub(super) fn listen(path: &Path) -> io::Result<ControlSocket> {
     let listener = match UnixListener::bind(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            if !fs::symlink_metadata(path)?.file_type().is_socket() {
-                return Err(address_in_use(
-                    "it exists and is not a socket; use another path for --control",
-                ));
-            }
-            if UnixStream::connect(path).is_ok() {
-                return Err(address_in_use(
-                    "another lossyfs uses it; stop that one, or use another path for --control",
-                ));
-            }
-            fs::remove_file(path)?;
+            remove_stale_socket(path)?;
             UnixListener::bind(path)?
         }
-        bound => bound?,
+        result => result?,
     };
-    let bound = ControlSocket {
+
+    // Take ownership of the file first, so that it's removed if the next step fails.
+    let socket = ControlSocket {
         listener,
         path: path.to_owned(),
     };
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
-    Ok(bound)
+    Ok(socket)
+}
+
+/// Removes `path` only if it's a socket without a listener, so that a typo can't destroy a file.
+fn remove_stale_socket(path: &Path) -> io::Result<()> {
+    if !fs::symlink_metadata(path)?.file_type().is_socket() {
+        return Err(address_in_use(
+            "it exists and is not a socket; use another path for --control",
+        ));
+    }
+    if UnixStream::connect(path).is_ok() {
+        return Err(address_in_use(
+            "another lossyfs uses it; stop that one, or use another path for --control",
+        ));
+    }
+
+    fs::remove_file(path)
 }
 
 fn address_in_use(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::AddrInUse, text)
 }
 
-/// Answers commands in separate threads until the process ends.
+/// Serves commands in the background until the process exits.
 pub(super) fn spawn_server(
-    bound: &ControlSocket,
+    socket: &ControlSocket,
     control: Control,
     stop: Sender<StopReason>,
 ) -> io::Result<()> {
-    let listener = bound.listener.try_clone()?;
-    let accept = move || {
-        for stream in listener.incoming().flatten() {
-            let (control, stop) = (control.clone(), stop.clone());
-            thread::spawn(move || serve_connection(&stream, &control, &stop));
-        }
-    };
+    let listener = socket.listener.try_clone()?;
+
     thread::Builder::new()
         .name("lossyfs-control".to_owned())
-        .spawn(accept)
-        .map(|_| ())
+        .spawn(move || {
+            // Each connection has its own thread, because `wait-cut` blocks.
+            for stream in listener.incoming().flatten() {
+                let control = control.clone();
+                let stop = stop.clone();
+                thread::spawn(move || serve_connection(&stream, &control, &stop));
+            }
+        })?;
+    Ok(())
 }
 
-/// Sends a command and waits for the answer.
+/// Sends a command and waits for the response.
 pub(super) fn send_command(path: &Path, line: &str) -> io::Result<String> {
     let mut stream = connect(path)?;
     writeln!(stream, "{line}")?;
-    let mut answer = String::new();
-    BufReader::new(stream).read_line(&mut answer)?;
-    if answer.is_empty() {
+
+    let mut response = String::new();
+    BufReader::new(stream).read_line(&mut response)?;
+    if response.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(answer.trim_end().to_owned())
+    Ok(response.trim_end().to_owned())
 }
 
-/// Connects to the socket. Waits for a while, because the file system may still be starting.
+/// Connects to the socket, retrying in case the server is still starting.
 fn connect(path: &Path) -> io::Result<UnixStream> {
     let started = Instant::now();
     loop {
@@ -108,13 +118,15 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
             Err(error) => error,
             connected => return connected,
         };
-        let may_come = matches!(
+
+        let may_be_starting = matches!(
             error.kind(),
             io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
         );
-        if !may_come {
+        if !may_be_starting {
             return Err(error);
         }
+
         if started.elapsed() > STARTUP_TIMEOUT {
             let text = format!(
                 "no answer for {} s ({error}); start `lossyfs MOUNTPOINT --control {}` first",
@@ -123,11 +135,12 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
             );
             return Err(io::Error::new(error.kind(), text));
         }
+
         thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Answers commands until the client closes the connection or sends an invalid line.
+/// Executes commands until the client disconnects or sends invalid UTF-8.
 fn serve_connection(
     stream: &UnixStream,
     control: &Control,
@@ -135,15 +148,18 @@ fn serve_connection(
 ) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
     let mut writer = stream;
+
     loop {
         let mut line = String::new();
-        let read = reader.by_ref().take(LINE_BYTES_MAX).read_line(&mut line)?;
-        if read == 0 {
+        let length = reader.by_ref().take(LINE_BYTES_MAX).read_line(&mut line)?;
+        if length == 0 {
             return Ok(());
         }
+
         match execute(line.trim_end(), control) {
             Ok(Response::Text(text)) => writeln!(writer, "{text}")?,
             Ok(Response::Stop) => {
+                // Respond first, because the process exits soon after the main thread is notified.
                 writeln!(writer, "ok")?;
                 stop.send(StopReason::Command).map_err(io::Error::other)?;
             }

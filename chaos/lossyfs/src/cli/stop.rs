@@ -1,22 +1,22 @@
-//! Waits for the end of a mount in the foreground.
+//! Turns SIGINT and SIGTERM into a clean shutdown. By default, they would kill the process and
+//! leave the socket and a stale mount behind.
 
 use std::{io, process::ExitCode, sync::mpsc::Sender, thread};
 
 use nix::sys::signal::{SigSet, Signal};
 
-/// The reason for the end.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StopReason {
-    /// The command `stop`.
+    /// The `stop` command or an external `umount`.
     Command,
-    /// Ctrl-C.
+    /// SIGINT.
     Interrupted,
     /// SIGTERM.
     Terminated,
 }
 
 impl StopReason {
-    /// Returns the usual exit code.
+    /// Follows the shell's convention of 128 plus the signal number.
     pub(super) fn exit_code(self) -> ExitCode {
         match self {
             Self::Command => ExitCode::SUCCESS,
@@ -26,30 +26,30 @@ impl StopReason {
     }
 }
 
-/// Handles Ctrl-C and SIGTERM. Otherwise they would leave the socket and the mount behind.
+/// The shutdown signals, blocked so that one thread can wait for them.
 pub(super) struct Signals(SigSet);
 
 impl Signals {
-    /// Blocks the signals. Call it before any other thread starts.
+    /// Blocks the signals. Call this before starting any threads, so that they inherit the mask.
     pub(super) fn block() -> io::Result<Self> {
         let signals: SigSet = [Signal::SIGINT, Signal::SIGTERM].into_iter().collect();
         signals.thread_block()?;
         Ok(Self(signals))
     }
 
-    /// Reports the first signal, from a separate thread.
+    /// Starts a thread that sends the first signal to `stop`.
     pub(super) fn forward_to(self, stop: Sender<StopReason>) -> io::Result<()> {
-        let wait = move || {
-            let why = match self.0.wait() {
-                Ok(Signal::SIGINT) => StopReason::Interrupted,
-                Ok(_) | Err(_) => StopReason::Terminated,
-            };
-            // The mount may end at the same time.
-            let _late: Result<(), _> = stop.send(why);
-        };
         thread::Builder::new()
             .name("lossyfs-signals".to_owned())
-            .spawn(wait)
-            .map(|_| ())
+            .spawn(move || {
+                let reason = match self.0.wait() {
+                    Ok(Signal::SIGINT) => StopReason::Interrupted,
+                    Ok(_) | Err(_) => StopReason::Terminated,
+                };
+
+                // The receiver is gone if the process is already shutting down.
+                let _ignored: Result<(), _> = stop.send(reason);
+            })?;
+        Ok(())
     }
 }
