@@ -1,4 +1,5 @@
-//! A program that appends records, like a database, and counts the acknowledged ones.
+//! Cuts the power under a minimal write-ahead log, and compares the records that it acknowledged
+//! with those that survive.
 
 use std::{
     fs::{File, OpenOptions},
@@ -10,27 +11,24 @@ use std::{
 use crate::test_mount::TestMount;
 use lossyfs::{Options, Survival};
 
-/// When the program fsyncs its records.
 #[derive(Clone, Copy)]
-enum Saves {
-    Each,
+enum SyncPolicy {
+    EveryRecord,
     Never,
 }
 
-const RECORD: usize = 100;
+const RECORD_BYTES: usize = 100;
 
-/// Appends numbered records until the disk fails. Returns how many were acknowledged.
-fn program(mut log: File, saves: Saves) -> JoinHandle<u32> {
+/// Appends numbered records until the disk fails. The thread returns how many it acknowledged.
+fn spawn_writer(mut log: File, policy: SyncPolicy) -> JoinHandle<u32> {
     thread::spawn(move || {
         for number in 0..u32::MAX {
-            let mut record = [0; RECORD];
-            record[..4].copy_from_slice(&number.to_le_bytes());
-            record[4..].fill(u8::try_from(number % 255).unwrap() + 1);
-            let saved = log.write_all(&record).and_then(|()| match saves {
-                Saves::Each => log.sync_data(),
-                Saves::Never => Ok(()),
+            let record = record(number);
+            let result = log.write_all(&record).and_then(|()| match policy {
+                SyncPolicy::EveryRecord => log.sync_data(),
+                SyncPolicy::Never => Ok(()),
             });
-            if saved.is_err() {
+            if result.is_err() {
                 return number;
             }
         }
@@ -38,22 +36,31 @@ fn program(mut log: File, saves: Saves) -> JoinHandle<u32> {
     })
 }
 
-/// Returns how many complete records the log starts with.
-fn recovered(log: &[u8]) -> u32 {
-    let whole = log
-        .chunks_exact(RECORD)
+/// Returns a record: its number, followed by nonzero filler that can't be confused with a hole.
+fn record(number: u32) -> [u8; RECORD_BYTES] {
+    let mut record = [u8::try_from(number % 255).unwrap() + 1; RECORD_BYTES];
+    record[..4].copy_from_slice(&number.to_le_bytes());
+    record
+}
+
+/// Returns how many intact records the log starts with.
+fn count_intact(log: &[u8]) -> u32 {
+    let count = log
+        .chunks_exact(RECORD_BYTES)
         .zip(0_u32..)
-        .take_while(|(record, number)| {
-            record[..4] == number.to_le_bytes()
-                && record[4..]
-                    .iter()
-                    .all(|byte| *byte == u8::try_from(number % 255).unwrap() + 1)
-        });
-    u32::try_from(whole.count()).unwrap()
+        .take_while(|(bytes, number)| **bytes == record(*number))
+        .count();
+    u32::try_from(count).unwrap()
 }
 
 /// Cuts the power after `ops` operations. Returns how many records were acknowledged and recovered.
-fn run(disk: &TestMount, saves: Saves, ops: u64, survival: Survival, seed: u64) -> (u32, u32) {
+fn write_until_cut(
+    disk: &TestMount,
+    policy: SyncPolicy,
+    ops: u64,
+    survival: Survival,
+    seed: u64,
+) -> (u32, u32) {
     let log = OpenOptions::new()
         .create(true)
         .append(true)
@@ -61,12 +68,14 @@ fn run(disk: &TestMount, saves: Saves, ops: u64, survival: Survival, seed: u64) 
         .unwrap();
     log.sync_all().unwrap();
     disk.sync_root();
+
     disk.control.cut_at_op(ops);
-    let program = program(log, saves);
+    let writer = spawn_writer(log, policy);
     disk.control.wait_cut(Duration::from_secs(60)).unwrap();
-    let acknowledged = program.join().unwrap();
+    let acknowledged = writer.join().unwrap();
+
     disk.control.reboot(survival, seed);
-    (acknowledged, recovered(&disk.read("log").unwrap()))
+    (acknowledged, count_intact(&disk.read("log").unwrap()))
 }
 
 #[test]
@@ -76,7 +85,9 @@ fn a_log_with_fsyncs_loses_nothing_acknowledged() {
         for seed in 0..6 {
             let disk = TestMount::start(Options::strict());
             let ops = 150 + seed * 37;
-            let (acknowledged, recovered) = run(&disk, Saves::Each, ops, survival, seed);
+            let (acknowledged, recovered) =
+                write_until_cut(&disk, SyncPolicy::EveryRecord, ops, survival, seed);
+
             assert!(acknowledged >= 74);
             assert!(
                 (acknowledged..=acknowledged + 1).contains(&recovered),
@@ -95,7 +106,9 @@ fn a_log_without_fsyncs_loses_acknowledged_records() {
         (Survival::Random, 2),
     ] {
         let disk = TestMount::start(Options::default());
-        let (acknowledged, recovered) = run(&disk, Saves::Never, 300, survival, seed);
+        let (acknowledged, recovered) =
+            write_until_cut(&disk, SyncPolicy::Never, 300, survival, seed);
+
         // The kernel splits a record that crosses a page into two writes.
         assert!((280..300).contains(&acknowledged), "{acknowledged}");
         assert!(
@@ -112,7 +125,9 @@ fn a_lying_disk_loses_fsynced_data() {
     let disk = TestMount::start(Options::default());
     disk.create_durable("log", &[]);
     disk.control.lie(true);
-    let (acknowledged, recovered) = run(&disk, Saves::Each, 200, Survival::Drop, 0);
+
+    let (acknowledged, recovered) =
+        write_until_cut(&disk, SyncPolicy::EveryRecord, 200, Survival::Drop, 0);
     assert!(acknowledged > 90, "{acknowledged}");
     assert_eq!(recovered, 0);
     assert!(disk.control.stats().lies >= u64::from(acknowledged));

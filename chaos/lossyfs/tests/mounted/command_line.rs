@@ -1,4 +1,4 @@
-//! Runs the program `lossyfs` and sends it commands over its socket.
+//! Tests the `lossyfs` executable and its control socket.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A running program. Dropping it kills the process.
+/// A running `lossyfs` process. Dropping it kills the process and removes its mount.
 struct Program {
     child: Child,
     directory: TempDir,
@@ -19,8 +19,8 @@ struct Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // Most tests have already ended it.
-        let _ended = self.child.kill();
+        // Errors are expected if the test has already stopped the process.
+        let _killed = self.child.kill();
         let _reaped = self.child.wait();
         let _unmounted = lossyfs::detach_below(self.directory.path());
     }
@@ -46,6 +46,8 @@ impl Program {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
+        // The first line of output means that the file system is ready.
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap())
             .read_line(&mut line)
@@ -85,11 +87,14 @@ fn a_power_cut_reports_how_much_was_lost() {
     let program = Program::start();
     fs::write(program.file("file"), [1; 1000]).unwrap();
     assert_eq!(program.json("stats")["pending_bytes"], 1000);
+
     assert_eq!(program.json("cut")["trigger"], "command");
     assert!(fs::read(program.file("file")).is_err());
+
     assert_eq!(program.json("reboot drop 7")["dropped_bytes"], 1000);
     assert!(!program.file("file").exists());
     assert_eq!(program.json("stats")["is_cut"], false);
+
     assert!(program.ctl("cut-at-fsync 1 after").status.success());
     let file = fs::File::create(program.file("file")).unwrap();
     assert!(file.sync_all().is_err());
@@ -98,9 +103,9 @@ fn a_power_cut_reports_how_much_was_lost() {
 
 #[test]
 #[ignore = "needs FUSE"]
-fn an_unknown_command_returns_an_error() {
+fn an_invalid_command_returns_an_error() {
     let program = Program::start();
-    for (command, words) in [
+    for (command, expected) in [
         ("explode", "unknown command \"explode\""),
         ("reboot never 1", "unknown mode never; use drop"),
         ("cut-at-fsync 0 before", "counted from 1"),
@@ -110,17 +115,17 @@ fn an_unknown_command_returns_an_error() {
     ] {
         let output = program.ctl(command);
         assert_eq!(output.status.code(), Some(1), "{command}");
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(said.contains(words), "{command}: {said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert!(stderr.contains(expected), "{command}: {stderr}");
     }
 }
 
 #[test]
 fn a_command_without_a_mount_fails() {
-    let nobody = lossyfs().args(["ctl", "nowhere", "cut"]).output().unwrap();
-    assert_eq!(nobody.status.code(), Some(1));
-    let said = String::from_utf8(nobody.stderr).unwrap();
-    assert!(said.contains("--control nowhere"), "{said}");
+    let output = lossyfs().args(["ctl", "nowhere", "cut"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.contains("--control nowhere"), "{stderr}");
 }
 
 #[test]
@@ -128,15 +133,16 @@ fn a_command_without_a_mount_fails() {
 fn a_command_waits_for_the_mount() {
     crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
-    let early = lossyfs()
+    let early_client = lossyfs()
         .arg("ctl")
         .arg(directory.path().join("control"))
         .arg("stats")
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+
     let program = Program::start_in(directory, "control");
-    assert!(early.wait_with_output().unwrap().status.success());
+    assert!(early_client.wait_with_output().unwrap().status.success());
     drop(program);
 }
 
@@ -145,14 +151,15 @@ fn a_command_waits_for_the_mount() {
 #[ignore = "needs FUSE"]
 fn the_example_in_the_readme_works() {
     crate::test_mount::require_fuse();
-    let manual = include_str!("../../README.md");
-    let block = manual
+    let readme = include_str!("../../README.md");
+    let block = readme
         .split("```sh\n")
         .nth(1)
         .unwrap()
         .split("```")
         .next()
         .unwrap();
+
     let directory = tempfile::tempdir().unwrap();
     let program = Path::new(env!("CARGO_BIN_EXE_lossyfs"));
     let path = std::env::var("PATH").unwrap();
@@ -163,17 +170,19 @@ fn the_example_in_the_readme_works() {
         .current_dir(directory.path())
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stderr.clone()).unwrap();
+
+    let stderr = String::from_utf8(output.stderr.clone()).unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert!(!said.contains("error: "), "{said}");
-    let told = String::from_utf8(output.stdout).unwrap();
+    assert!(!stderr.contains("error: "), "{stderr}");
+
+    let stdout = String::from_utf8(output.stdout).unwrap();
     for part in ["\"trigger\":\"fsync\"", "\"kept_ops\"", "total 0"] {
-        assert!(told.contains(part), "{part} in {told}");
+        assert!(stdout.contains(part), "{part} in {stdout}");
     }
 }
 
 /// Returns the error message of a mount that must fail.
-fn refused(point: &Path, control: &Path) -> String {
+fn mount_error(point: &Path, control: &Path) -> String {
     let output = lossyfs()
         .arg(point)
         .arg("--control")
@@ -186,7 +195,7 @@ fn refused(point: &Path, control: &Path) -> String {
 
 #[test]
 #[ignore = "needs FUSE"]
-fn another_file_is_not_replaced_by_the_socket() {
+fn the_socket_never_replaces_a_regular_file_or_symlink() {
     crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
@@ -195,10 +204,11 @@ fn another_file_is_not_replaced_by_the_socket() {
     fs::write(&file, "years of work").unwrap();
     let link = directory.path().join("link");
     std::os::unix::fs::symlink(&file, &link).unwrap();
+
     for control in [&file, &link] {
-        let said = refused(&data, control);
-        assert!(said.contains("is not a socket"), "{said}");
-        assert!(said.contains(control.to_str().unwrap()), "{said}");
+        let stderr = mount_error(&data, control);
+        assert!(stderr.contains("is not a socket"), "{stderr}");
+        assert!(stderr.contains(control.to_str().unwrap()), "{stderr}");
         assert!(control.symlink_metadata().is_ok());
     }
     assert_eq!(fs::read_to_string(&file).unwrap(), "years of work");
@@ -206,19 +216,20 @@ fn another_file_is_not_replaced_by_the_socket() {
 
 #[test]
 #[ignore = "needs FUSE"]
-fn a_file_is_not_a_mount_point() {
+fn the_mount_point_must_be_an_existing_directory() {
     crate::test_mount::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "here").unwrap();
     let control = directory.path().join("control");
-    for (point, words) in [
+
+    for (point, expected) in [
         (file.clone(), "not a directory"),
         (directory.path().join("none"), "No such"),
     ] {
-        let said = refused(&point, &control);
-        assert!(said.contains(words), "{said}");
-        assert!(said.contains(point.to_str().unwrap()), "{said}");
+        let stderr = mount_error(&point, &control);
+        assert!(stderr.contains(expected), "{stderr}");
+        assert!(stderr.contains(point.to_str().unwrap()), "{stderr}");
         assert!(!is_mounted(&point) && !control.exists());
     }
     assert_eq!(fs::read_to_string(&file).unwrap(), "here");
@@ -231,10 +242,11 @@ fn a_socket_on_the_mount_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir_all(data.join("sub")).unwrap();
-    let around = data.join("sub/../control");
-    for control in [data.join("control"), data.join("sub/control"), around] {
-        let said = refused(&data, &control);
-        assert!(said.contains("is on the mount"), "{said}");
+    let indirect = data.join("sub/../control");
+
+    for control in [data.join("control"), data.join("sub/control"), indirect] {
+        let stderr = mount_error(&data, &control);
+        assert!(stderr.contains("is on the mount"), "{stderr}");
         assert!(!is_mounted(&data) && !control.exists());
     }
 }
@@ -245,8 +257,9 @@ fn only_an_unused_socket_is_replaced() {
     let program = Program::start();
     let other = tempfile::tempdir().unwrap();
     let control = program.directory.path().join("control");
-    let said = refused(other.path(), &control);
-    assert!(said.contains("another lossyfs uses it"), "{said}");
+
+    let stderr = mount_error(other.path(), &control);
+    assert!(stderr.contains("another lossyfs uses it"), "{stderr}");
     assert_eq!(program.json("stats")["is_cut"], false);
 
     let dead = other.path().join("dead");
@@ -260,6 +273,7 @@ fn stop_removes_the_mount_and_the_socket() {
     let mut program = Program::start();
     let data = program.directory.path().join("data");
     assert!(is_mounted(&data));
+
     assert!(program.ctl("stop").status.success());
     assert!(program.child.wait().unwrap().success());
     assert!(!is_mounted(&data));
@@ -281,10 +295,11 @@ fn a_stale_mount_is_unmounted_and_returned() {
             program.child.kill().unwrap();
             program.child.wait().unwrap();
         }
-        let take_away = || lossyfs::detach_below(program.directory.path()).unwrap();
-        assert_eq!(take_away(), std::slice::from_ref(&data));
+
+        let detach = || lossyfs::detach_below(program.directory.path()).unwrap();
+        assert_eq!(detach(), std::slice::from_ref(&data));
         assert!(!is_mounted(&data));
-        assert!(take_away().is_empty());
+        assert!(detach().is_empty());
     }
 }
 
@@ -295,6 +310,7 @@ fn a_signal_removes_the_mount_and_the_socket() {
         let mut program = Program::start();
         let pid = i32::try_from(program.child.id()).unwrap();
         kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
+
         assert_eq!(program.child.wait().unwrap().code(), Some(code));
         assert!(!is_mounted(&program.directory.path().join("data")));
         assert!(!program.directory.path().join("control").exists());

@@ -1,4 +1,4 @@
-//! Tests with a mounted file system. They share one binary, because linking it takes long.
+//! Tests against a mounted file system. They share one binary to save linking time.
 
 #![allow(
     clippy::arithmetic_side_effects,
@@ -7,7 +7,7 @@
     clippy::panic,
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a test fails by panicking, and does on purpose what loses data"
+    reason = "these tests fail by panicking, and deliberately write without syncing"
 )]
 
 mod test_mount;

@@ -1,4 +1,4 @@
-//! The system calls that a database and a node need.
+//! Tests the system calls that RocksDB and a node rely on.
 
 use std::{
     collections::BTreeSet,
@@ -27,11 +27,12 @@ use test_kit::wait_for_blocking;
 fn open_flags_work() {
     let disk = TestMount::start(Options::default());
     disk.create("file").write_all(b"first").unwrap();
-    let again = OpenOptions::new()
+    let duplicate = OpenOptions::new()
         .write(true)
         .create_new(true)
         .open(disk.path("file"));
-    assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
+    assert_eq!(duplicate.unwrap_err().kind(), ErrorKind::AlreadyExists);
+
     let mut log = OpenOptions::new()
         .append(true)
         .open(disk.path("file"))
@@ -43,10 +44,13 @@ fn open_flags_work() {
     log.write_all(b" second").unwrap();
     other.write_all(b" third").unwrap();
     assert_eq!(disk.read("file").unwrap(), b"first second third");
+
     File::create(disk.path("file")).unwrap();
     assert_eq!(disk.read("file").unwrap(), b"");
+
     let missing = File::open(disk.path("missing")).unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::NotFound);
+
     let before = disk.control.stats().fsyncs;
     let mut synced = OpenOptions::new()
         .write(true)
@@ -63,7 +67,7 @@ fn open_flags_work() {
 
 #[test]
 #[ignore = "needs FUSE"]
-fn files_work_at_any_offset() {
+fn sparse_files_support_writes_truncation_and_fallocate() {
     let disk = TestMount::start(Options::default());
     let file = disk.create("file");
     file.write_all_at(b"end", 10_000).unwrap();
@@ -71,46 +75,55 @@ fn files_work_at_any_offset() {
     let mut bytes = [1; 12];
     assert_eq!(file.read_at(&mut bytes, 9_996).unwrap(), 7);
     assert_eq!(&bytes[..7], b"\0\0\0\0end");
+
     file.set_len(10_001).unwrap();
     file.set_len(20_000).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 20_000);
     assert_eq!(file.read_at(&mut bytes, 9_999).unwrap(), 12);
     assert_eq!(
         &bytes, b"\0e\0\0\0\0\0\0\0\0\0\0",
-        "what was cut off reads as zero"
+        "truncated bytes should read as zero"
     );
+
     fallocate(&file, FallocateFlags::KEEP_SIZE, 0, 1 << 20).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 20_000);
     assert_eq!(file.metadata().unwrap().blocks(), (1 << 20) / 512);
     fallocate(&file, FallocateFlags::empty(), 0, 2 << 20).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 2 << 20);
+
     let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     fallocate(&file, punch, 0, 1 << 20).unwrap();
     assert_eq!(disk.read("file").unwrap(), vec![0; 2 << 20]);
+
     let error = fallocate(&file, FallocateFlags::COLLAPSE_RANGE, 0, 4096).unwrap_err();
     assert_eq!(error, Errno::OPNOTSUPP);
 }
 
 #[test]
 #[ignore = "needs FUSE"]
-fn rename_works_with_all_flags() {
+fn rename_follows_posix_and_supports_noreplace() {
     let disk = TestMount::start(Options::default());
     let rename = |from: &str, to: &str| fs::rename(disk.path(from), disk.path(to));
     for (name, bytes) in [("a", b"a"), ("b", b"b")] {
         disk.create(name).write_all(bytes).unwrap();
     }
+
     let root = File::open(disk.root()).unwrap();
     let error = renameat_with(&root, "a", &root, "b", RenameFlags::NOREPLACE).unwrap_err();
     assert_eq!(error, Errno::EXIST);
     renameat_with(&root, "a", &root, "c", RenameFlags::NOREPLACE).unwrap();
     let error = renameat_with(&root, "b", &root, "c", RenameFlags::EXCHANGE).unwrap_err();
     assert_eq!(error, Errno::INVAL);
+
     let mut replaced = File::open(disk.path("b")).unwrap();
     rename("c", "b").unwrap();
     assert_eq!(disk.read("b").unwrap(), b"a");
     let mut bytes = String::new();
     replaced.read_to_string(&mut bytes).unwrap();
-    assert_eq!(bytes, "b", "the replaced file lives on with its handle");
+    assert_eq!(
+        bytes, "b",
+        "a replaced file should stay readable while open"
+    );
 
     fs::create_dir_all(disk.path("empty")).unwrap();
     fs::create_dir_all(disk.path("full/inner")).unwrap();
@@ -127,6 +140,7 @@ fn rename_works_with_all_flags() {
         ErrorKind::NotADirectory
     );
     assert!(rename("full", "full/inner/itself").is_err());
+
     rename("full", "empty").unwrap();
     assert!(disk.path("empty/inner").is_dir());
     assert!(!disk.path("full").exists());
@@ -141,6 +155,7 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
     assert_eq!(file.metadata().unwrap().nlink(), 2);
     fs::remove_file(disk.path("one")).unwrap();
     assert_eq!(file.metadata().unwrap().nlink(), 1);
+
     fs::remove_file(disk.path("two")).unwrap();
     file.write_all(&[7; 9000]).unwrap();
     file.sync_all().unwrap();
@@ -148,6 +163,7 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
     file.read_exact_at(&mut bytes, 8990).unwrap();
     assert_eq!(bytes, [7; 10]);
     assert_eq!(disk.control.stats().used_bytes, 3 * 4096);
+
     drop(file);
     // The kernel reports the last close with a delay.
     let is_freed = || disk.control.stats().used_bytes == 0;
@@ -169,6 +185,7 @@ fn directories_and_links_work() {
     }
     let error = fs::remove_dir(disk.path("directory")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
+
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(disk.path("directory")).unwrap() {
         let entry = entry.unwrap();
@@ -179,10 +196,11 @@ fn directories_and_links_work() {
     assert_eq!(
         names.len(),
         1500,
-        "each once, though they are removed meanwhile"
+        "removing entries should not disturb the listing"
     );
     fs::remove_dir(disk.path("directory")).unwrap();
     assert!(fs::remove_file(disk.path("directory")).is_err());
+
     symlink("target", disk.path("link")).unwrap();
     assert_eq!(
         fs::read_link(disk.path("link")).unwrap().to_str(),
@@ -190,6 +208,7 @@ fn directories_and_links_work() {
     );
     disk.create("target").write_all(b"through").unwrap();
     assert_eq!(disk.read("link").unwrap(), b"through");
+
     let long = "x".repeat(256);
     assert!(File::create(disk.path(&long)).is_err());
     File::create(disk.path(&long[1..])).unwrap();
@@ -206,25 +225,28 @@ fn modes_and_times_are_kept() {
         .open(disk.path("file"))
         .unwrap();
     assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o700);
+
     fs::set_permissions(disk.path("file"), Permissions::from_mode(0o400)).unwrap();
     file.sync_all().unwrap();
     disk.sync_root();
     disk.control.reboot(Survival::Drop, 0);
     let metadata = fs::metadata(disk.path("file")).unwrap();
     assert_eq!(metadata.mode() & 0o7777, 0o400);
-    let then = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+
+    let timestamp = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
     File::options()
         .append(true)
         .open(disk.path("file"))
         .or_else(|_| File::open(disk.path("file")))
         .unwrap()
-        .set_modified(then)
+        .set_modified(timestamp)
         .unwrap();
     assert_eq!(
         fs::metadata(disk.path("file")).unwrap().modified().unwrap(),
-        then
+        timestamp
     );
-    // Otherwise only root would get as far as the file system.
+
+    // Make the file writable, or the kernel would reject a non-root user before lossyfs could.
     fs::set_permissions(disk.path("file"), Permissions::from_mode(0o600)).unwrap();
     let error = rustix::fs::setxattr(
         disk.path("file"),
@@ -233,6 +255,7 @@ fn modes_and_times_are_kept() {
         rustix::fs::XattrFlags::empty(),
     );
     assert_eq!(error.unwrap_err(), Errno::OPNOTSUPP);
+
     let device = rustix::fs::mknodat(
         File::open(disk.root()).unwrap(),
         "device",
@@ -245,13 +268,14 @@ fn modes_and_times_are_kept() {
 
 #[test]
 #[ignore = "needs FUSE"]
-fn a_file_lock_ends_with_its_process() {
+fn a_file_lock_is_released_when_its_process_exits() {
     let disk = TestMount::start(Options::default());
     for target in [disk.root().to_owned(), disk.path("lock")] {
         if target != disk.root() {
             File::create(&target).unwrap();
         }
-        // It prints a line when it has the lock, and holds it until its input ends.
+
+        // The child prints a line once it has the lock, and holds the lock until it exits.
         let mut holder = Command::new("flock")
             .arg("--no-fork")
             .arg(&target)
@@ -260,16 +284,18 @@ fn a_file_lock_ends_with_its_process() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut word = [0; 7];
+        let mut output = [0; 7];
         holder
             .stdout
             .as_mut()
             .unwrap()
-            .read_exact(&mut word)
+            .read_exact(&mut output)
             .unwrap();
-        assert_eq!(&word, b"locked\n");
+        assert_eq!(&output, b"locked\n");
+
         let file = File::open(&target).unwrap();
         assert!(matches!(file.try_lock(), Err(TryLockError::WouldBlock)));
+
         holder.kill().unwrap();
         holder.wait().unwrap();
         file.try_lock().unwrap();
@@ -288,21 +314,24 @@ fn a_unix_socket_works() {
     let metadata = fs::symlink_metadata(&path).unwrap();
     assert!(metadata.file_type().is_socket());
     assert_eq!(metadata.mode() & 0o777, 0o600);
+
     let mut client = UnixStream::connect(&path).unwrap();
     client.write_all(b"x").unwrap();
     let (mut server, _) = listener.accept().unwrap();
     server.read_exact(&mut [0]).unwrap();
+
     disk.sync_root();
     drop((listener, client, server));
     // As on a real disk, the socket file survives a power cut, but its listener does not.
     disk.control.reboot(Survival::Drop, 0);
     let refused = UnixStream::connect(&path).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+
     fs::remove_file(&path).unwrap();
     UnixListener::bind(&path).unwrap();
 }
 
-/// The kernel maps a program to run it, and uses the same pages as `mmap` for reading.
+/// Executing a program maps it into memory, which tests `mmap` without unsafe code.
 #[test]
 #[ignore = "needs FUSE"]
 fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
@@ -312,10 +341,11 @@ fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
             match Command::new(disk.path("program")).status() {
                 // A child process of another test may still have the new file open for writing.
                 Err(busy) if busy.kind() == ErrorKind::ExecutableFileBusy => {}
-                ran => return ran,
+                result => return result,
             }
         }
     };
+
     for (source, expected) in [("/bin/true", 0), ("/bin/false", 1)] {
         fs::copy(source, disk.path("program")).unwrap();
         fs::set_permissions(disk.path("program"), Permissions::from_mode(0o755)).unwrap();
@@ -328,34 +358,36 @@ fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
             disk.sync_root();
         }
     }
+
     disk.control.reboot(Survival::Drop, 0);
     assert_eq!(
         run().unwrap().code(),
         Some(0),
-        "the program that was fsynced"
+        "the fsynced version of the program should run"
     );
 }
 
 #[test]
 #[ignore = "needs FUSE"]
-fn open_files_return_errors_after_the_mount_has_ended() {
+fn open_files_return_errors_after_unmounting() {
     let disk = TestMount::start(Options::default());
     let directory = tempfile::tempdir().unwrap();
     let mount = Mount::start(directory.path(), Options::default()).unwrap();
     let mut file = File::create(directory.path().join("file")).unwrap();
     file.write_all(b"bytes").unwrap();
+
     drop(mount);
     assert_eq!(
         fs::read_dir(directory.path()).unwrap().count(),
         0,
-        "the directory below"
+        "the empty mount point should be visible again"
     );
     assert!(file.write_all(b"more").is_err());
     assert!(file.sync_all().is_err());
     directory
         .close()
-        .expect("nothing is mounted on it any more");
-    disk.create("others")
-        .write_all(b"are not concerned")
-        .unwrap();
+        .expect("the directory should no longer be a mount point");
+
+    // Other mounts keep working.
+    disk.create("others").write_all(b"unaffected").unwrap();
 }

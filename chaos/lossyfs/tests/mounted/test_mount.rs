@@ -1,5 +1,4 @@
-//! A mount for one test.
-#![allow(dead_code, reason = "each test binary uses its part")]
+//! Gives each test its own mount, with shortcuts for working with the files on it.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -10,22 +9,25 @@ use std::{
 use lossyfs::{Control, Mount, Options};
 use tempfile::TempDir;
 
-/// A mount on a temporary directory. **Invariant:** the mount is dropped before the directory.
+/// A mount on a temporary directory.
+///
+/// **Invariant:** `_mount` is declared first, so that it's unmounted before the directory is
+/// deleted.
 pub(crate) struct TestMount {
-    pub(crate) mount: Mount,
+    _mount: Mount,
     pub(crate) control: Control,
     directory: TempDir,
 }
 
 impl TestMount {
-    /// Mounts a file system. Without FUSE, prints a message and returns `None`.
+    /// Mounts an empty file system, or fails the test if FUSE is unavailable.
     pub(crate) fn start(options: Options) -> Self {
         require_fuse();
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
         Self {
             control: mount.control(),
-            mount,
+            _mount: mount,
             directory,
         }
     }
