@@ -17,7 +17,8 @@ pub enum ReadError {
     #[error("cannot read line {line} of the history")]
     Read { line: usize, source: io::Error },
     #[error(
-        "line {line} of the history is not an event: {source}; see chaos/checker/src/history.rs"
+        "line {line} of the history is not a valid event: {source}; the format is defined in \
+         chaos/checker/src/history.rs"
     )]
     Event {
         line: usize,

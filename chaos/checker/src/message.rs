@@ -63,7 +63,7 @@ impl Content {
         };
 
         if !reader.0.is_empty() {
-            return Err("it has additional bytes");
+            return Err("it has trailing bytes");
         }
         Ok(Self::Consensus {
             kind,
@@ -122,7 +122,7 @@ impl Reader<'_> {
         let _payload_hash = self.take::<32>()?;
         let payload_round = self.non_negative()?;
         if payload_round > round {
-            return Err("its payload is newer than the block");
+            return Err("its payload round is above its round");
         }
 
         let _proof_of_work_nonce = self.take::<8>()?;
@@ -153,7 +153,7 @@ impl Reader<'_> {
 
         self.expect_length(4)?;
         if self.non_negative()? != level {
-            return Err("its fitness has another level");
+            return Err("the level in its fitness does not match its header");
         }
 
         let locked_round = match (u32::from_be_bytes(self.take()?), length) {
@@ -295,7 +295,7 @@ mod tests {
             let mut extended = bytes.clone();
             extended.push(1);
             let extended = Content::decode(&extended, case.key());
-            assert_eq!(extended, Content::Malformed("it has additional bytes"));
+            assert_eq!(extended, Content::Malformed("it has trailing bytes"));
         }
     }
 

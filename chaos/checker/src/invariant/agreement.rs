@@ -65,7 +65,7 @@ impl<'h> Agreement<'h> {
         });
         if first.value != watermark {
             let text = format!(
-                "entry {} of term {} has another content on node {node} than on another node",
+                "entry {} of term {} has different content on node {node} than was first stored",
                 entry.index, entry.term
             );
             violations.report(Invariant::I12, line, &[first.line], text);
@@ -88,8 +88,8 @@ impl<'h> Agreement<'h> {
         });
         if first.value != term {
             let text = format!(
-                "node {node} applies entry {index} of term {term}, but another node applied term \
-                 {}",
+                "node {node} applies entry {index} of term {term}, but the entry first applied at \
+                 that index has term {}",
                 first.value
             );
             violations.report(Invariant::I12, line, &[first.line], text);
@@ -106,7 +106,7 @@ impl<'h> Agreement<'h> {
             });
         if first.value != watermark {
             let text = format!(
-                "entry {index} sets another high watermark of {watermark_key} on node {node}"
+                "entry {index} sets a different high watermark for {watermark_key} on node {node}"
             );
             violations.report(Invariant::I12, line, &[first.line], text);
         }

@@ -132,7 +132,7 @@ impl Release<'_> {
 
         let is_closed = watermark.digest.is_empty();
         if level_round == self.level_round && !is_closed && watermark.digest != self.digest {
-            return Some("another message".to_owned());
+            return Some("a watermark for a different message".to_owned());
         }
         None
     }

@@ -100,7 +100,7 @@ impl<'h> Check<'h> for DisabledInLog<'h> {
 
             if let Some(disable) = ignored_disable {
                 let text = format!(
-                    "entry {} allows a signature of {key}, but entry {} disabled it",
+                    "entry {} authorizes a signature with {key} after entry {} disabled it",
                     entry.index, disable.entry.index
                 );
                 violations.report(Invariant::I10, line, &[disable.sent_line], text);

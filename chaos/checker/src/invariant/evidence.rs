@@ -43,7 +43,7 @@ impl<'h> Check<'h> for Evidence {
 
         if line.at_us < self.latest_us {
             report(format!(
-                "the time goes back from {} us to {} us",
+                "the timestamp decreases from {} us to {} us",
                 self.latest_us, line.at_us
             ));
         }
@@ -111,7 +111,7 @@ impl Evidence {
                 ..
             } => {
                 match self.requests.get_mut(request) {
-                    None => report(format!("request {request} was answered but not sent")),
+                    None => report(format!("request {request} was answered but never sent")),
                     Some(Progress::Finished) => {
                         report(format!("request {request} was answered twice"))
                     }
@@ -139,7 +139,7 @@ impl Evidence {
                 Some(message) => {
                     self.released.insert(message);
                     if !self.signed.contains(&message) {
-                        report("a signature was released that no signer made".to_owned());
+                        report("a node released a signature that no keystore produced".to_owned());
                     }
                 }
                 None => report("a released message is not hexadecimal".to_owned()),
@@ -160,7 +160,7 @@ impl Evidence {
         match line.message {
             None => report("a message with status 200 is not hexadecimal".to_owned()),
             Some(message) if !self.released.contains(&message) => {
-                report("a baker got a signature that no node released".to_owned());
+                report("a baker received a signature that no node released".to_owned());
             }
             Some(_) => {}
         }
@@ -178,14 +178,16 @@ impl Evidence {
             }
             Event::OperatorReplied { command, reply } => {
                 let Some(latest_reply) = self.commands.get_mut(command) else {
-                    report(format!("command {command} got a reply but was not sent"));
+                    report(format!(
+                        "command {command} received a reply but was never sent"
+                    ));
                     return;
                 };
 
                 match (*latest_reply, reply) {
                     (None, _) | (Some(OperatorReply::Committed), OperatorReply::Drained) => {}
                     (Some(earlier), _) => report(format!(
-                        "command {command} got the reply {reply:?} after {earlier:?}"
+                        "command {command} received the reply {reply:?} after {earlier:?}"
                     )),
                 }
                 *latest_reply = Some(*reply);
@@ -217,7 +219,7 @@ impl Evidence {
             Event::FaultEnded { fault } => {
                 let previous = self.faults.insert(*fault, Progress::Finished);
                 match previous {
-                    None => report(format!("fault {fault} ended but did not start")),
+                    None => report(format!("fault {fault} ended but never started")),
                     Some(Progress::Finished) => report(format!("fault {fault} ended twice")),
                     Some(Progress::Started) => {}
                 }

@@ -89,7 +89,7 @@ impl<'h> Check<'h> for Liveness<'h> {
 
         if let Some(deadline) = &self.deadline {
             let text = match deadline.first_request_line {
-                Some(_) => "the run ends before the bound, without a signature of a new level",
+                Some(_) => "the run ends before the deadline without signing a new level",
                 None => "no new level was requested after healing",
             };
             let related = [deadline.healed_line];
@@ -115,7 +115,7 @@ impl Liveness<'_> {
             nodes.iter().filter(|node| voters.contains(node)).collect();
         if !is_quorum(healed_voters.len(), voters) {
             let text = format!(
-                "only {} of {} nodes were healed, which is no majority",
+                "only {} of {} nodes were healed, which is not a quorum",
                 healed_voters.len(),
                 voters.len()
             );
@@ -158,13 +158,13 @@ impl Deadline<'_> {
     fn report_missed(&self, line: &ParsedLine<'_>, violations: &mut Violations) {
         // Without a request, the test is at fault rather than the cluster.
         let Some(request_line) = self.first_request_line else {
-            let text = "no new level was requested within the bound after healing".to_owned();
+            let text = "no new level was requested between healing and the deadline".to_owned();
             violations.report(Invariant::Evidence, line, &[self.healed_line], text);
             return;
         };
 
         let text = format!(
-            "no new level was signed until {} us, the bound after healing",
+            "no new level was signed by {} us, the deadline after healing",
             self.at_us
         );
         violations.report(

@@ -55,7 +55,7 @@ impl<'h> Check<'h> for Members<'h> {
         }
 
         if let Some(set) = voters.iter().find(|set| !matches!(set.len(), 1 | 3 | 5)) {
-            let text = format!("the nodes {set:?} are the voters, but there must be 1, 3 or 5");
+            let text = format!("the voter set {set:?} must contain 1, 3 or 5 nodes");
             violations.report(Invariant::I16, line, &[], text);
         }
 
@@ -63,7 +63,7 @@ impl<'h> Check<'h> for Members<'h> {
             && !is_valid_transition(previous.voters, voters)
         {
             let text = format!(
-                "the voters {voters:?} replace {:?} in one step",
+                "the voters {voters:?} replace {:?} without joint consensus",
                 previous.voters
             );
             let previous_line = self.first_lines.get(&previous.entry.index).copied();

@@ -88,8 +88,8 @@ impl NewVoters {
             let last = self.last_durable.get(node).copied().unwrap_or_default();
             if last < self.required_index {
                 let text = format!(
-                    "node {node} becomes a voter with the entries up to {last}, but {} was \
-                     committed",
+                    "node {node} becomes a voter while its log ends at entry {last}, but entry {} \
+                     was already committed",
                     self.required_index
                 );
                 violations.report(Invariant::I17, line, &[], text);

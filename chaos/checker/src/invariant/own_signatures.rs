@@ -31,8 +31,8 @@ impl<'h> Check<'h> for OwnSignatures<'h> {
             Event::OtherSigner { node, key, bytes } => {
                 if let Some(release_line) = self.released.get(&(key, bytes)) {
                     let text = format!(
-                        "node {node} takes a signature of {key} for that of another signer, but \
-                         the cluster released it"
+                        "node {node} attributes a signature of {key} to another signer, but the \
+                         cluster released it"
                     );
                     violations.report(Invariant::I21, line, &[*release_line], text);
                 }

@@ -44,12 +44,12 @@ impl<'h> Check<'h> for PartialSignatures<'h> {
             }
             (Event::Combined { .. }, Some((_, message))) => {
                 if let Some(forbidden) = describe_if_forbidden(message, line.number) {
-                    let text = format!("the traitor has the signature of {forbidden}");
+                    let text = format!("the Byzantine node obtains a signature of {forbidden}");
                     violations.report(Invariant::I24, line, &[], text);
                 }
             }
             (Event::Part { .. } | Event::Combined { .. }, None) => {
-                let text = "the message of a part is not hexadecimal";
+                let text = "a message signed with a threshold key is not hexadecimal";
                 violations.report(Invariant::Evidence, line, &[], text.to_owned());
             }
             _ => {}
@@ -59,7 +59,7 @@ impl<'h> Check<'h> for PartialSignatures<'h> {
     fn finish(&mut self, history: &'h ParsedHistory<'h>, violations: &mut Violations) {
         // No other check runs alongside a Byzantine node, so this one has to reject an empty run.
         if !self.byzantine_nodes.is_empty() && !self.has_honest_partial {
-            let text = "no honest node made a part, so the run proves nothing";
+            let text = "no honest node produced a partial signature, so the run proves nothing";
             violations.report_at_end(Invariant::Evidence, history, &[], text.to_owned());
         }
     }
@@ -112,7 +112,7 @@ impl<'h> PartialSignatures<'h> {
         violations: &mut Violations,
     ) {
         if let Some(forbidden) = describe_if_forbidden(message, line.number) {
-            let text = format!("node {node} makes its part for {forbidden}");
+            let text = format!("node {node} partially signs {forbidden}");
             violations.report(Invariant::I23, line, &[], text);
         }
 
@@ -131,7 +131,7 @@ impl<'h> PartialSignatures<'h> {
         if first.message != id {
             let (watermark_key, level_round) = position;
             let text = format!(
-                "node {node} makes parts for two messages for {watermark_key} at {level_round}"
+                "node {node} partially signs two messages for {watermark_key} at {level_round}"
             );
             violations.report(Invariant::I22, line, &[first.line], text);
         }
@@ -222,12 +222,12 @@ impl Partial {
 fn describe_if_forbidden(message: &Message<'_>, line: usize) -> Option<String> {
     let key = message.key;
     if message.consensus().is_none() {
-        return Some(format!("something of {key} that is no consensus message"));
+        return Some(format!("a non-consensus message for {key}"));
     }
 
     let is_requested = message.first_request_line.is_some_and(|first| first < line);
     if !is_requested {
-        return Some(format!("a message of {key} that no baker requested"));
+        return Some(format!("a message for {key} that no baker requested"));
     }
     None
 }

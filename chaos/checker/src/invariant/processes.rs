@@ -53,9 +53,13 @@ impl<'h> Check<'h> for Processes {
         match line.event {
             Event::Boot { counter, .. } => self.on_boot(node, *counter, line, violations),
             Event::Ended { .. } => self.on_exit(node, line),
-            Event::Released { .. } => self.check_running(node, "releases", line, violations),
+            Event::Released { .. } => {
+                self.check_running(node, "releases a signature", line, violations)
+            }
             Event::Vote { .. } => self.check_running(node, "votes", line, violations),
-            Event::BecameLeader { .. } => self.check_running(node, "leads", line, violations),
+            Event::BecameLeader { .. } => {
+                self.check_running(node, "becomes leader", line, violations)
+            }
             _ => {}
         }
     }
@@ -74,7 +78,7 @@ impl Processes {
             && previous.counter >= counter
         {
             let text = format!(
-                "node {node} has boot {counter} after boot {} on the same disk",
+                "node {node} starts with boot counter {counter} after boot {} on the same disk",
                 previous.counter
             );
             violations.report(Invariant::I6, line, &[previous.line], text);
@@ -108,7 +112,7 @@ impl Processes {
         if let Some(state) = self.nodes.get(&node)
             && let Some(exit_line) = state.exit_line
         {
-            let text = format!("node {node} {action} after its process ended");
+            let text = format!("node {node} {action} after its process exited");
             violations.report(Invariant::Evidence, line, &[exit_line], text);
         }
     }

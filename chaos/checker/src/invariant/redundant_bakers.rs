@@ -129,7 +129,8 @@ impl<'h> Check<'h> for RedundantBakers<'h> {
                     if round > locked_round && !consenting.contains(client) {
                         let text = format!(
                             "{key} preattests level {level} round {round} without the consent of \
-                             baker {client}, which got the attestation of round {locked_round}"
+                             baker {client}, which received the attestation for round \
+                             {locked_round}"
                         );
                         violations.report(Invariant::I25, line, &[*attestation_line], text);
                     }

@@ -251,7 +251,7 @@ fn a_healed_node_must_not_have_a_conflicting_watermark() {
         watermarks: vec![other.clone(), fresh.clone()],
     });
 
-    assert_violation(&history.check(), Invariant::I4, "another message");
+    assert_violation(&history.check(), Invariant::I4, "a different message");
 
     // A closed or a higher watermark is sufficient too.
     for (level, digest) in [(5, ""), (6, &*other.digest)] {
@@ -286,7 +286,7 @@ fn an_entry_that_differs_between_disks_is_a_violation() {
         Some(Message::attestation(6, 2).watermark(&history.baker)),
     );
 
-    let text = "has another content on node 2";
+    let text = "has different content on node 2";
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I12,
@@ -308,7 +308,7 @@ fn an_entry_sets_the_same_watermark_on_all_nodes_r37() {
     assert_violation(
         &history.heal_and_check(),
         Invariant::I12,
-        "another high watermark",
+        "a different high watermark",
     );
 }
 

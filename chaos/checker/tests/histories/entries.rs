@@ -126,7 +126,11 @@ fn a_follower_releases_no_recorded_signature_r20() {
     history.grant_again(&message, &NODES);
     replay_on(&mut history, 2, &message);
 
-    assert_violation(&history.heal_and_check(), Invariant::I3, "node 2's terms");
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I3,
+        "a term that node 2 led",
+    );
 }
 
 #[test]
@@ -140,7 +144,11 @@ fn only_recorded_signatures_are_released_again_r14() {
     history.grant_again(&message, &NODES);
     replay_on(&mut history, 1, &message);
 
-    assert_violation(&history.heal_and_check(), Invariant::I3, "found the record");
+    assert_violation(
+        &history.heal_and_check(),
+        Invariant::I3,
+        "a grant after the record",
+    );
 }
 
 #[test]
@@ -149,11 +157,7 @@ fn a_deterministic_signature_cannot_be_replayed() {
     history.grant_again(&message, &NODES);
     replay_on(&mut history, 1, &message);
 
-    assert_violation(
-        &history.heal_and_check(),
-        Invariant::I3,
-        "its key records none",
-    );
+    assert_violation(&history.heal_and_check(), Invariant::I3, "never recorded");
 }
 
 #[test]
@@ -167,9 +171,5 @@ fn only_consensus_messages_are_recorded() {
     history.released(1, None, &message, &signature);
     history.answered(request, 200, Some(&signature));
 
-    assert_violation(
-        &history.heal_and_check(),
-        Invariant::I3,
-        "its key records none",
-    );
+    assert_violation(&history.heal_and_check(), Invariant::I3, "never recorded");
 }

@@ -53,7 +53,7 @@ fn timestamps_must_not_decrease() {
     let last = history.lines.len() - 1;
     history.lines[last].at_us = 5;
 
-    assert_violation(&history.check(), Invariant::Evidence, "time goes back");
+    assert_violation(&history.check(), Invariant::Evidence, "timestamp decreases");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn every_request_has_at_most_one_answer() {
     let signature = Baker::tz1(1).sign(&Message::attestation(5, 1));
     assert_unsound(
         |history| history.answered(77, 502, None),
-        "request 77 was answered but not sent",
+        "request 77 was answered but never sent",
     );
     assert_unsound(
         |history| history.answered(1, 200, Some(&signature)),
@@ -136,7 +136,7 @@ fn every_answer_needs_a_release_and_a_signature() {
             history.released(1, Some(entry), &message, &signature);
             history.answered(request, 200, Some(&signature));
         },
-        "no signer made",
+        "no keystore produced",
     );
 }
 
@@ -150,7 +150,7 @@ fn commands_and_faults_start_before_they_end() {
 
     assert_unsound(
         |history| history.replied(9, OperatorReply::Committed),
-        "command 9 got a reply but was not sent",
+        "command 9 received a reply but was never sent",
     );
 
     for reply in [
@@ -170,7 +170,7 @@ fn commands_and_faults_start_before_they_end() {
 
     assert_unsound(
         |history| history.push(Event::FaultEnded { fault: 3 }),
-        "fault 3 ended but did not start",
+        "fault 3 ended but never started",
     );
 
     let fault = |proof: &str| Event::Fault {
@@ -225,7 +225,11 @@ fn a_new_level_is_requested_after_healing() {
 
     history.wait_us(2_000_000);
     history.report_states();
-    assert_violation(&history.check(), Invariant::Evidence, "within the bound");
+    assert_violation(
+        &history.check(),
+        Invariant::Evidence,
+        "between healing and the deadline",
+    );
 
     let mut history = HistoryBuilder::new();
     history.sign(&Message::attestation(5, 1));
@@ -236,7 +240,7 @@ fn a_new_level_is_requested_after_healing() {
     assert_violation(
         &history.check(),
         Invariant::Evidence,
-        "ends before the bound",
+        "ends before the deadline",
     );
 }
 

@@ -23,7 +23,7 @@ fn a_quorum_must_be_healed() {
     assert_no_violation(&healed(&[1, 3]).check());
 
     for nodes in [&[][..], &[2], &[2, 2]] {
-        assert_violation(&healed(nodes).check(), Invariant::Evidence, "no majority");
+        assert_violation(&healed(nodes).check(), Invariant::Evidence, "not a quorum");
     }
 }
 

@@ -104,7 +104,12 @@ fn voters_change_only_through_joint_consensus_r38() {
     result
         .violations
         .retain(|violation| violation.invariant == Invariant::I16);
-    assert_violation_at(&result, Invariant::I16, "in one step", &[before, after]);
+    assert_violation_at(
+        &result,
+        Invariant::I16,
+        "without joint consensus",
+        &[before, after],
+    );
 }
 
 #[test]

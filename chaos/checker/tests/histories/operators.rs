@@ -39,7 +39,7 @@ fn requests_after_disable_are_not_signed_r25() {
     assert_violation(
         &enable_and_check(history),
         Invariant::I10,
-        "committed, and requested after",
+        "committed before the request",
     );
 }
 

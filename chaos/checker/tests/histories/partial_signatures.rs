@@ -61,7 +61,7 @@ fn a_node_partially_signs_only_one_message_per_round() {
         assert_violation_at(
             &history.heal_and_check(),
             Invariant::I22,
-            "parts for two messages",
+            "partially signs two messages",
             &[first, second],
         );
     }
@@ -125,7 +125,7 @@ fn only_a_replaced_entry_excuses_a_second_partial_signature() {
         assert_violation(
             &conflict_after(events),
             Invariant::I22,
-            "parts for two messages",
+            "partially signs two messages",
         );
     }
 }
@@ -150,7 +150,7 @@ fn only_requested_consensus_messages_are_partially_signed() {
     assert_violation(
         &history.heal_and_check(),
         Invariant::I23,
-        "no consensus message",
+        "non-consensus message",
     );
 }
 
@@ -173,7 +173,7 @@ fn a_byzantine_node_may_obtain_only_requested_consensus_signatures() {
     assert_violation(
         &combined(operation()),
         Invariant::I24,
-        "no consensus message",
+        "non-consensus message",
     );
 }
 
@@ -184,6 +184,6 @@ fn a_byzantine_run_without_partial_signatures_proves_nothing() {
     assert_violation(
         &history.check(),
         Invariant::Evidence,
-        "no honest node made a part",
+        "no honest node produced a partial signature",
     );
 }

@@ -16,7 +16,7 @@ fn a_stopped_node_must_not_act_until_it_restarts() {
     let exit_line = kill(&mut history, 2);
     let vote = history.vote(2, 2, 3);
 
-    let text = "node 2 votes after its process ended";
+    let text = "node 2 votes after its process exited";
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::Evidence,

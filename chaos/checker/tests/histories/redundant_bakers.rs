@@ -103,11 +103,7 @@ fn only_another_baker_without_consent_justifies_a_refusal() {
             (2, later, Refused),
         ],
     ] {
-        assert_violation(
-            &run(steps),
-            Invariant::I14,
-            "without an equal or higher request",
-        );
+        assert_violation(&run(steps), Invariant::I14, "no conflicting request");
     }
 }
 
@@ -118,10 +114,6 @@ fn a_preattestation_needs_no_consent_if_no_baker_can_be_locked() {
             (1, &Message::attestation(level, 1), Signed),
             (2, &preattestation(round, 1), Refused),
         ]);
-        assert_violation(
-            &result,
-            Invariant::I14,
-            "without an equal or higher request",
-        );
+        assert_violation(&result, Invariant::I14, "no conflicting request");
     }
 }

@@ -25,7 +25,7 @@ fn a_new_level_must_be_signed_before_the_deadline() {
     assert_violation_at(
         &history.check(),
         Invariant::I5,
-        "the bound after healing",
+        "the deadline after healing",
         &lines,
     );
 }
@@ -125,11 +125,7 @@ fn an_invalid_message_is_not_signed_r35() {
     let permit = history.record();
     history.complete(request, &message, permit);
 
-    assert_violation(
-        &history.heal_and_check(),
-        Invariant::I13,
-        "additional bytes",
-    );
+    assert_violation(&history.heal_and_check(), Invariant::I13, "trailing bytes");
 }
 
 #[test]
@@ -184,7 +180,7 @@ fn a_refusal_without_a_reason_is_a_violation_p4() {
     let request_line = history.lines.len();
     let refused = history.answered(request, 409, None);
 
-    let text = "without an equal or higher request";
+    let text = "no conflicting request";
     assert_violation_at(
         &history.heal_and_check(),
         Invariant::I14,

@@ -119,7 +119,7 @@ impl<'h> Durability<'h> {
             Some(grant) if history.may_record_signatures(message.key) => grant,
             Some(_) | None => {
                 return Err(format!(
-                    "{} is released as recorded before, but its key records none",
+                    "{} is replayed from the log, but such signatures are never recorded",
                     describe_signature(message)
                 ));
             }
@@ -134,7 +134,7 @@ impl<'h> Durability<'h> {
             .map(|entry| self.count_copies(entry, ExpectedContent::Grant(grant), history))
             .max_by_key(|copies| (copies.has_quorum(), copies.count))
             .unwrap_or_else(|| Copies::none(history));
-        let entry_name = format!("an entry of node {node}'s terms that found the record");
+        let entry_name = format!("a grant after the record, in a term that node {node} led");
         copies.require_quorum(&entry_name, message)
     }
 
@@ -185,7 +185,7 @@ impl<'h> Copies<'h> {
         }
 
         Err(format!(
-            "{} is released, but {entry_name}, which must allow it, is durable on {} of {} disks",
+            "{} is released, but its authorization ({entry_name}) is durable on {} of {} disks",
             describe_signature(message),
             self.count,
             self.voters.len()

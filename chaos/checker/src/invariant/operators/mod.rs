@@ -180,7 +180,7 @@ impl<'h> Operators<'h> {
         if let Some(drained_line) = disabled.drained_line
             && timing.release_line.is_some_and(|line| line > drained_line)
         {
-            let text = format!("released after {key} was disabled: drained");
+            let text = format!("a signature is released after {key} was disabled and drained");
             return Some(ContradictedReply {
                 line: drained_line,
                 text,
@@ -188,8 +188,10 @@ impl<'h> Operators<'h> {
         }
 
         if timing.request_line > disabled.committed_line {
-            let text =
-                format!("released after {key} was disabled: committed, and requested after that");
+            let text = format!(
+                "a signature is released although the command to disable {key} was committed \
+                 before the request"
+            );
             return Some(ContradictedReply {
                 line: disabled.committed_line,
                 text,

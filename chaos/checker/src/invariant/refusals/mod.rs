@@ -183,8 +183,8 @@ impl<'h> Refusals<'h> {
 
                 if !self.other_requests_explain(request) {
                     let text = format!(
-                        "{} is refused at {}, without an equal or higher request and without a \
-                         command for the key",
+                        "{} is refused at {}, but no conflicting request, policy or operator \
+                         command justifies that",
                         request.watermark_key, request.level_round
                     );
                     violations.report(Invariant::I14, line, &[request_line], text);
