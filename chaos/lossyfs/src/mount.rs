@@ -40,13 +40,16 @@ pub enum MountError {
 #[derive(Debug, thiserror::Error)]
 pub enum Unavailable {
     /// `/dev/fuse` cannot be opened.
-    #[error("cannot open /dev/fuse: {0}; load the module `fuse`, or give the container the device")]
+    #[error(
+        "cannot open /dev/fuse: {0}; run `modprobe fuse`, or start the container with `--device \
+         /dev/fuse`"
+    )]
     Device(io::Error),
     /// `fusermount3` is missing, and only root can mount without it.
-    #[error("not root, and there is no fusermount3; install the package fuse3")]
+    #[error("fusermount3 was not found; install the fuse3 package, or run as root")]
     Helper,
     /// Everything is installed, but the system refuses the mount.
-    #[error("this user may not mount with FUSE here: {0}")]
+    #[error("cannot mount a FUSE file system: {0}; a container needs `--cap-add SYS_ADMIN`")]
     Forbidden(io::Error),
 }
 
@@ -174,7 +177,7 @@ pub(crate) fn resolve_mount_point(point: &Path) -> Result<PathBuf, MountError> {
 
     // Mounting on a file would fail later, with a more confusing error.
     if !canonical.is_dir() {
-        let text = "not a directory; use an existing one";
+        let text = "not a directory; choose an existing directory as the mount point";
         return Err(mount_error(io::Error::new(
             io::ErrorKind::NotADirectory,
             text,

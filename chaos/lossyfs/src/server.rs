@@ -135,9 +135,9 @@ impl Filesystem for Server {
         config
             .add_capabilities(InitFlags::FUSE_AUTO_INVAL_DATA)
             .map_err(|missing| io::Error::other(format!("this kernel's FUSE lacks {missing:?}")))?;
-        config
-            .set_max_write(WRITE_BYTES_MAX)
-            .map_err(|maximum| io::Error::other(format!("the largest write is {maximum} bytes")))?;
+        config.set_max_write(WRITE_BYTES_MAX).map_err(|maximum| {
+            io::Error::other(format!("FUSE limits writes to {maximum} bytes"))
+        })?;
         Ok(())
     }
 

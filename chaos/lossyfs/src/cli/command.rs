@@ -13,24 +13,27 @@ use crate::{
 /// The command list in `lossyfs ctl --help`.
 pub(super) const HELP: &str = "\
 Commands:
-  cut                              the power goes now
-  cut-at-fsync N before|after      ... at the N-th fsync from now (1 is the next)
-  cut-at-op N                      ... instead of the N-th operation from now
-  wait-cut SECONDS                 waits for a planned cut
-  reboot MODE SEED                 the power returns; MODE is what survives of what was not
-                                   fsynced: drop, keep, prefix, torn, random
-  eio-fsync N [COUNT]              COUNT fsyncs (1) fail from the N-th on; their data is lost
-  after-eio cached|evicted         what is read back until the power goes
-  enospc BYTES                     so much more may be allocated
-  space                            ... and again without this limit
-  slow MS | slow MIN MAX           fsyncs take so long; 0 is not at all
-  stalls MS RARE_MS PER_MILLE      ... and so many of a thousand take longer
-  lie on|off                       fsyncs succeed and save nothing
-  heal                             ends all faults
-  stats                            counts, as JSON
-  stop                             unmounts
+  cut                          Cut the power now
+  cut-at-fsync N before|after  Cut the power at the Nth fsync (1 is the next)
+  cut-at-op N                  Cut the power just before the Nth operation
+  wait-cut SECONDS             Wait for a scheduled power cut
+  reboot MODE SEED             Restore power. MODE selects the unsynced changes
+                               that survive: drop, keep, prefix, torn or random
+  eio-fsync N [COUNT]          Fail COUNT fsyncs (default 1), starting with the
+                               Nth, and discard their data
+  after-eio cached|evicted     Read back new or old data after a failed fsync
+  enospc BYTES                 Limit the free space
+  space                        Remove the space limit
+  slow MS | slow MIN MAX       Delay each fsync (0 turns the delay off)
+  stalls MS RARE_MS PER_MILLE  Delay PER_MILLE out of 1,000 fsyncs by RARE_MS,
+                               and the rest by MS
+  lie on|off                   Make fsyncs succeed without persisting anything
+  heal                         Clear all faults except a power cut
+  stats                        Print operation and fault counts as JSON
+  stop                         Unmount the file system and exit
 
-For a lossyfs that still starts it waits 5 seconds. Once it has answered, the disk is mounted.";
+A command waits up to 5 seconds for lossyfs to start. Any response means that
+the file system is mounted.";
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CommandError {
@@ -40,7 +43,7 @@ pub(super) enum CommandError {
     Number(#[from] ParseIntError),
     #[error("fsyncs and operations are counted from 1")]
     Zero,
-    #[error("{low} ms is more than {high} ms; use `slow MIN MAX`")]
+    #[error("the minimum of {low} ms exceeds the maximum of {high} ms; use `slow MIN MAX`")]
     Bounds { low: u128, high: u128 },
     #[error(transparent)]
     Survival(#[from] ParseSurvivalError),

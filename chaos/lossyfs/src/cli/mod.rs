@@ -26,32 +26,32 @@ use crate::{
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Where to mount it: an existing directory
+    /// Existing directory to mount the file system on
     #[arg(required = true)]
     mountpoint: Option<PathBuf>,
-    /// The Unix socket for commands, outside the mount
+    /// Unix socket to listen on for commands (must be outside the mount)
     #[arg(long, required = true, value_name = "SOCKET")]
     control: Option<PathBuf>,
-    /// Keep a file name only if its directory was fsynced (by default like ext4, with a journal)
+    /// Persist a directory entry only when its directory is fsynced, instead of acting like ext4
     #[arg(long)]
     strict: bool,
-    /// The size of the disk, which is in memory
+    /// Size of the in-memory disk
     #[arg(long, value_name = "BYTES", default_value_t = Options::default().capacity_bytes)]
     capacity: u64,
-    /// How many bytes may wait for an fsync before the oldest are written
+    /// Amount of unsynced data above which the oldest is written back
     #[arg(long, value_name = "BYTES", default_value_t = Options::default().pending_bytes_max)]
     pending_max: u64,
-    /// The seed for the delays of a slow disk
+    /// Seed for random fsync delays
     #[arg(long, default_value_t = 0)]
     seed: u64,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Send a command to a mounted file system and print the answer
+    /// Send a command to a mounted file system and print the response
     #[command(after_help = command::HELP)]
     Ctl {
-        /// Its socket
+        /// Path that was passed to --control
         socket: PathBuf,
         /// The command and its arguments
         #[arg(required = true, value_name = "COMMAND")]
@@ -75,7 +75,7 @@ enum CliError {
     Signals(io::Error),
     #[error("{0}")]
     Refused(String),
-    #[error("cannot print: {0}")]
+    #[error("cannot write to standard output: {0}")]
     Print(#[from] io::Error),
 }
 
@@ -86,7 +86,7 @@ pub fn run(args: &Args) -> ExitCode {
         (Some(Command::Ctl { socket, text }), _, _) => send(socket, &text.join(" ")),
         (None, Some(point), Some(control)) => serve(point, control, args),
         (None, _, _) => Err(CliError::Refused(
-            "a directory and --control are needed; see --help".to_owned(),
+            "a mount point and --control are required; see --help".to_owned(),
         )),
     };
 

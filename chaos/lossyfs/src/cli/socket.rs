@@ -60,12 +60,13 @@ pub(super) fn listen(path: &Path) -> io::Result<ControlSocket> {
 fn remove_stale_socket(path: &Path) -> io::Result<()> {
     if !fs::symlink_metadata(path)?.file_type().is_socket() {
         return Err(address_in_use(
-            "it exists and is not a socket; use another path for --control",
+            "the file exists and is not a socket; use another path for --control",
         ));
     }
     if UnixStream::connect(path).is_ok() {
         return Err(address_in_use(
-            "another lossyfs uses it; stop that one, or use another path for --control",
+            "another process is listening on it; stop that process, or use another path for \
+             --control",
         ));
     }
 
@@ -129,7 +130,8 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
 
         if started.elapsed() > STARTUP_TIMEOUT {
             let text = format!(
-                "no answer for {} s ({error}); start `lossyfs MOUNTPOINT --control {}` first",
+                "could not connect within {} s ({error}); start `lossyfs MOUNTPOINT --control {}` \
+                 first",
                 STARTUP_TIMEOUT.as_secs(),
                 path.display()
             );

@@ -110,7 +110,7 @@ fn an_invalid_command_returns_an_error() {
         ("reboot never 1", "unknown mode never; use drop"),
         ("cut-at-fsync 0 before", "counted from 1"),
         ("eio-fsync many", "not a number"),
-        ("slow 10 5", "10 ms is more than 5 ms"),
+        ("slow 10 5", "10 ms exceeds the maximum of 5 ms"),
         ("wait-cut 0", "did not happen within"),
     ] {
         let output = program.ctl(command);
@@ -259,7 +259,7 @@ fn only_an_unused_socket_is_replaced() {
     let control = program.directory.path().join("control");
 
     let stderr = mount_error(other.path(), &control);
-    assert!(stderr.contains("another lossyfs uses it"), "{stderr}");
+    assert!(stderr.contains("another process is listening"), "{stderr}");
     assert_eq!(program.json("stats")["is_cut"], false);
 
     let dead = other.path().join("dead");
