@@ -1,4 +1,5 @@
-//! The figures of a run: requests, the longest gap, and the impact of each fault.
+//! Availability figures for a run: request counts, the longest outage, and how long the cluster
+//! took to recover from each fault. They are informational and never cause a violation.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Event, Line};
 
-/// The figures of a run. Times are microseconds of the history.
+/// Availability figures for one run. Times are in microseconds on the history's clock.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Figures {
-    /// All requests.
+    /// The total number of requests.
     pub asked: u64,
     /// Requests with status 200.
     pub signed: u64,
@@ -17,89 +18,82 @@ pub struct Figures {
     pub refused: u64,
     /// Requests with another status, or a broken connection.
     pub failed: u64,
-    /// Requests without an answer.
+    /// Requests that were still pending at the end of the run.
     pub unanswered: u64,
-    /// The longest time without a signature while a baker was waiting.
     pub longest_gap: Gap,
     /// The impact of each fault, in the order in which they started.
     pub faults: Vec<FaultImpact>,
 }
 
-/// A time without a signature while a baker was waiting.
+/// A period during which a baker wanted a signature and none was delivered.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Gap {
-    /// Its start.
     pub from_us: u64,
-    /// Its end.
     pub to_us: u64,
 }
 
 impl Gap {
-    /// Returns its length.
-    pub const fn us(self) -> u64 {
+    pub const fn duration_us(self) -> u64 {
         self.to_us.saturating_sub(self.from_us)
     }
 }
 
-/// How long a fault had an impact.
+/// How long the cluster took to sign again after a fault.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct FaultImpact {
-    /// The number of the fault.
+    /// The ID from the fault's [`Event::Fault`].
     pub fault: u64,
-    /// Its name.
     pub name: String,
     /// The affected nodes.
     pub nodes: Vec<u64>,
-    /// Its start.
     pub from_us: u64,
-    /// Its end.
+    /// When the fault was cleared, if it ever was.
     pub to_us: Option<u64>,
-    /// From its start to the next signature for a new request.
+    /// The time from the start of the fault until a request sent after that was signed.
     pub until_signed_us: Option<u64>,
-    /// From its end to the next signature for a new request.
+    /// The time from the end of the fault until a request sent after that was signed.
     pub after_end_us: Option<u64>,
-    /// The proof that it had an effect.
+    /// Evidence that the fault had an effect.
     pub proof: String,
 }
 
 impl Figures {
-    /// Computes the figures of a history.
-    pub fn of(lines: &[Line]) -> Self {
-        let mut count = Count::default();
+    pub fn from_history(lines: &[Line]) -> Self {
+        let mut collector = Collector::default();
         for line in lines {
-            count.see(line);
+            collector.on_line(line);
         }
-        count.finish(lines.last().map_or(0, |line| line.at_us))
+        collector.finish(lines.last().map_or(0, |line| line.at_us))
     }
 }
 
 #[derive(Default)]
-struct Count {
+struct Collector {
     figures: Figures,
-    /// The start of each request without an answer.
-    open: BTreeMap<u64, u64>,
+    /// When each unanswered request was sent, by request ID.
+    pending_requests: BTreeMap<u64, u64>,
     /// The start of the current gap.
     gap_from_us: Option<u64>,
-    /// The index of each fault in the figures.
-    indexes: BTreeMap<u64, usize>,
-    /// The indexes of the faults whose times are not complete.
+    /// Maps a fault's ID to its index in `figures.faults`.
+    fault_indexes: BTreeMap<u64, usize>,
+    /// The indexes of the faults whose recovery times are still being measured.
     open_faults: Vec<usize>,
 }
 
-impl Count {
-    fn see(&mut self, line: &Line) {
+impl Collector {
+    fn on_line(&mut self, line: &Line) {
         let at_us = line.at_us;
         match &line.event {
             Event::Asked { request, .. } => {
                 self.figures.asked = self.figures.asked.saturating_add(1);
-                self.open.insert(*request, at_us);
+                self.pending_requests.insert(*request, at_us);
                 self.gap_from_us.get_or_insert(at_us);
             }
             Event::Answered {
                 request, status, ..
             } => {
-                let asked_us = self.open.remove(request);
-                self.answered(*status, asked_us.unwrap_or(at_us), at_us);
+                let sent_us = self.pending_requests.remove(request);
+                self.on_response(*status, sent_us.unwrap_or(at_us), at_us);
             }
             Event::Fault {
                 fault,
@@ -108,7 +102,7 @@ impl Count {
                 proof,
             } => {
                 let index = self.figures.faults.len();
-                self.indexes.insert(*fault, index);
+                self.fault_indexes.insert(*fault, index);
                 self.open_faults.push(index);
                 self.figures.faults.push(FaultImpact {
                     fault: *fault,
@@ -122,8 +116,9 @@ impl Count {
                 });
             }
             Event::FaultEnded { fault } => {
-                let index = self.indexes.get(fault).copied();
-                if let Some(impact) = index.and_then(|at| self.figures.faults.get_mut(at)) {
+                if let Some(index) = self.fault_indexes.get(fault)
+                    && let Some(impact) = self.figures.faults.get_mut(*index)
+                {
                     impact.to_us = Some(at_us);
                 }
             }
@@ -157,30 +152,37 @@ impl Count {
         }
     }
 
-    fn answered(&mut self, status: u16, asked_us: u64, at_us: u64) {
+    fn on_response(&mut self, status: u16, sent_us: u64, at_us: u64) {
         match status {
             200 => {
                 self.figures.signed = self.figures.signed.saturating_add(1);
-                self.signed(asked_us, at_us);
+                self.on_signature(sent_us, at_us);
             }
             400..500 => self.figures.refused = self.figures.refused.saturating_add(1),
             _ => self.figures.failed = self.figures.failed.saturating_add(1),
         }
     }
 
-    /// Ends the gap, and completes the times of faults that started or ended before the request.
-    fn signed(&mut self, asked_us: u64, at_us: u64) {
+    /// Ends the current gap, and records the recovery time of every fault that started or ended
+    /// before the request was sent.
+    fn on_signature(&mut self, sent_us: u64, at_us: u64) {
         self.close_gap(at_us);
-        self.gap_from_us = (!self.open.is_empty()).then_some(at_us);
+        if !self.pending_requests.is_empty() {
+            self.gap_from_us = Some(at_us);
+        }
+
         let faults = &mut self.figures.faults;
         self.open_faults.retain(|index| {
             let Some(impact) = faults.get_mut(*index) else {
                 return false;
             };
-            if asked_us >= impact.from_us && impact.until_signed_us.is_none() {
+
+            if sent_us >= impact.from_us && impact.until_signed_us.is_none() {
                 impact.until_signed_us = Some(at_us.saturating_sub(impact.from_us));
             }
-            if let Some(to_us) = impact.to_us.filter(|to_us| asked_us >= *to_us) {
+            if let Some(to_us) = impact.to_us
+                && sent_us >= to_us
+            {
                 impact.after_end_us = Some(at_us.saturating_sub(to_us));
             }
             impact.after_end_us.is_none()
@@ -191,18 +193,19 @@ impl Count {
         let Some(from_us) = self.gap_from_us.take() else {
             return;
         };
+
         let gap = Gap {
             from_us,
             to_us: at_us,
         };
-        if gap.us() > self.figures.longest_gap.us() {
+        if gap.duration_us() > self.figures.longest_gap.duration_us() {
             self.figures.longest_gap = gap;
         }
     }
 
     fn finish(mut self, end_us: u64) -> Figures {
         self.close_gap(end_us);
-        self.figures.unanswered = u64::try_from(self.open.len()).unwrap_or(u64::MAX);
+        self.figures.unanswered = u64::try_from(self.pending_requests.len()).unwrap_or(u64::MAX);
         self.figures
     }
 }

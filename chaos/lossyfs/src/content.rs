@@ -1,4 +1,4 @@
-//! The content of a sparse file, in pages. The live and the durable image share unchanged pages.
+//! Stores a sparse file as copy-on-write pages, which makes it cheap to clone a whole image.
 
 use std::{
     collections::BTreeMap,
@@ -7,16 +7,17 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use crate::width::{index, wide};
+use crate::convert::{to_u64, to_usize};
 
-/// The size of a page. Space is counted in pages.
-pub(crate) const PAGE: u64 = 4096;
+/// The unit in which space is allocated and counted.
+pub(crate) const PAGE_SIZE: u64 = 4096;
 
-/// The maximum size of a file.
+/// The largest supported file, which keeps arithmetic on offsets far from overflowing.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 44;
 
 type Page = [u8; 4096];
 
+/// Shared by all pages that are allocated but haven't been written.
 static ZEROS: LazyLock<Arc<Page>> = LazyLock::new(|| Arc::new([0; 4096]));
 
 /// The content of a file. Missing pages read as zero.
@@ -34,45 +35,47 @@ impl Content {
 
     /// Returns how many pages are allocated.
     pub(crate) fn pages(&self) -> u64 {
-        wide(self.pages.len())
+        to_u64(self.pages.len())
     }
 
     /// Reads at most `length` bytes.
     pub(crate) fn read(&self, offset: u64, length: u64) -> Vec<u8> {
         let end = offset.saturating_add(length).min(self.size);
-        let mut bytes = Vec::with_capacity(index(end.saturating_sub(offset)));
-        for piece in pieces(offset, end) {
-            let page = self.pages.get(&piece.page).unwrap_or(&ZEROS);
-            bytes.extend_from_slice(page.get(piece.within).unwrap_or_default());
+        let mut bytes = Vec::with_capacity(to_usize(end.saturating_sub(offset)));
+        for span in page_spans(offset, end) {
+            let page = self.pages.get(&span.page).unwrap_or(&ZEROS);
+            bytes.extend_from_slice(page.get(span.within).unwrap_or_default());
         }
         bytes
     }
 
     /// Writes bytes, and extends the file if necessary.
     pub(crate) fn write(&mut self, offset: u64, bytes: &[u8]) {
-        let end = offset + wide(bytes.len());
-        for piece in pieces(offset, end) {
-            let from = bytes.get(piece.source).unwrap_or_default();
-            self.page(piece.page, piece.within).copy_from_slice(from);
+        let end = offset + to_u64(bytes.len());
+        for span in page_spans(offset, end) {
+            let from = bytes.get(span.source).unwrap_or_default();
+            self.page_mut(span.page, span.within).copy_from_slice(from);
         }
         self.size = self.size.max(end);
     }
 
-    /// Changes the length. Frees the pages behind the new end.
+    /// Sets the length and frees the pages beyond it.
     pub(crate) fn truncate(&mut self, size: u64) {
-        let kept = size.div_ceil(PAGE);
-        self.pages.split_off(&kept);
+        let kept_pages = size.div_ceil(PAGE_SIZE);
+        self.pages.split_off(&kept_pages);
+
+        // Clear the rest of the last page, or its old bytes would reappear when the file grows.
         if size < self.size {
-            self.blank(size, kept * PAGE);
+            self.zero(size, kept_pages * PAGE_SIZE);
         }
         self.size = size;
     }
 
-    /// Allocates pages (`fallocate`).
+    /// Allocates the pages in a range without changing the file's length.
     pub(crate) fn reserve(&mut self, offset: u64, length: u64) {
-        for piece in pieces(offset, offset + length) {
+        for span in page_spans(offset, offset + length) {
             self.pages
-                .entry(piece.page)
+                .entry(span.page)
                 .or_insert_with(|| Arc::clone(&ZEROS));
         }
     }
@@ -80,39 +83,43 @@ impl Content {
     /// Clears a range and frees its whole pages (`FALLOC_FL_PUNCH_HOLE`).
     pub(crate) fn punch(&mut self, offset: u64, length: u64) {
         let end = offset + length;
-        self.blank(offset, end.min(offset.next_multiple_of(PAGE)));
-        self.blank(offset.max(end / PAGE * PAGE), end);
-        let whole = offset.div_ceil(PAGE)..end / PAGE;
-        if whole.start < whole.end {
-            let mut tail = self.pages.split_off(&whole.start);
-            self.pages.append(&mut tail.split_off(&whole.end));
+
+        // Pages at either end that the hole covers only in part stay allocated.
+        self.zero(offset, end.min(offset.next_multiple_of(PAGE_SIZE)));
+        self.zero(offset.max(end / PAGE_SIZE * PAGE_SIZE), end);
+
+        let whole_pages = offset.div_ceil(PAGE_SIZE)..end / PAGE_SIZE;
+        if whole_pages.start < whole_pages.end {
+            let mut tail = self.pages.split_off(&whole_pages.start);
+            self.pages.append(&mut tail.split_off(&whole_pages.end));
         }
     }
 
     /// Returns how many new pages a write needs.
-    pub(crate) fn missing(&self, offset: u64, length: u64) -> u64 {
+    pub(crate) fn missing_pages(&self, offset: u64, length: u64) -> u64 {
         if length == 0 {
             return 0;
         }
-        let pages = offset / PAGE..(offset + length).div_ceil(PAGE);
-        let present = wide(self.pages.range(pages.clone()).count());
+
+        let pages = offset / PAGE_SIZE..(offset + length).div_ceil(PAGE_SIZE);
+        let present = to_u64(self.pages.range(pages.clone()).count());
         pages.end - pages.start - present
     }
 
-    /// Clears a range in the existing pages.
-    fn blank(&mut self, from: u64, to: u64) {
-        for piece in pieces(from, to) {
-            if self.pages.contains_key(&piece.page) {
-                self.page(piece.page, piece.within).fill(0);
+    /// Zeroes a range without allocating any pages.
+    fn zero(&mut self, from: u64, to: u64) {
+        for span in page_spans(from, to) {
+            if self.pages.contains_key(&span.page) {
+                self.page_mut(span.page, span.within).fill(0);
             }
         }
     }
 
     #[expect(
         clippy::indexing_slicing,
-        reason = "a piece lies within its page by construction"
+        reason = "a span lies within its page by construction"
     )]
-    fn page(&mut self, number: u64, within: Range<usize>) -> &mut [u8] {
+    fn page_mut(&mut self, number: u64, within: Range<usize>) -> &mut [u8] {
         let page = self
             .pages
             .entry(number)
@@ -121,28 +128,32 @@ impl Content {
     }
 }
 
-/// The part of a range that is in one page.
-struct Piece {
+/// The part of a byte range that falls within one page.
+struct PageSpan {
     page: u64,
+    /// Relative to the start of the page.
     within: Range<usize>,
+    /// Relative to the start of the range.
     source: Range<usize>,
 }
 
-fn pieces(offset: u64, end: u64) -> impl Iterator<Item = Piece> {
-    let mut at = offset;
+/// Splits the range from `offset` to `end` at page boundaries.
+fn page_spans(offset: u64, end: u64) -> impl Iterator<Item = PageSpan> {
+    let mut position = offset;
     iter::from_fn(move || {
-        if at >= end {
+        if position >= end {
             return None;
         }
-        let page = at / PAGE;
-        let stop = end.min((page + 1) * PAGE);
-        let piece = Piece {
+
+        let page = position / PAGE_SIZE;
+        let stop = end.min((page + 1) * PAGE_SIZE);
+        let span = PageSpan {
             page,
-            within: index(at % PAGE)..index(stop - page * PAGE),
-            source: index(at - offset)..index(stop - offset),
+            within: to_usize(position % PAGE_SIZE)..to_usize(stop - page * PAGE_SIZE),
+            source: to_usize(position - offset)..to_usize(stop - offset),
         };
-        at = stop;
-        Some(piece)
+        position = stop;
+        Some(span)
     })
 }
 
@@ -150,26 +161,28 @@ fn pieces(offset: u64, end: u64) -> impl Iterator<Item = Piece> {
 mod tests {
     use super::*;
 
-    /// Does the same with a flat array.
-    fn flat(steps: &[(&str, u64, u64)]) -> (Vec<u8>, Content) {
-        let (mut array, mut content) = (Vec::new(), Content::default());
+    /// Applies each step (an operation, offset and length) to a plain array and to a [`Content`].
+    fn apply_to_both(steps: &[(&str, u64, u64)]) -> (Vec<u8>, Content) {
+        let mut array = Vec::new();
+        let mut content = Content::default();
+
         for (number, (step, offset, length)) in steps.iter().copied().enumerate() {
-            let end = index(offset + length);
+            let end = to_usize(offset + length);
             match step {
                 "write" => {
-                    let bytes = vec![u8::try_from(number + 1).unwrap(); index(length)];
+                    let bytes = vec![u8::try_from(number + 1).unwrap(); to_usize(length)];
                     content.write(offset, &bytes);
                     array.resize(array.len().max(end), 0);
-                    array[index(offset)..end].copy_from_slice(&bytes);
+                    array[to_usize(offset)..end].copy_from_slice(&bytes);
                 }
                 "truncate" => {
                     content.truncate(offset);
-                    array.resize(index(offset), 0);
+                    array.resize(to_usize(offset), 0);
                 }
                 "punch" => {
                     content.punch(offset, length);
                     let stop = end.min(array.len());
-                    array[index(offset).min(stop)..stop].fill(0);
+                    array[to_usize(offset).min(stop)..stop].fill(0);
                 }
                 "reserve" => content.reserve(offset, length),
                 _ => panic!("no such step: {step}"),
@@ -180,7 +193,7 @@ mod tests {
 
     #[test]
     fn pages_behave_like_a_flat_array() {
-        let (array, content) = flat(&[
+        let (array, content) = apply_to_both(&[
             ("write", 4000, 9000),
             ("reserve", 20_000, 8192),
             ("punch", 4096, 4096),
@@ -191,6 +204,7 @@ mod tests {
             ("write", 12_288, 4096),
             ("punch", 12_000, 100),
         ]);
+
         assert_eq!(content.size(), 30_000);
         assert_eq!(content.read(0, 40_000), array);
         assert_eq!(content.read(8000, 3000), array[8000..11_000]);
@@ -199,11 +213,13 @@ mod tests {
 
     #[test]
     fn truncated_and_punched_pages_are_free() {
-        let (_, mut content) = flat(&[("write", 0, 10_000), ("reserve", 12_288, 8192)]);
+        let (_, mut content) = apply_to_both(&[("write", 0, 10_000), ("reserve", 12_288, 8192)]);
         assert_eq!(content.pages(), 5);
-        assert_eq!(content.missing(0, 30_000), 3);
+        assert_eq!(content.missing_pages(0, 30_000), 3);
+
         content.punch(0, 8192);
         assert_eq!(content.pages(), 3);
+
         content.truncate(1);
         assert_eq!(content.pages(), 0);
     }

@@ -1,4 +1,4 @@
-//! The changes that are not durable yet, in order.
+//! Queues the changes that aren't durable yet, and decides which of them an fsync persists.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use crate::{
 
 /// The type of an fsync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Scope {
+pub(crate) enum SyncScope {
     /// `fsync` of a file.
     File,
     /// `fdatasync` of a file.
@@ -22,9 +22,10 @@ pub(crate) enum Scope {
     Directory,
 }
 
-/// The position of a change among all changes.
+/// Numbers the changes in the order in which they were made.
 pub(crate) type Sequence = u64;
 
+/// The part of an inode that a change affects.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Class {
     Content,
@@ -32,37 +33,39 @@ enum Class {
     Entries,
 }
 
-/// The pending changes, with an index of the fsyncs that store them.
+/// The pending changes, indexed so that an fsync doesn't have to scan all of them.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     ops: BTreeMap<Sequence, Op>,
     index: BTreeMap<(Class, Ino), BTreeSet<Sequence>>,
-    /// Changes of names and attributes. A journal stores them together.
+    /// The changes to directory entries and attributes, which a journal persists together.
     metadata: BTreeSet<Sequence>,
-    /// The number of pending name changes for each inode.
-    named: BTreeMap<Ino, usize>,
+    /// How many pending changes link, unlink or rename each inode.
+    link_changes: BTreeMap<Ino, usize>,
     bytes: u64,
     next: Sequence,
 }
 
 impl Pending {
     pub(crate) fn push(&mut self, op: Op) {
-        let at = self.next;
+        let sequence = self.next;
         self.next += 1;
         self.bytes += op.bytes();
-        for key in keys(&op) {
-            self.index.entry(key).or_default().insert(at);
+
+        for key in index_keys(&op) {
+            self.index.entry(key).or_default().insert(sequence);
         }
-        if !matches!(op.owner(), Owner::Content(_)) {
-            self.metadata.insert(at);
+        if op.is_metadata() {
+            self.metadata.insert(sequence);
         }
-        for ino in op.named() {
-            *self.named.entry(ino).or_default() += 1;
+        for ino in op.linked_inodes() {
+            *self.link_changes.entry(ino).or_default() += 1;
         }
-        self.ops.insert(at, op);
+
+        self.ops.insert(sequence, op);
     }
 
-    /// Returns the position of the next change. An fsync stores everything before its start.
+    /// Returns the sequence number that the next change will have.
     pub(crate) fn next(&self) -> Sequence {
         self.next
     }
@@ -80,123 +83,147 @@ impl Pending {
         self.ops.values()
     }
 
-    /// Returns whether a name change of this inode is pending.
-    pub(crate) fn names(&self, ino: Ino) -> bool {
-        self.named.contains_key(&ino)
+    /// Returns whether a pending change links, unlinks or renames `ino`.
+    pub(crate) fn has_link_changes(&self, ino: Ino) -> bool {
+        self.link_changes.contains_key(&ino)
     }
 
-    /// Removes and returns what an fsync of `ino` stores that started at `before`.
-    pub(crate) fn owed(
+    /// Removes and returns, in order, the changes that an fsync of `ino` persists. `before` is the
+    /// value that [`Pending::next`] had when the fsync began.
+    pub(crate) fn take_synced(
         &mut self,
         ino: Ino,
-        scope: Scope,
+        scope: SyncScope,
         before: Sequence,
         order: Order,
     ) -> Vec<Op> {
-        let mut chosen: BTreeSet<Sequence> = BTreeSet::new();
-        chosen.extend(self.below(Class::Content, ino, before));
+        let mut selected: BTreeSet<Sequence> = BTreeSet::new();
+        selected.extend(self.indexed_before(Class::Content, ino, before));
+
         match (order, scope) {
-            (Order::Journal, Scope::File | Scope::Data | Scope::Directory) => {
-                chosen.extend(self.metadata.range(..before));
+            (Order::Journal, SyncScope::File | SyncScope::Data | SyncScope::Directory) => {
+                selected.extend(self.metadata.range(..before));
             }
-            (Order::Strict, Scope::Data) => {}
-            (Order::Strict, Scope::File | Scope::Directory) => {
-                chosen.extend(self.below(Class::Attributes, ino, before));
-                self.close_over_moves(ino, before, &mut chosen);
+            (Order::Strict, SyncScope::Data) => {}
+            (Order::Strict, SyncScope::File | SyncScope::Directory) => {
+                selected.extend(self.indexed_before(Class::Attributes, ino, before));
+                self.select_entry_changes(ino, before, &mut selected);
             }
         }
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+
+        self.take_all(selected)
     }
 
     /// Removes and returns the oldest changes, until at most `bytes` are pending. In strict mode,
-    /// names stay, because only an fsync of their directory may store them.
-    pub(crate) fn oldest_above(&mut self, bytes: u64, order: Order) -> Vec<Op> {
-        let mut spare = self.bytes.saturating_sub(bytes);
-        let mut chosen = Vec::new();
-        for (at, op) in &self.ops {
-            if spare == 0 {
+    /// metadata stays pending because only an fsync can persist it.
+    pub(crate) fn take_oldest(&mut self, bytes: u64, order: Order) -> Vec<Op> {
+        let mut excess = self.bytes.saturating_sub(bytes);
+        let mut selected = Vec::new();
+        for (sequence, op) in &self.ops {
+            if excess == 0 {
                 break;
             }
-            if order == Order::Journal || !self.metadata.contains(at) {
-                spare = spare.saturating_sub(op.bytes());
-                chosen.push(*at);
+            if order == Order::Journal || !self.metadata.contains(sequence) {
+                excess = excess.saturating_sub(op.bytes());
+                selected.push(*sequence);
             }
         }
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+
+        self.take_all(selected)
     }
 
-    /// Removes and returns what a failed fsync of `ino` loses: the data of the file, or the names
-    /// in the directory.
-    pub(crate) fn doomed(&mut self, ino: Ino, scope: Scope) -> Vec<Op> {
+    /// Removes and returns what a failed fsync of `ino` loses: the changes to a file's contents or
+    /// to a directory's entries.
+    pub(crate) fn take_failed(&mut self, ino: Ino, scope: SyncScope) -> Vec<Op> {
         let class = match scope {
-            Scope::File | Scope::Data => Class::Content,
-            Scope::Directory => Class::Entries,
+            SyncScope::File | SyncScope::Data => Class::Content,
+            SyncScope::Directory => Class::Entries,
         };
-        let chosen: Vec<_> = self.below(class, ino, Sequence::MAX).collect();
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+        let selected: Vec<_> = self.indexed_before(class, ino, Sequence::MAX).collect();
+        self.take_all(selected)
     }
 
-    /// Removes and returns the changes of an inode that cannot be reached any longer, except names
-    /// that moved to another directory.
-    pub(crate) fn forget(&mut self, ino: Ino) -> Vec<Op> {
-        let mut chosen = Vec::new();
+    /// Removes and returns the changes to an inode that is gone from both images.
+    pub(crate) fn take_unreachable(&mut self, ino: Ino) -> Vec<Op> {
+        let mut selected = Vec::new();
         for class in [Class::Content, Class::Attributes, Class::Entries] {
-            chosen.extend(self.below(class, ino, Sequence::MAX).filter(|at| {
-                let owner = self.ops.get(at).map(Op::owner);
-                !matches!(owner, Some(Owner::Entries(..)))
-            }));
+            for sequence in self.indexed_before(class, ino, Sequence::MAX) {
+                // A rename across directories still matters to the other directory.
+                let owner = self.ops.get(&sequence).map(Op::owner);
+                if !matches!(owner, Some(Owner::Entries(..))) {
+                    selected.push(sequence);
+                }
+            }
         }
-        chosen.into_iter().filter_map(|at| self.take(at)).collect()
+
+        self.take_all(selected)
     }
 
-    /// Returns the name changes of a directory. If a name moved, earlier changes of the other
-    /// directory belong to them too.
-    fn close_over_moves(&self, ino: Ino, before: Sequence, chosen: &mut BTreeSet<Sequence>) {
-        let mut open = vec![(ino, before)];
-        while let Some((directory, before)) = open.pop() {
-            for at in self.below(Class::Entries, directory, before) {
-                if !chosen.insert(at) {
-                    continue;
-                }
-                if let Some(Owner::Entries(from, to)) = self.ops.get(&at).map(Op::owner) {
-                    open.extend([(from, at), (to, at)]);
+    /// Adds the changes to a directory's entries to `selected`.
+    ///
+    /// A rename across directories also pulls in the earlier changes to the other directory, so
+    /// that each directory's changes become durable in order.
+    fn select_entry_changes(&self, ino: Ino, before: Sequence, selected: &mut BTreeSet<Sequence>) {
+        let mut to_visit = vec![(ino, before)];
+        while let Some((directory, before)) = to_visit.pop() {
+            for sequence in self.indexed_before(Class::Entries, directory, before) {
+                let is_new = selected.insert(sequence);
+                if is_new
+                    && let Some(Owner::Entries(from, to)) = self.ops.get(&sequence).map(Op::owner)
+                {
+                    to_visit.extend([(from, sequence), (to, sequence)]);
                 }
             }
         }
     }
 
-    fn below(&self, class: Class, ino: Ino, before: Sequence) -> impl Iterator<Item = Sequence> {
-        let waiting = self.index.get(&(class, ino));
-        waiting
+    fn indexed_before(
+        &self,
+        class: Class,
+        ino: Ino,
+        before: Sequence,
+    ) -> impl Iterator<Item = Sequence> {
+        self.index
+            .get(&(class, ino))
             .into_iter()
-            .flat_map(move |set| set.range(..before).copied())
+            .flat_map(move |sequences| sequences.range(..before).copied())
     }
 
-    fn take(&mut self, at: Sequence) -> Option<Op> {
-        let op = self.ops.remove(&at)?;
+    fn take_all(&mut self, sequences: impl IntoIterator<Item = Sequence>) -> Vec<Op> {
+        sequences
+            .into_iter()
+            .filter_map(|sequence| self.take(sequence))
+            .collect()
+    }
+
+    fn take(&mut self, sequence: Sequence) -> Option<Op> {
+        let op = self.ops.remove(&sequence)?;
         self.bytes -= op.bytes();
-        self.metadata.remove(&at);
-        for key in keys(&op) {
-            if let Some(waiting) = self.index.get_mut(&key) {
-                waiting.remove(&at);
-                if waiting.is_empty() {
+        self.metadata.remove(&sequence);
+
+        for key in index_keys(&op) {
+            if let Some(sequences) = self.index.get_mut(&key) {
+                sequences.remove(&sequence);
+                if sequences.is_empty() {
                     self.index.remove(&key);
                 }
             }
         }
-        for ino in op.named() {
-            if let Some(count) = self.named.get_mut(&ino) {
+
+        for ino in op.linked_inodes() {
+            if let Some(count) = self.link_changes.get_mut(&ino) {
                 *count -= 1;
                 if *count == 0 {
-                    self.named.remove(&ino);
+                    self.link_changes.remove(&ino);
                 }
             }
         }
+
         Some(op)
     }
 }
 
-fn keys(op: &Op) -> impl Iterator<Item = (Class, Ino)> {
+fn index_keys(op: &Op) -> impl Iterator<Item = (Class, Ino)> {
     let (first, second) = match op.owner() {
         Owner::Content(ino) => ((Class::Content, ino), None),
         Owner::Attributes(ino) => ((Class::Attributes, ino), None),

@@ -1,10 +1,11 @@
-//! Answers the requests of the kernel.
+//! Translates the kernel's FUSE requests into calls to the [`Disk`].
 //!
-//! The kernel caches what processes read, but writes go to the disk immediately, and it checks
-//! names and attributes each time. So reads of cached data fail too when there is no power. Data in
-//! a shared mapping stays in the kernel until `msync`, so a power cut loses it.
+//! The kernel's caches must not hide a power cut. Writes are passed through immediately, and the
+//! kernel revalidates a file's attributes before using cached pages, so even cached reads fail
+//! while the power is off. The exception is data in a shared mapping, which stays in the kernel
+//! until `msync`, so a power cut always loses it.
 //!
-//! The kernel manages file locks itself. They end with their process.
+//! File locks aren't implemented here, which makes the kernel manage them itself.
 
 use std::{
     ffi::OsStr,
@@ -23,12 +24,13 @@ use fuser::{
 };
 
 use crate::{
-    content::PAGE,
-    disk::{Allocation, Disk, INODES_MAX, NAME_BYTES_MAX, Wanted, now},
-    inode::{Access, Ino, Inode, Kind, Times},
-    pending::Scope,
-    power::{Power, State, later},
-    width::index,
+    content::PAGE_SIZE,
+    convert::to_usize,
+    disk::{Allocation, Disk, INODES_MAX, NAME_BYTES_MAX, RemoveKind, now},
+    inode::{Access, Ino, Inode, Kind, Times, permission_bits},
+    op::DirEntryKey,
+    pending::SyncScope,
+    shared::{Shared, State, deadline_after},
 };
 
 /// The kernel must not cache names and attributes.
@@ -37,69 +39,94 @@ const TTL: Duration = Duration::ZERO;
 /// The maximum size of a write in one request, in bytes.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
-/// The file system for the FUSE session.
+// File types in a mode, from linux/stat.h.
+const S_IFMT: u32 = 0o170_000;
+const S_IFSOCK: u32 = 0o140_000;
+const S_IFREG: u32 = 0o100_000;
+const S_IFIFO: u32 = 0o010_000;
+
+// Modes of `fallocate`, from linux/falloc.h. Punching a hole requires keeping the size.
+const KEEP_SIZE: i32 = 0x01;
+const PUNCH_HOLE_AND_KEEP_SIZE: i32 = 0x02 | KEEP_SIZE;
+
 pub(crate) struct Server {
-    power: Arc<Power>,
+    shared: Arc<Shared>,
 }
 
 impl Server {
-    pub(crate) fn new(power: Arc<Power>) -> Self {
-        Self { power }
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.power.lock_unless_hanging()
+        self.shared.lock_after_hang()
     }
 
-    /// Runs an operation. If it caused a power cut, wakes the threads that wait for that.
-    fn ask<T>(&self, question: impl FnOnce(&mut Disk) -> Result<T, Errno>) -> Result<T, Errno> {
-        let answer = question(&mut self.state().disk);
-        if answer.is_err() {
-            self.power.tell();
-        }
-        answer
-    }
-
-    /// Runs an operation that returns an inode, and answers with its attributes.
-    fn ask_inode(
+    fn with_disk<T>(
         &self,
-        question: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
+        operation: impl FnOnce(&mut Disk) -> Result<T, Errno>,
+    ) -> Result<T, Errno> {
+        let result = operation(&mut self.state().disk);
+
+        // The error may come from a scheduled power cut or another fault that a test is waiting
+        // for.
+        if result.is_err() {
+            self.shared.notify();
+        }
+        result
+    }
+
+    /// Runs an operation that returns an inode, and reads its attributes under the same lock.
+    fn stat_after(
+        &self,
+        operation: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
     ) -> Result<(FileAttr, Generation), Errno> {
-        self.ask(|disk| {
-            let ino = question(disk)?;
+        self.with_disk(|disk| {
+            let ino = operation(disk)?;
             let attributes = attributes(ino, disk.inode(ino)?);
             Ok((attributes, generation(ino, disk.boot())))
         })
     }
 
-    fn enter(&self, reply: ReplyEntry, question: impl FnOnce(&mut Disk) -> Result<Ino, Errno>) {
-        match self.ask_inode(question) {
+    fn reply_entry(
+        &self,
+        reply: ReplyEntry,
+        operation: impl FnOnce(&mut Disk) -> Result<Ino, Errno>,
+    ) {
+        match self.stat_after(operation) {
             Ok((attributes, generation)) => reply.entry(&TTL, &attributes, generation),
             Err(error) => reply.error(error),
         }
     }
 
-    fn done(&self, reply: ReplyEmpty, question: impl FnOnce(&mut Disk) -> Result<(), Errno>) {
-        match self.ask(question) {
+    fn reply_empty(
+        &self,
+        reply: ReplyEmpty,
+        operation: impl FnOnce(&mut Disk) -> Result<(), Errno>,
+    ) {
+        match self.with_disk(operation) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }
     }
 
-    fn sync(&self, handle: FileHandle, scope: Scope, reply: ReplyEmpty) {
+    fn sync(&self, handle: FileHandle, scope: SyncScope, reply: ReplyEmpty) {
+        // Reply while holding the lock, so that no fsync is acknowledged after a power cut.
         let mut state = self.state();
         match state.disk.begin_sync(handle.0, scope) {
-            Ok((ticket, delay)) if delay.is_zero() => match state.disk.finish_sync(&ticket) {
+            Ok((sync, delay)) if delay.is_zero() => match state.disk.finish_sync(&sync) {
                 Ok(()) => reply.ok(),
                 Err(error) => reply.error(error),
             },
-            Ok((ticket, delay)) => {
-                self.power.delay(&mut state, later(delay), ticket, reply);
+            Ok((sync, delay)) => {
+                self.shared
+                    .delay(&mut state, deadline_after(delay), sync, reply);
             }
             Err(error) => reply.error(error),
         }
+
         drop(state);
-        self.power.tell();
+        self.shared.notify();
     }
 }
 
@@ -108,24 +135,24 @@ impl Filesystem for Server {
         config
             .add_capabilities(InitFlags::FUSE_AUTO_INVAL_DATA)
             .map_err(|missing| io::Error::other(format!("this kernel's FUSE lacks {missing:?}")))?;
-        config
-            .set_max_write(WRITE_BYTES_MAX)
-            .map_err(|most| io::Error::other(format!("the largest write is {most} bytes")))?;
+        config.set_max_write(WRITE_BYTES_MAX).map_err(|maximum| {
+            io::Error::other(format!("FUSE limits writes to {maximum} bytes"))
+        })?;
         Ok(())
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.enter(reply, |disk| disk.lookup(Ino(parent.0), name));
+        self.reply_entry(reply, |disk| disk.lookup(Ino(parent.0), name));
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
-        let answer = self.ask_inode(|disk| {
+        let result = self.stat_after(|disk| {
             if let Some(handle) = handle {
-                disk.check(handle.0)?;
+                disk.check_handle(handle.0)?;
             }
             Ok(Ino(ino.0))
         });
-        attribute(reply, answer);
+        reply_attr(reply, result);
     }
 
     fn setattr(
@@ -147,38 +174,42 @@ impl Filesystem for Server {
         reply: ReplyAttr,
     ) {
         let ino = Ino(ino.0);
-        let answer = self.ask_inode(|disk| {
+        let result = self.stat_after(|disk| {
             if let Some(handle) = handle {
-                disk.check(handle.0)?;
+                disk.check_handle(handle.0)?;
             }
+
             if mode.is_some() || uid.is_some() || gid.is_some() {
-                let before = disk.inode(ino)?.access;
+                let current = disk.inode(ino)?.access;
                 let access = Access {
-                    mode: mode.map_or(before.mode, permissions),
-                    uid: uid.unwrap_or(before.uid),
-                    gid: gid.unwrap_or(before.gid),
+                    mode: mode.map_or(current.mode, permission_bits),
+                    uid: uid.unwrap_or(current.uid),
+                    gid: gid.unwrap_or(current.gid),
                 };
                 disk.set_access(ino, access)?;
             }
+
             if let Some(size) = size {
                 disk.truncate(ino, size)?;
             }
+
             if accessed.is_some() || modified.is_some() {
-                let before = disk.inode(ino)?.times;
+                let current = disk.inode(ino)?.times;
                 let times = Times {
-                    accessed: accessed.map_or(before.accessed, time),
-                    modified: modified.map_or(before.modified, time),
+                    accessed: accessed.map_or(current.accessed, resolve_time),
+                    modified: modified.map_or(current.modified, resolve_time),
                     changed: now(),
                 };
                 disk.set_times(ino, times)?;
             }
+
             Ok(ino)
         });
-        attribute(reply, answer);
+        reply_attr(reply, result);
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
-        data(reply, self.ask(|disk| disk.target(Ino(ino.0))));
+        reply_data(reply, self.with_disk(|disk| disk.read_link(Ino(ino.0))));
     }
 
     fn mknod(
@@ -191,15 +222,16 @@ impl Filesystem for Server {
         _: u32,
         reply: ReplyEntry,
     ) {
-        let kind = match mode & 0o170_000 {
-            0o100_000 | 0 => Kind::File,
-            0o140_000 => Kind::Socket,
-            0o010_000 => Kind::Fifo,
+        let kind = match mode & S_IFMT {
+            S_IFREG | 0 => Kind::File,
+            S_IFSOCK => Kind::Socket,
+            S_IFIFO => Kind::Fifo,
             // A device file would give access to the real machine.
             _ => return reply.error(Errno::EPERM),
         };
+
         let access = access(request, mode, umask);
-        self.enter(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
+        self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
     fn mkdir(
@@ -212,18 +244,20 @@ impl Filesystem for Server {
         reply: ReplyEntry,
     ) {
         let access = access(request, mode, umask);
-        self.enter(reply, |disk| {
+        self.reply_entry(reply, |disk| {
             disk.create(Ino(parent.0), name, Kind::Directory, access)
         });
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.done(reply, |disk| disk.remove(Ino(parent.0), name, Wanted::File));
+        self.reply_empty(reply, |disk| {
+            disk.remove(Ino(parent.0), name, RemoveKind::File)
+        });
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.done(reply, |disk| {
-            disk.remove(Ino(parent.0), name, Wanted::Directory)
+        self.reply_empty(reply, |disk| {
+            disk.remove(Ino(parent.0), name, RemoveKind::Directory)
         });
     }
 
@@ -237,7 +271,7 @@ impl Filesystem for Server {
     ) {
         let kind = Kind::Symlink(target.as_os_str().as_bytes().into());
         let access = access(request, 0o777, 0);
-        self.enter(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
+        self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
     fn rename(
@@ -255,19 +289,21 @@ impl Filesystem for Server {
             none if none.is_empty() => true,
             _ => return reply.error(Errno::EINVAL),
         };
-        let (from, to) = ((Ino(parent.0), name), (Ino(new_parent.0), new_name));
-        self.done(reply, |disk| disk.rename(from, to, may_replace));
+
+        let from = DirEntryKey::new(Ino(parent.0), name);
+        let to = DirEntryKey::new(Ino(new_parent.0), new_name);
+        self.reply_empty(reply, |disk| disk.rename(from, to, may_replace));
     }
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let ino = Ino(ino.0);
-        self.enter(reply, |disk| {
+        self.reply_entry(reply, |disk| {
             disk.link(ino, Ino(parent.0), name).map(|()| ino)
         });
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        opened(reply, self.ask(|disk| disk.open(Ino(ino.0))));
+        reply_open(reply, self.with_disk(|disk| disk.open(Ino(ino.0))));
     }
 
     fn create(
@@ -282,12 +318,13 @@ impl Filesystem for Server {
     ) {
         let access = access(request, mode, umask);
         let mut handle = FileHandle(0);
-        let answer = self.ask_inode(|disk| {
+        let result = self.stat_after(|disk| {
             let ino = disk.create(Ino(parent.0), name, Kind::File, access)?;
             handle = FileHandle(disk.open(ino)?);
             Ok(ino)
         });
-        match answer {
+
+        match result {
             Ok((attributes, generation)) => {
                 reply.created(&TTL, &attributes, generation, handle, FopenFlags::empty());
             }
@@ -306,8 +343,8 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let answer = self.ask(|disk| disk.read(handle.0, offset, u64::from(size)));
-        data(reply, answer);
+        let result = self.with_disk(|disk| disk.read(handle.0, offset, u64::from(size)));
+        reply_data(reply, result);
     }
 
     fn write(
@@ -322,14 +359,14 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.ask(|disk| disk.write(handle.0, offset, bytes)) {
+        match self.with_disk(|disk| disk.write(handle.0, offset, bytes)) {
             Ok(length) => reply.written(u32::try_from(length).unwrap_or(u32::MAX)),
             Err(error) => reply.error(error),
         }
     }
 
     fn flush(&self, _: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        self.done(reply, |disk| disk.check(handle.0));
+        self.reply_empty(reply, |disk| disk.check_handle(handle.0));
     }
 
     fn release(
@@ -346,13 +383,27 @@ impl Filesystem for Server {
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, data: bool, reply: ReplyEmpty) {
-        let scope = if data { Scope::Data } else { Scope::File };
+    fn fsync(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        datasync: bool,
+        reply: ReplyEmpty,
+    ) {
+        let scope = if datasync {
+            SyncScope::Data
+        } else {
+            SyncScope::File
+        };
         self.sync(handle, scope, reply);
     }
 
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        opened(reply, self.ask(|disk| disk.open_directory(Ino(ino.0))));
+        reply_open(
+            reply,
+            self.with_disk(|disk| disk.open_directory(Ino(ino.0))),
+        );
     }
 
     fn readdir(
@@ -363,20 +414,19 @@ impl Filesystem for Server {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let answer = self.ask(|disk| {
-            for (entry, next) in disk.list(handle.0, index(offset))?.iter().zip(offset + 1..) {
-                if reply.add(
-                    INodeNo(entry.ino.0),
-                    next,
-                    file_type(&entry.kind),
-                    &entry.name,
-                ) {
+        let result = self.with_disk(|disk| {
+            let entries = disk.list(handle.0, to_usize(offset))?;
+            for (entry, next_offset) in entries.iter().zip(offset + 1..) {
+                let ino = INodeNo(entry.ino.0);
+                let is_full = reply.add(ino, next_offset, file_type(&entry.kind), &entry.name);
+                if is_full {
                     break;
                 }
             }
             Ok(())
         });
-        match answer {
+
+        match result {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }
@@ -395,16 +445,24 @@ impl Filesystem for Server {
     }
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(handle, Scope::Directory, reply);
+        self.sync(handle, SyncScope::Directory, reply);
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let page = u32::try_from(PAGE).unwrap_or(u32::MAX);
-        let name = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
-        match self.ask(Disk::space) {
-            Ok((total, free, inodes)) => {
-                reply.statfs(total, free, free, INODES_MAX, inodes, page, name, page);
-            }
+        let block_size = u32::try_from(PAGE_SIZE).unwrap_or(u32::MAX);
+        let max_name_length = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
+
+        match self.with_disk(Disk::capacity) {
+            Ok(capacity) => reply.statfs(
+                capacity.total_pages,
+                capacity.free_pages,
+                capacity.free_pages,
+                INODES_MAX,
+                capacity.free_inodes,
+                block_size,
+                max_name_length,
+                block_size,
+            ),
             Err(error) => reply.error(error),
         }
     }
@@ -419,62 +477,59 @@ impl Filesystem for Server {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        // See linux/falloc.h: 1 keeps the size, 2 punches a hole.
         let allocation = match mode {
             0 => Allocation::Extend,
-            1 => Allocation::KeepSize,
-            3 => Allocation::Punch,
+            KEEP_SIZE => Allocation::KeepSize,
+            PUNCH_HOLE_AND_KEEP_SIZE => Allocation::Punch,
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
-        self.done(reply, |disk| {
+
+        self.reply_empty(reply, |disk| {
             disk.allocate(handle.0, offset, length, allocation)
         });
     }
 }
 
-fn attribute(reply: ReplyAttr, answer: Result<(FileAttr, Generation), Errno>) {
-    match answer {
+fn reply_attr(reply: ReplyAttr, result: Result<(FileAttr, Generation), Errno>) {
+    match result {
         Ok((attributes, _)) => reply.attr(&TTL, &attributes),
         Err(error) => reply.error(error),
     }
 }
 
-fn data(reply: ReplyData, answer: Result<Vec<u8>, Errno>) {
-    match answer {
+fn reply_data(reply: ReplyData, result: Result<Vec<u8>, Errno>) {
+    match result {
         Ok(bytes) => reply.data(&bytes),
         Err(error) => reply.error(error),
     }
 }
 
-fn opened(reply: ReplyOpen, answer: Result<u64, Errno>) {
-    match answer {
-        // Without KEEP_CACHE, the kernel drops the pages of the file.
+fn reply_open(reply: ReplyOpen, result: Result<u64, Errno>) {
+    match result {
+        // Omitting KEEP_CACHE makes the kernel drop the file's cached pages on every open.
         Ok(handle) => reply.opened(FileHandle(handle), FopenFlags::empty()),
         Err(error) => reply.error(error),
     }
 }
 
+/// Returns the mode and owner for an inode that `request` creates.
 fn access(request: &Request, mode: u32, umask: u32) -> Access {
     Access {
-        mode: permissions(mode & !umask),
+        mode: permission_bits(mode & !umask),
         uid: request.uid(),
         gid: request.gid(),
     }
 }
 
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0)
-}
-
-fn time(time: TimeOrNow) -> SystemTime {
+fn resolve_time(time: TimeOrNow) -> SystemTime {
     match time {
         TimeOrNow::SpecificTime(time) => time,
         TimeOrNow::Now => now(),
     }
 }
 
-/// Returns the generation of an inode. After a power cut, the kernel treats old inodes as different
-/// files. The root stays the same.
+/// Changes an inode's generation with each reboot, so that the kernel treats it as a new file and
+/// doesn't reuse cached state. The root must keep its identity while it's mounted.
 fn generation(ino: Ino, boot: u64) -> Generation {
     Generation(if ino == Ino::ROOT { 0 } else { boot })
 }
@@ -483,13 +538,14 @@ fn attributes(ino: Ino, inode: &Inode) -> FileAttr {
     FileAttr {
         ino: INodeNo(ino.0),
         size: inode.size(),
-        blocks: inode.content.pages() * (PAGE / 512),
+        blocks: inode.content.pages() * (PAGE_SIZE / 512),
         atime: inode.times.accessed,
         mtime: inode.times.modified,
         ctime: inode.times.changed,
         crtime: inode.times.changed,
         kind: file_type(&inode.kind),
         perm: inode.access.mode,
+        // A directory also links to itself, as `.`.
         nlink: if inode.is_directory() {
             inode.links + 1
         } else {
@@ -498,7 +554,7 @@ fn attributes(ino: Ino, inode: &Inode) -> FileAttr {
         uid: inode.access.uid,
         gid: inode.access.gid,
         rdev: 0,
-        blksize: u32::try_from(PAGE).unwrap_or(u32::MAX),
+        blksize: u32::try_from(PAGE_SIZE).unwrap_or(u32::MAX),
         flags: 0,
     }
 }

@@ -1,30 +1,31 @@
-//! Tests the checker with small histories. Each bad one breaks exactly one invariant.
+//! Tests the checker against small, purpose-built histories. Most invalid ones contain a single
+//! violation, so that one check can't cover up a gap in another.
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::indexing_slicing,
     clippy::panic,
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
-    reason = "the histories are small and written here; a test that cannot write one fails"
+    reason = "test helpers fail by panicking"
 )]
 
 mod baker;
+mod builder;
 mod disks;
 mod entries;
 mod evidence;
 mod figures;
 mod files;
-mod good;
+mod generated;
 mod healing;
 mod members;
 mod operators;
-mod parts;
+mod partial_signatures;
 mod policies;
 mod processes;
 mod recovered;
+mod redundant_bakers;
 mod requests;
-mod shuffled;
 mod signatures;
 mod terms;
-mod two_bakers;
-mod world;
+mod valid;

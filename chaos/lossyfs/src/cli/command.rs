@@ -1,4 +1,4 @@
-//! The commands.
+//! Parses and executes the commands that arrive on the control socket.
 
 use std::{num::ParseIntError, time::Duration};
 
@@ -10,79 +10,84 @@ use crate::{
     survival::{ParseSurvivalError, Survival},
 };
 
-/// A command.
+/// The command list in `lossyfs ctl --help`.
 pub(super) const HELP: &str = "\
 Commands:
-  cut                              the power goes now
-  cut-at-fsync N before|after      ... at the N-th fsync from now (1 is the next)
-  cut-at-op N                      ... instead of the N-th operation from now
-  wait-cut SECONDS                 waits for a planned cut
-  reboot MODE SEED                 the power returns; MODE is what survives of what was not
-                                   fsynced: drop, keep, prefix, torn, random
-  eio-fsync N [COUNT]              COUNT fsyncs (1) fail from the N-th on; their data is lost
-  after-eio cached|evicted         what is read back until the power goes
-  enospc BYTES                     so much more may be allocated
-  space                            ... and again without this limit
-  slow MS | slow MIN MAX           fsyncs take so long; 0 is not at all
-  stalls MS RARE_MS PER_MILLE      ... and so many of a thousand take longer
-  lie on|off                       fsyncs succeed and save nothing
-  heal                             ends all faults
-  stats                            counts, as JSON
-  stop                             unmounts
+  cut                          Cut the power now
+  cut-at-fsync N before|after  Cut the power at the Nth fsync (1 is the next)
+  cut-at-op N                  Cut the power just before the Nth operation
+  wait-cut SECONDS             Wait for a scheduled power cut
+  reboot MODE SEED             Restore power. MODE selects the unsynced changes
+                               that survive: drop, keep, prefix, torn or random
+  eio-fsync N [COUNT]          Fail COUNT fsyncs (default 1), starting with the
+                               Nth, and discard their data
+  after-eio cached|evicted     Read back new or old data after a failed fsync
+  enospc BYTES                 Limit the free space
+  space                        Remove the space limit
+  slow MS | slow MIN MAX       Delay each fsync (0 turns the delay off)
+  stalls MS RARE_MS PER_MILLE  Delay PER_MILLE out of 1,000 fsyncs by RARE_MS,
+                               and the rest by MS
+  lie on|off                   Make fsyncs succeed without persisting anything
+  heal                         Clear all faults except a power cut
+  stats                        Print operation and fault counts as JSON
+  stop                         Unmount the file system and exit
 
-For a lossyfs that still starts it waits 5 seconds. Once it has answered, the disk is mounted.";
+A command waits up to 5 seconds for lossyfs to start. Any response means that
+the file system is mounted.";
 
-/// An invalid command.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BadCommand {
+pub(super) enum CommandError {
     #[error("unknown command {0:?}; see `lossyfs ctl --help`")]
     Unknown(String),
     #[error("not a number: {0}")]
     Number(#[from] ParseIntError),
     #[error("fsyncs and operations are counted from 1")]
     Zero,
-    #[error("{low} ms is more than {high} ms; use `slow MIN MAX`")]
+    #[error("the minimum of {low} ms exceeds the maximum of {high} ms; use `slow MIN MAX`")]
     Bounds { low: u128, high: u128 },
     #[error(transparent)]
     Survival(#[from] ParseSurvivalError),
     #[error(transparent)]
-    Late(#[from] TimeoutError),
+    Timeout(#[from] TimeoutError),
 }
 
-/// The result of a command.
-pub(super) enum Answer {
+pub(super) enum Response {
+    /// A line to send to the client.
     Text(String),
+    /// The caller must acknowledge the command and unmount the file system.
     Stop,
 }
 
-/// Runs a command.
-pub(super) fn execute(line: &str, control: &Control) -> Result<Answer, BadCommand> {
-    let text: Vec<&str> = line.split_whitespace().collect();
-    match text.as_slice() {
-        ["cut"] => return Ok(cut(control.cut())),
-        ["cut-at-fsync", n, "before"] => control.cut_at_fsync(count(n)?, When::Before),
-        ["cut-at-fsync", n, "after"] => control.cut_at_fsync(count(n)?, When::After),
-        ["cut-at-op", n] => control.cut_at_op(count(n)?),
+pub(super) fn execute(line: &str, control: &Control) -> Result<Response, CommandError> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    match words.as_slice() {
+        ["cut"] => return Ok(describe_cut(control.cut())),
+        ["cut-at-fsync", n, "before"] => control.cut_at_fsync(parse_positive(n)?, When::Before),
+        ["cut-at-fsync", n, "after"] => control.cut_at_fsync(parse_positive(n)?, When::After),
+        ["cut-at-op", n] => control.cut_at_op(parse_positive(n)?),
         ["wait-cut", seconds] => {
-            let limit = Duration::from_secs(seconds.parse()?);
-            return Ok(cut(control.wait_cut(limit)?));
+            let timeout = Duration::from_secs(seconds.parse()?);
+            return Ok(describe_cut(control.wait_cut(timeout)?));
         }
         ["reboot", survival, seed] => {
             let report = control.reboot(survival.parse::<Survival>()?, seed.parse()?);
-            return Ok(Answer::Text(json!(report).to_string()));
+            return Ok(Response::Text(json!(report).to_string()));
         }
-        ["eio-fsync", n] => control.eio_at_fsync(count(n)?),
-        ["eio-fsync", n, times] => control.eio_at_fsyncs(count(n)?, count(times)?),
+        ["eio-fsync", n] => control.eio_at_fsync(parse_positive(n)?),
+        ["eio-fsync", n, count] => {
+            control.eio_at_fsyncs(parse_positive(n)?, parse_positive(count)?)
+        }
         ["after-eio", "cached"] => control.after_eio(AfterEio::Cached),
         ["after-eio", "evicted"] => control.after_eio(AfterEio::Evicted),
         ["enospc", bytes] => control.enospc_after(bytes.parse()?),
         ["space"] => control.space(),
         ["slow", "0"] => control.slow(Slow::Not),
-        ["slow", delay] => control.slow(Slow::Fixed(milliseconds(delay)?)),
+        ["slow", delay] => control.slow(Slow::Fixed(parse_millis(delay)?)),
         ["slow", low, high] => {
-            let (low, high) = (milliseconds(low)?, milliseconds(high)?);
+            let low = parse_millis(low)?;
+            let high = parse_millis(high)?;
             if low > high {
-                return Err(BadCommand::Bounds {
+                return Err(CommandError::Bounds {
                     low: low.as_millis(),
                     high: high.as_millis(),
                 });
@@ -90,36 +95,37 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Answer, BadComman
             control.slow(Slow::Between(low, high));
         }
         ["stalls", usual, rare, per_mille] => control.slow(Slow::Stalls {
-            usual: milliseconds(usual)?,
-            rare: milliseconds(rare)?,
+            usual: parse_millis(usual)?,
+            rare: parse_millis(rare)?,
             per_mille: per_mille.parse()?,
         }),
         ["lie", "on"] => control.lie(true),
         ["lie", "off"] => control.lie(false),
         ["heal"] => control.heal(),
-        ["stats"] => return Ok(Answer::Text(json!(control.stats()).to_string())),
-        ["stop"] => return Ok(Answer::Stop),
-        _ => return Err(BadCommand::Unknown(line.to_owned())),
+        ["stats"] => return Ok(Response::Text(json!(control.stats()).to_string())),
+        ["stop"] => return Ok(Response::Stop),
+        _ => return Err(CommandError::Unknown(line.to_owned())),
     }
-    Ok(Answer::Text("ok".to_owned()))
+
+    Ok(Response::Text("ok".to_owned()))
 }
 
-fn cut(cut: Cut) -> Answer {
-    let mut text = json!(cut.trigger);
-    if let Some(fields) = text.as_object_mut() {
+fn describe_cut(cut: Cut) -> Response {
+    let mut description = json!(cut.trigger);
+    if let Some(fields) = description.as_object_mut() {
         fields.insert("ops".to_owned(), json!(cut.ops));
         fields.insert("fsyncs".to_owned(), json!(cut.fsyncs));
     }
-    Answer::Text(text.to_string())
+    Response::Text(description.to_string())
 }
 
-fn count(word: &str) -> Result<u64, BadCommand> {
+fn parse_positive(word: &str) -> Result<u64, CommandError> {
     match word.parse()? {
-        0 => Err(BadCommand::Zero),
+        0 => Err(CommandError::Zero),
         number => Ok(number),
     }
 }
 
-fn milliseconds(word: &str) -> Result<Duration, ParseIntError> {
+fn parse_millis(word: &str) -> Result<Duration, ParseIntError> {
     word.parse().map(Duration::from_millis)
 }

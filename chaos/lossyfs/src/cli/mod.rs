@@ -1,4 +1,5 @@
-//! The command line: mounts a file system, or sends a command to one.
+//! The command line, which either serves a file system or sends a command to a running one. It's
+//! part of the library so that `quorate-chaos` can offer it as a subcommand.
 
 mod command;
 mod socket;
@@ -12,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use stop::{Signals, Stop};
+use stop::{Signals, StopReason};
 
 use crate::{
     mount::{self, Mount, MountError},
@@ -25,32 +26,32 @@ use crate::{
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Where to mount it: an existing directory
+    /// Existing directory to mount the file system on
     #[arg(required = true)]
     mountpoint: Option<PathBuf>,
-    /// The Unix socket for commands, outside the mount
+    /// Unix socket to listen on for commands (must be outside the mount)
     #[arg(long, required = true, value_name = "SOCKET")]
     control: Option<PathBuf>,
-    /// Keep a file name only if its directory was fsynced (by default like ext4, with a journal)
+    /// Persist a directory entry only when its directory is fsynced, instead of acting like ext4
     #[arg(long)]
     strict: bool,
-    /// The size of the disk, which is in memory
+    /// Size of the in-memory disk
     #[arg(long, value_name = "BYTES", default_value_t = Options::default().capacity_bytes)]
     capacity: u64,
-    /// How many bytes may wait for an fsync before the oldest are written
+    /// Amount of unsynced data above which the oldest is written back
     #[arg(long, value_name = "BYTES", default_value_t = Options::default().pending_bytes_max)]
     pending_max: u64,
-    /// The seed for the delays of a slow disk
+    /// Seed for random fsync delays
     #[arg(long, default_value_t = 0)]
     seed: u64,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Send a command to a mounted file system and print the answer
+    /// Send a command to a mounted file system and print the response
     #[command(after_help = command::HELP)]
     Ctl {
-        /// Its socket
+        /// Path that was passed to --control
         socket: PathBuf,
         /// The command and its arguments
         #[arg(required = true, value_name = "COMMAND")]
@@ -58,9 +59,8 @@ enum Command {
     },
 }
 
-/// An error of the command line.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum CliError {
     #[error(transparent)]
     Mount(#[from] MountError),
     #[error("{}: {error}", path.display())]
@@ -75,67 +75,78 @@ enum Failure {
     Signals(io::Error),
     #[error("{0}")]
     Refused(String),
-    #[error("cannot print: {0}")]
+    #[error("cannot write to standard output: {0}")]
     Print(#[from] io::Error),
 }
 
-/// Runs the command. A mount ends with the command `stop`, with `umount`, SIGINT or SIGTERM.
+/// Runs the command line. Mounting blocks until a `stop` command, `umount`, SIGINT or SIGTERM.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
     let result = match (&args.command, &args.mountpoint, &args.control) {
         (Some(Command::Ctl { socket, text }), _, _) => send(socket, &text.join(" ")),
         (None, Some(point), Some(control)) => serve(point, control, args),
-        (None, _, _) => Err(Failure::Refused(
-            "a directory and --control are needed; see --help".to_owned(),
+        (None, _, _) => Err(CliError::Refused(
+            "a mount point and --control are required; see --help".to_owned(),
         )),
     };
+
     match result {
         Ok(code) => code,
-        Err(failure) => {
-            // If standard error fails, only the exit code is left.
-            let _unread: io::Result<()> = writeln!(io::stderr(), "error: {failure}");
+        Err(error) => {
+            // If standard error is closed, the exit code still reports the failure.
+            let _ignored: io::Result<()> = writeln!(io::stderr(), "error: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, Failure> {
-    let at = |error| Failure::Socket {
+fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, CliError> {
+    let socket_error = |error| CliError::Socket {
         path: control.to_owned(),
         error,
     };
-    let directory = mount::directory(point)?;
-    if lies_below(control, &directory) {
-        return Err(Failure::ControlInside {
+
+    let directory = mount::resolve_mount_point(point)?;
+    if is_inside(control, &directory) {
+        return Err(CliError::ControlInside {
             control: control.to_owned(),
             point: point.to_owned(),
         });
     }
-    let signals = Signals::hold().map_err(Failure::Signals)?;
-    // Both are dropped when this function returns: first the mount, then the socket.
-    let bound = socket::listen(control).map_err(at)?;
+
+    // Threads inherit the signal mask, so this must precede the mount, which starts the first ones.
+    let signals = Signals::block().map_err(CliError::Signals)?;
+
+    // Bind first, so that a bad socket path fails before anything is mounted. Commands are served
+    // only after mounting, which lets clients use any response as a sign of readiness.
+    let control_socket = socket::listen(control).map_err(socket_error)?;
     let mount = Mount::start(point, args.options())?;
-    let (stop, stopped) = mpsc::channel();
-    signals.tell(stop.clone()).map_err(Failure::Signals)?;
-    socket::answer(&bound, mount.control(), stop).map_err(at)?;
+
+    let (stop, stop_requests) = mpsc::channel();
+    signals
+        .forward_to(stop.clone())
+        .map_err(CliError::Signals)?;
+    socket::spawn_server(&control_socket, mount.control(), stop).map_err(socket_error)?;
     writeln!(
         io::stdout(),
         "mounted on {}; commands on {}",
         mount.path().display(),
         control.display()
     )?;
+
+    // An external `umount` sends no notification, so poll for it.
     while !mount.has_ended() {
-        match stopped.recv_timeout(Duration::from_millis(200)) {
-            Ok(why) => return Ok(why.code()),
+        match stop_requests.recv_timeout(Duration::from_millis(200)) {
+            Ok(reason) => return Ok(reason.exit_code()),
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {}
         }
     }
-    Ok(Stop::Command.code())
+    Ok(StopReason::Command.exit_code())
 }
 
 /// Returns whether a path, which may not exist yet, is inside a directory.
-fn lies_below(path: &Path, directory: &Path) -> bool {
+fn is_inside(path: &Path, directory: &Path) -> bool {
     let parent = match path.parent() {
         // A path without a parent is in the working directory.
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
@@ -148,13 +159,13 @@ fn lies_below(path: &Path, directory: &Path) -> bool {
         .is_ok_and(|parent| parent.starts_with(directory))
 }
 
-fn send(path: &Path, line: &str) -> Result<ExitCode, Failure> {
-    let answer = socket::ask(path, line).map_err(|error| Failure::Socket {
+fn send(path: &Path, line: &str) -> Result<ExitCode, CliError> {
+    let answer = socket::send_command(path, line).map_err(|error| CliError::Socket {
         path: path.to_owned(),
         error,
     })?;
     match answer.strip_prefix("error: ") {
-        Some(text) => Err(Failure::Refused(text.to_owned())),
+        Some(text) => Err(CliError::Refused(text.to_owned())),
         None => {
             writeln!(io::stdout(), "{answer}")?;
             Ok(ExitCode::SUCCESS)

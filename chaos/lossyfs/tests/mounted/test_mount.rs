@@ -1,5 +1,4 @@
-//! A mount for one test.
-#![allow(dead_code, reason = "each test binary uses its part")]
+//! Gives each test its own mount, with shortcuts for working with the files on it.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -10,22 +9,25 @@ use std::{
 use lossyfs::{Control, Mount, Options};
 use tempfile::TempDir;
 
-/// A mount on a temporary directory. **Invariant:** the mount is dropped before the directory.
-pub(crate) struct Rig {
-    pub(crate) mount: Mount,
+/// A mount on a temporary directory.
+///
+/// **Invariant:** `_mount` is declared first, so that it's unmounted before the directory is
+/// deleted.
+pub(crate) struct TestMount {
+    _mount: Mount,
     pub(crate) control: Control,
     directory: TempDir,
 }
 
-impl Rig {
-    /// Mounts a file system. Without FUSE, prints a message and returns `None`.
+impl TestMount {
+    /// Mounts an empty file system, or fails the test if FUSE is unavailable.
     pub(crate) fn start(options: Options) -> Self {
         require_fuse();
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
         Self {
             control: mount.control(),
-            mount,
+            _mount: mount,
             directory,
         }
     }
@@ -48,7 +50,7 @@ impl Rig {
     }
 
     /// Creates a file whose content and name are durable in every mode.
-    pub(crate) fn durable(&self, name: &str, bytes: &[u8]) -> File {
+    pub(crate) fn create_durable(&self, name: &str, bytes: &[u8]) -> File {
         let mut file = self.create(name);
         file.write_all(bytes).unwrap();
         file.sync_all().unwrap();
