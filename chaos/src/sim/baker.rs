@@ -71,7 +71,7 @@ impl Baker {
                 self.send_bad_requests(level).await;
             }
             step = step.saturating_add(1);
-            let next = self.world.plan.level.saturating_mul(step);
+            let next = self.world.plan.block_time.saturating_mul(step);
             let next = began.checked_add(next.saturating_add(self.lag));
             match next.filter(|next| *next > Instant::now()) {
                 Some(next) => sleep_until(next).await,
@@ -82,7 +82,7 @@ impl Baker {
     }
 
     fn current_step(&self, began: Instant) -> u32 {
-        let level = self.world.plan.level.as_millis().max(1);
+        let level = self.world.plan.block_time.as_millis().max(1);
         let passed = began.elapsed().as_millis().checked_div(level);
         passed
             .and_then(|passed| u32::try_from(passed).ok())
@@ -128,8 +128,9 @@ impl Baker {
     /// Sends requests that a baker should not send.
     async fn send_bad_requests(&mut self, level: u32) {
         // Whoever has the machine of the baker must not get the funds.
-        if self.plan.is_shared && self.dice.chance(200) {
-            self.send(self.home, shares::drain(self.key)).await;
+        if self.plan.is_threshold && self.dice.chance(200) {
+            self.send(self.home, shares::drain_operation(self.key))
+                .await;
         }
         if self.plan.bakers == 1 {
             return;

@@ -59,7 +59,7 @@ pub fn run(args: &Args) -> ExitCode {
 }
 
 /// A node stops at one of these when a traitor rewrites its log. The coverage counts that.
-fn hide_assertions_of_openraft() {
+fn silence_openraft_panics() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if !panic
@@ -80,7 +80,7 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
         threads: args.threads,
     };
     if args.theme == Some(Theme::Traitor) {
-        hide_assertions_of_openraft();
+        silence_openraft_panics();
     }
     let mut out = io::stdout();
     let mut tally = Tally::start();
@@ -95,7 +95,7 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     let report = range.run(|seed, outcome| {
         tally.count(outcome.is_ok());
         let done = tally.passed().saturating_add(tally.failed());
-        errors.extend(print(seed, outcome, args, done).err());
+        errors.extend(print_outcome(seed, outcome, args, done).err());
         if args.trace.is_some() {
             trace = Some(json_lines(&outcome.lines));
         }
@@ -106,13 +106,13 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     if let (Some(mut file), Some(trace)) = (trace_file, trace) {
         file.write_all(&trace?)?;
     }
-    save(args, &report)?;
+    save_first_failure(args, &report)?;
     if args.coverage {
         write!(out, "{}", report.counts)?;
     }
     // A long run must reach every situation, or it proves less than it claims.
     let missing = report.counts.missing();
-    if args.theme.is_none() && args.count >= COVERS_ALL {
+    if args.theme.is_none() && args.count >= FULL_COVERAGE_SEEDS {
         for name in &missing {
             writeln!(out, "did not occur in {} seeds: {name}", args.count)?;
         }
@@ -139,12 +139,12 @@ fn create(path: &Path) -> Result<fs::File, String> {
 }
 
 /// Prints a line for each failing seed and for every 50th, or for each seed if there are few.
-fn print(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()> {
+fn print_outcome(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()> {
     let mut out = io::stdout();
     let result = &outcome.result;
     if !outcome.is_ok() {
         writeln!(out, "seed {seed} ({}) FAILED", outcome.theme.name())?;
-        for violation in result.violations.iter().take(SHOWN) {
+        for violation in result.violations.iter().take(VIOLATIONS_SHOWN) {
             writeln!(
                 out,
                 "  {:?} at {} ms: {}",
@@ -157,9 +157,9 @@ fn print(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()>
             writeln!(out, "  unexplained: {text}")?;
         }
         let span = Duration::from_secs(args.seconds);
-        let again = reproduce(seed, 1, span, args.theme);
-        writeln!(out, "  trace {}; run it again: {again}", outcome.trace)?;
-    } else if args.count <= FEW {
+        let command = reproduce(seed, 1, span, args.theme);
+        writeln!(out, "  trace {}; run it again: {command}", outcome.trace)?;
+    } else if args.count <= VERBOSE_SEEDS_MAX {
         let lines = outcome.lines.len();
         writeln!(
             out,
@@ -167,13 +167,13 @@ fn print(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()>
             outcome.theme.name(),
             outcome.trace
         )?;
-    } else if done.is_multiple_of(EVERY) {
+    } else if done.is_multiple_of(PROGRESS_INTERVAL) {
         writeln!(out, "{done} of {} schedules", args.count)?;
     }
     Ok(())
 }
 
-fn save(args: &Args, report: &Report) -> Result<(), Box<dyn std::error::Error>> {
+fn save_first_failure(args: &Args, report: &Report) -> Result<(), Box<dyn std::error::Error>> {
     let (Some(name), Some((seed, outcome))) = (&args.save, report.failing.first()) else {
         return Ok(());
     };
@@ -195,10 +195,10 @@ fn save(args: &Args, report: &Report) -> Result<(), Box<dyn std::error::Error>> 
 }
 
 /// From this number of seeds on, every required situation must occur.
-const COVERS_ALL: u64 = 200;
+const FULL_COVERAGE_SEEDS: u64 = 200;
 /// The maximum number of violations to print for each seed.
-const SHOWN: usize = 8;
+const VIOLATIONS_SHOWN: usize = 8;
 /// Up to this number of seeds, each gets a line.
-const FEW: u64 = 20;
+const VERBOSE_SEEDS_MAX: u64 = 20;
 /// Otherwise, print a line after this number of seeds.
-const EVERY: u64 = 50;
+const PROGRESS_INTERVAL: u64 = 50;

@@ -14,25 +14,25 @@ use tokio::time::sleep;
 
 use super::environment::Environment;
 use super::fault_point::ProcessRun;
-use super::keys::Pair;
-use super::signer::Hsm;
+use super::keys::KeyPair;
+use super::signer::Signers;
 
 /// What is wrong with a device, beside the faults of all signers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Trouble {
+pub(super) enum DeviceFault {
     Unplugged,
     Locked,
     Hangs,
     /// This and the next ones pass each check.
     Refuses,
-    LosesAnswers,
-    IsLate,
+    LosesReplies,
+    RepliesLate,
 }
 
 /// What outlives the processes of the machine.
 #[derive(Debug, Default)]
 pub(super) struct Device {
-    pub(super) trouble: Option<Trouble>,
+    pub(super) fault: Option<DeviceFault>,
     pub(super) delay: Duration,
     watermarks: BTreeMap<(PublicKeyHash, ChainId, Kind), LevelRound>,
 }
@@ -47,11 +47,11 @@ impl Device {
 }
 
 /// The way from one process to the device.
-pub(super) struct Cable {
+pub(super) struct DeviceWire {
     pub(super) environment: Weak<Environment>,
-    pub(super) hsm: Arc<Hsm>,
+    pub(super) signers: Arc<Signers>,
     pub(super) process: Arc<ProcessRun>,
-    pub(super) pairs: Vec<Arc<Pair>>,
+    pub(super) pairs: Vec<Arc<KeyPair>>,
     pub(super) busy: tokio::sync::Mutex<()>,
 }
 
@@ -62,16 +62,16 @@ fn refused(status: u16) -> WireError {
     }
 }
 
-impl Cable {
-    fn pair(&self, key: PublicKeyHash) -> Result<&Arc<Pair>, WireError> {
+impl DeviceWire {
+    fn pair(&self, key: PublicKeyHash) -> Result<&Arc<KeyPair>, WireError> {
         self.pairs
             .iter()
             .find(|pair| pair.public().hash() == key)
             .ok_or_else(|| refused(404))
     }
 
-    fn has(&self, trouble: Trouble) -> bool {
-        self.hsm.device.lock().trouble == Some(trouble)
+    fn has(&self, fault: DeviceFault) -> bool {
+        self.signers.device.lock().fault == Some(fault)
     }
 
     /// Takes the time of a request.
@@ -80,20 +80,20 @@ impl Cable {
         if let Some(environment) = self.environment.upgrade().filter(|_| busy.is_err()) {
             environment.add_unexplained("a device got two requests at the same time".to_owned());
         }
-        while self.has(Trouble::Hangs) {
+        while self.has(DeviceFault::Hangs) {
             sleep(Duration::from_millis(20)).await;
         }
-        let delay = self.hsm.device.lock().delay;
+        let delay = self.signers.device.lock().delay;
         sleep(delay.saturating_add(more)).await;
-        match self.hsm.device.lock().trouble {
-            Some(Trouble::Unplugged) => Err(WireError::Silent("connection refused".to_owned())),
-            Some(Trouble::Locked) => Err(refused(404)),
+        match self.signers.device.lock().fault {
+            Some(DeviceFault::Unplugged) => Err(WireError::Silent("connection refused".to_owned())),
+            Some(DeviceFault::Locked) => Err(refused(404)),
             _ => Ok(()),
         }
     }
 }
 
-impl Wire for Cable {
+impl Wire for DeviceWire {
     fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, WireError>> {
         async move { Ok(self.pair(key)?.public().clone()) }.boxed()
     }
@@ -117,20 +117,20 @@ impl Wire for Cable {
                 (key.hash(), message.chain(), message.kind()),
                 message.level_round(),
             );
-            if self.has(Trouble::Refuses)
-                || self.hsm.device.lock().watermarks.get(&place) >= Some(&at)
+            if self.has(DeviceFault::Refuses)
+                || self.signers.device.lock().watermarks.get(&place) >= Some(&at)
             {
                 return Err(refused(409));
             }
-            self.hsm.device.lock().watermarks.insert(place, at);
-            self.work(Duration::from_secs(if self.has(Trouble::IsLate) {
+            self.signers.device.lock().watermarks.insert(place, at);
+            self.work(Duration::from_secs(if self.has(DeviceFault::RepliesLate) {
                 2
             } else {
                 0
             }))
             .await?;
             let signed = self
-                .hsm
+                .signers
                 .sign(
                     &self.process,
                     (self.pair(key.hash())?, true),
@@ -139,14 +139,14 @@ impl Wire for Cable {
                 .await;
             signed
                 .ok()
-                .filter(|_| !self.has(Trouble::LosesAnswers))
+                .filter(|_| !self.has(DeviceFault::LosesReplies))
                 .ok_or_else(|| WireError::Silent("reset".to_owned()))
         }
         .boxed()
     }
 }
 
-impl fmt::Display for Cable {
+impl fmt::Display for DeviceWire {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("the cable")
     }

@@ -9,9 +9,9 @@ use cli::dev::message::consensus;
 use tezos::Kind;
 use tokio::time::{Instant, sleep};
 
-use super::device::Trouble;
+use super::device::DeviceFault;
 use super::dice::{Dice, RngStream};
-use super::drills::{Ended, expect, ms};
+use super::drills::{ScriptResult, ensure, ms};
 use super::faults::start_fault;
 use super::host::{Crash, Host};
 use super::keys::pair;
@@ -26,13 +26,13 @@ const FAULTS: u32 = 4;
 /// More levels than it signs. They are those before the first one of the bakers.
 pub(super) const LEVELS: u32 = 50;
 
-const KINDS: [Result<Trouble, Crash>; 8] = [
-    Ok(Trouble::Unplugged),
-    Ok(Trouble::Locked),
-    Ok(Trouble::Hangs),
-    Ok(Trouble::Refuses),
-    Ok(Trouble::LosesAnswers),
-    Ok(Trouble::IsLate),
+const KINDS: [Result<DeviceFault, Crash>; 8] = [
+    Ok(DeviceFault::Unplugged),
+    Ok(DeviceFault::Locked),
+    Ok(DeviceFault::Hangs),
+    Ok(DeviceFault::Refuses),
+    Ok(DeviceFault::LosesReplies),
+    Ok(DeviceFault::RepliesLate),
     Err(Crash::Kill),
     Err(Crash::PowerCut),
 ];
@@ -42,7 +42,7 @@ pub(super) async fn run(world: &Arc<World>) {
         world
             .hosts()
             .iter()
-            .for_each(|host| host.hsm.device.lock().delay = delay)
+            .for_each(|host| host.signers.device.lock().delay = delay)
     };
     let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 4);
     let mut level = world
@@ -55,7 +55,7 @@ pub(super) async fn run(world: &Arc<World>) {
     world
         .network
         .set_conditions(super::network::LinkConditions {
-            lost: 0,
+            lost_per_mille: 0,
             ..world.plan.conditions
         });
     set_delay(ms(800));
@@ -80,25 +80,25 @@ pub(super) async fn run(world: &Arc<World>) {
     world
         .hosts()
         .iter()
-        .for_each(|host| host.hsm.device.lock().trouble = None);
+        .for_each(|host| host.signers.device.lock().fault = None);
     world.network.set_conditions(world.plan.conditions);
 }
 
 async fn fail(
     world: &Arc<World>,
     host: &Arc<Host>,
-    kind: Result<Trouble, Crash>,
+    kind: Result<DeviceFault, Crash>,
     level: &mut u32,
     dice: &mut Dice,
-) -> Ended {
+) -> ScriptResult {
     let is_long = matches!(
         kind,
-        Ok(Trouble::Unplugged | Trouble::Locked | Trouble::Hangs)
+        Ok(DeviceFault::Unplugged | DeviceFault::Locked | DeviceFault::Hangs)
     ) && dice.chance(300);
     let fault = async {
         sleep(dice.millis(0, 2_500)).await;
         match kind {
-            Ok(trouble) => host.hsm.device.lock().trouble = Some(trouble),
+            Ok(fault) => host.signers.device.lock().fault = Some(fault),
             Err(crash) => drop(host.crash(crash)),
         }
         let fault = start_fault(world, "device fails", &[host.machine], "it was set");
@@ -109,11 +109,14 @@ async fn fail(
         })
         .await;
         let is_seen = world.plan.features.devices() > 2
-            || world.hosts().iter().all(|host| host.may_fail() == Some(0));
-        host.hsm.device.lock().trouble = None;
+            || world
+                .hosts()
+                .iter()
+                .all(|host| host.fault_tolerance() == Some(0));
+        host.signers.device.lock().fault = None;
         world.start_later(host.machine, Duration::ZERO);
         world.history.fault_ended(fault);
-        expect(is_seen || !is_long, "a dead device still counts after 35 s")
+        ensure(is_seen || !is_long, "a dead device still counts after 35 s")
     };
     let baker = async {
         for _ in 0..if is_long { 8 } else { 3 } {
@@ -124,7 +127,7 @@ async fn fail(
     };
     let (seen, baked) = tokio::join!(fault, baker);
     seen.and(baked)?;
-    expect(
+    ensure(
         world
             .leader()
             .is_none_or(|leader| leader.0 <= world.plan.features.devices()),
@@ -133,7 +136,7 @@ async fn fail(
 }
 
 /// Asks for both votes of a level, as octez does through a load balancer, and waits for the next level.
-async fn bake(world: &Arc<World>, level: u32) -> Ended {
+async fn bake(world: &Arc<World>, level: u32) -> ScriptResult {
     let pair = world
         .plan
         .keys
@@ -146,7 +149,7 @@ async fn bake(world: &Arc<World>, level: u32) -> Ended {
         Instant::now(),
     );
     // Each vote takes three round trips, and a new leader up to twelve if the voter leads first.
-    let limit = LEVEL.saturating_add(ms(world.plan.farthest_ms).saturating_mul(12));
+    let limit = LEVEL.saturating_add(ms(world.plan.max_rtt_ms).saturating_mul(12));
     for kind in [Kind::Preattestation, Kind::Attestation] {
         let request = SigningRequest {
             client: 0,
@@ -165,7 +168,7 @@ async fn bake(world: &Arc<World>, level: u32) -> Ended {
             )
             .await;
             let is_lost = ![0, 200, 502].contains(&answer.status) || began.elapsed() > limit;
-            expect(
+            ensure(
                 !is_lost,
                 &format!(
                     "level {level} is lost after {:?}: {answer:?}",

@@ -129,7 +129,7 @@ impl SimDisk {
             let process = self.process();
             if let Some(process) = &process {
                 // If a fault ends the process here, the disk still completes its fsync.
-                process.pass(FaultPoint::FsyncBegins).ok();
+                process.pass(FaultPoint::BeforeFsync).ok();
             }
             let sync = self.disk.begin_sync();
             sleep(self.fsync_time()).await;
@@ -139,7 +139,7 @@ impl SimDisk {
             } else if self.disk.finish_sync(sync)
                 && let Some(process) = &process
             {
-                process.pass(FaultPoint::FsyncEnded).ok();
+                process.pass(FaultPoint::AfterFsync).ok();
             }
             let mut state = self.state.lock();
             if !state.is_requested {

@@ -8,14 +8,14 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
+use super::fault_tolerance::try_promise;
 use super::faults::disks::restore_with_memory;
-use super::faults::half_dead::Harm;
+use super::faults::partial_failure::PartialFailure;
 use super::healing::attest;
 use super::host::{Crash, Host};
 use super::keys::pair;
 use super::network::{Filter, LinkConditions, Machine};
 use super::operator::Operator;
-use super::spare::try_promise;
 use super::world::World;
 
 /// The number of stories.
@@ -25,7 +25,7 @@ pub const COUNT: u64 = 14;
 pub const KEYSTORE_CHANGES: u64 = 13;
 
 /// Why a story has another end.
-pub(super) type Ended = Result<(), String>;
+pub(super) type ScriptResult = Result<(), String>;
 
 /// A healthy cluster, and what it has signed.
 struct Drill {
@@ -51,7 +51,7 @@ pub(super) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-pub(super) fn expect(holds: bool, otherwise: &str) -> Ended {
+pub(super) fn ensure(holds: bool, otherwise: &str) -> ScriptResult {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
@@ -65,7 +65,7 @@ impl Drill {
         let followers = world
             .others(leader)
             .into_iter()
-            .filter_map(|one| world.host(one));
+            .filter_map(|first| world.host(first));
         Some(Self {
             world: Arc::clone(world),
             leader: world.host(leader)?,
@@ -74,21 +74,24 @@ impl Drill {
         })
     }
 
-    async fn run(mut self) -> Ended {
-        let [one, other] = self.followers.each_ref().map(|host| host.machine);
-        let to_one = vec![(self.leader.machine, one), (other, one)];
-        let harm = match self.world.plan.seed % COUNT {
+    async fn run(mut self) -> ScriptResult {
+        let [first, second] = self.followers.each_ref().map(|host| host.machine);
+        let to_one = vec![(self.leader.machine, first), (second, first)];
+        let failure = match self.world.plan.seed % COUNT {
             1 => return self.follower_is_cut_off().await,
             2 => return self.leader_hangs().await,
             3 => return self.follower_is_restored().await,
             4 => return self.voter_restarts().await,
             5 => return self.requests_overlap().await,
-            6 => Harm::Disk(one),
-            7 => Harm::Links(vec![(other, one)], Filter::Requests),
-            8 => Harm::Links(to_one, Filter::Raft),
-            9 => Harm::Links(vec![(one, other), (other, one)], Filter::Above(400)),
-            10 => return self.far_leader_loses_power().await,
-            11 => return self.baker_asks_far_followers().await,
+            6 => PartialFailure::Disk(first),
+            7 => PartialFailure::Links(vec![(second, first)], Filter::Requests),
+            8 => PartialFailure::Links(to_one, Filter::Raft),
+            9 => PartialFailure::Links(
+                vec![(first, second), (second, first)],
+                Filter::LargerThan(400),
+            ),
+            10 => return self.distant_leader_loses_power().await,
+            11 => return self.leadership_follows_the_baker().await,
             12 => return self.first_entries_are_lost().await,
             KEYSTORE_CHANGES => return self.keystore_changes().await,
             _ => return self.disks_stall().await,
@@ -97,7 +100,7 @@ impl Drill {
         try_promise(
             &self.world,
             &self.world.machines(),
-            Some(harm),
+            Some(failure),
             stopped,
             self.level,
         )
@@ -106,12 +109,12 @@ impl Drill {
     }
 
     /// Requests the next level once, and returns whether it is signed in time.
-    async fn signs(&mut self, machine: Machine, within_ms: u64) -> bool {
+    async fn sign_next_level(&mut self, machine: Machine, within_ms: u64) -> bool {
         self.level = self.level.saturating_add(1);
         attest(&self.world, machine, self.level, ms(within_ms)).await
     }
 
-    async fn move_apart(&self, round_trip_ms: u64) {
+    async fn set_latency(&self, round_trip_ms: u64) {
         for machine in self.world.machines() {
             self.world.network.set_distance(machine, round_trip_ms);
         }
@@ -119,17 +122,17 @@ impl Drill {
     }
 
     /// Waits, and checks that there is no election and no alarm.
-    async fn stays_calm(&self, time_ms: u64) -> Ended {
+    async fn ensure_stable(&self, time_ms: u64) -> ScriptResult {
         let (began, first) = (Instant::now(), term(&self.leader));
         while began.elapsed() < ms(time_ms) {
             sleep(ms(50)).await;
-            expect(
+            ensure(
                 term(&self.leader) == first && self.leader.is_leader(),
                 "a healthy leader was replaced",
             )?;
             let mut hosts = self.world.hosts().into_iter();
-            expect(
-                hosts.all(|host| host.may_fail() == Some(1)),
+            ensure(
+                hosts.all(|host| host.fault_tolerance() == Some(1)),
                 "a healthy cluster says that no node may fail",
             )?;
         }
@@ -137,60 +140,60 @@ impl Drill {
     }
 
     /// First one follower misses the leader for a moment, then the other.
-    async fn follower_is_cut_off(&self) -> Ended {
+    async fn follower_is_cut_off(&self) -> ScriptResult {
         let network = &self.world.network;
         for follower in &self.followers {
             network.set_filter(self.leader.machine, follower.machine, Some(Filter::Raft));
-            self.stays_calm(1_000).await?;
+            self.ensure_stable(1_000).await?;
             network.heal();
-            self.stays_calm(1_500).await?;
+            self.ensure_stable(1_500).await?;
         }
         Ok(())
     }
 
-    async fn leader_hangs(&mut self) -> Ended {
+    async fn leader_hangs(&mut self) -> ScriptResult {
         let (leader, began) = (self.leader.machine, Instant::now());
-        Harm::Disk(leader).start(&self.world);
-        expect(
-            self.signs(leader, 100).await,
+        PartialFailure::Disk(leader).start(&self.world);
+        ensure(
+            self.sign_next_level(leader, 100).await,
             "the followers need the disk of the leader",
         )?;
         while !self.followers.iter().any(|host| host.is_leader()) {
-            expect(
+            ensure(
                 began.elapsed() < ms(1_500),
                 "a leader whose disk hangs stays",
             )?;
             sleep(ms(1)).await;
         }
-        expect(
-            self.signs(leader, 200).await,
+        ensure(
+            self.sign_next_level(leader, 200).await,
             "a request does not follow the new leader",
         )
     }
 
-    async fn follower_is_restored(&self) -> Ended {
+    async fn follower_is_restored(&self) -> ScriptResult {
         let ([restored, _], first) = (&self.followers, term(&self.leader));
         let mut dice = Dice::new(self.world.plan.seed, RngStream::Nemesis, 0);
         restore_with_memory(&self.world, restored, &mut dice).await;
-        expect(
+        ensure(
             term(&self.leader) == first,
             "a restored follower has ended the leader",
         )?;
-        expect(
+        ensure(
             restored.process().is_none(),
             "a restored follower still runs",
         )
     }
 
     /// The third node could be far away, and know that the restarted one was restored.
-    async fn voter_restarts(&self) -> Ended {
+    async fn voter_restarts(&self) -> ScriptResult {
         let ([restarted, _], first) = (&self.followers, term(&self.leader));
         restarted.crash(Crash::Kill);
         self.leader.crash(Crash::PowerCut);
         sleep(ms(50)).await;
         restarted.start();
         sleep(ms(1_900)).await;
-        expect(
+        ensure(
             term(restarted) == first,
             "a node has voted before a far one could tell it anything",
         )
@@ -198,8 +201,8 @@ impl Drill {
 
     /// Each request takes one round trip, although those before it are still on their way. Closer together, their
     /// messages overtake each other.
-    async fn requests_overlap(&mut self) -> Ended {
-        self.move_apart(200).await;
+    async fn requests_overlap(&mut self) -> ScriptResult {
+        self.set_latency(200).await;
         for (gap_ms, within_ms) in [(60_u64, 240), (2, 2_000)] {
             self.level = self.level.saturating_add(1);
             let request = async |number: u64| {
@@ -207,7 +210,7 @@ impl Drill {
                 attest(&self.world, self.leader.machine, self.level, ms(within_ms)).await
             };
             let signed = join_all((0..12).map(request)).await;
-            expect(
+            ensure(
                 !signed.contains(&false),
                 "a request has waited for the one before it",
             )?;
@@ -215,18 +218,21 @@ impl Drill {
         Ok(())
     }
 
-    async fn far_leader_loses_power(&mut self) -> Ended {
+    async fn distant_leader_loses_power(&mut self) -> ScriptResult {
         Operator::new(&self.world).add_entries(2_000).await;
-        self.move_apart(300).await;
+        self.set_latency(300).await;
         let (network, usual) = (&self.world.network, self.world.plan.conditions);
-        network.set_conditions(LinkConditions { lost: 20, ..usual });
-        self.stays_calm(10_000).await?;
+        network.set_conditions(LinkConditions {
+            lost_per_mille: 20,
+            ..usual
+        });
+        self.ensure_stable(10_000).await?;
         network.set_conditions(usual);
         sleep(ms(2_000)).await;
         self.leader.crash(Crash::PowerCut);
         let [_, asked] = &self.followers.clone();
-        expect(
-            self.signs(asked.machine, 600 + 8 * 300).await,
+        ensure(
+            self.sign_next_level(asked.machine, 600 + 8 * 300).await,
             "a failover takes more than 0.6 s and eight round trips",
         )?;
         let next = term(asked);
@@ -235,88 +241,88 @@ impl Drill {
         let missed = applied(asked);
         self.leader.start();
         sleep(ms(9 * 300)).await;
-        expect(
+        ensure(
             applied(&self.leader) >= missed,
             "a node that returns takes more than nine round trips to catch up",
         )?;
         sleep(ms(5_300)).await;
-        expect(
+        ensure(
             term(asked) == next,
             "a node that returns causes an election",
         )
     }
 
     /// The next leader of a long log must send its first entries again.
-    async fn first_entries_are_lost(&mut self) -> Ended {
+    async fn first_entries_are_lost(&mut self) -> ScriptResult {
         Operator::new(&self.world).add_entries(3_000).await;
-        self.move_apart(200).await;
+        self.set_latency(200).await;
         self.leader.crash(Crash::PowerCut);
         let began = Instant::now();
         while !self.followers.iter().any(|host| host.is_leader()) {
-            expect(began.elapsed() < ms(5_000), "there is no next leader")?;
+            ensure(began.elapsed() < ms(5_000), "there is no next leader")?;
             sleep(ms(1)).await;
         }
-        let [one, other] = self.followers.each_ref().map(|host| host.machine);
-        let harm = Harm::Links(vec![(one, other), (other, one)], Filter::Raft);
+        let [first, second] = self.followers.each_ref().map(|host| host.machine);
+        let failure = PartialFailure::Links(vec![(first, second), (second, first)], Filter::Raft);
         sleep(ms(130)).await;
-        let (fault, cut_at) = (harm.start(&self.world), Instant::now());
+        let (fault, cut_at) = (failure.start(&self.world), Instant::now());
         sleep(ms(2_300)).await;
         // The link ends the search of the log meanwhile, with a conflict that the follower has not sent.
         let mut running = self.followers.iter().filter_map(|host| host.running());
-        expect(
+        ensure(
             running.all(|it| it.cluster.view().borrow().quorum_ack_at < Some(cut_at)),
             "a leader is confirmed by a follower that it cannot reach",
         )?;
-        harm.end(&self.world);
+        failure.end(&self.world);
         self.world.history.fault_ended(fault);
-        expect(
-            self.signs(one, 2_000).await,
+        ensure(
+            self.sign_next_level(first, 2_000).await,
             "one lost message delays a new leader for long",
         )
     }
 
-    async fn baker_asks_far_followers(&mut self) -> Ended {
-        self.move_apart(100).await;
-        let [one, other] = self.followers.each_ref().map(|host| host.machine);
-        for machine in [one, other, one] {
-            expect(
-                self.signs(machine, 500).await,
+    async fn leadership_follows_the_baker(&mut self) -> ScriptResult {
+        self.set_latency(100).await;
+        let [first, second] = self.followers.each_ref().map(|host| host.machine);
+        for machine in [first, second, first] {
+            ensure(
+                self.sign_next_level(machine, 500).await,
                 "a far follower gets no signature",
             )?;
-            self.stays_calm(5_800).await?;
+            self.ensure_stable(5_800).await?;
         }
         for _ in 0..2 {
-            expect(
-                self.signs(one, 500).await,
+            ensure(
+                self.sign_next_level(first, 500).await,
                 "a far follower gets no signature",
             )?;
             sleep(ms(5_800)).await;
         }
-        expect(
-            self.world.leader() == Some(one),
+        ensure(
+            self.world.leader() == Some(first),
             "the leader has not moved to the baker",
         )?;
         // Each of the other two may try that node once, although its disk stalls again and again.
         for stall in 0..3 {
-            let harm = Harm::Disk(one);
-            let fault = harm.start(&self.world);
-            self.signs(one, 500).await;
+            let failure = PartialFailure::Disk(first);
+            let fault = failure.start(&self.world);
+            self.sign_next_level(first, 500).await;
             sleep(ms(1_400)).await;
-            harm.end(&self.world);
+            failure.end(&self.world);
             self.world.history.fault_ended(fault);
             for _ in 0..3 {
-                self.signs(one, 500).await;
+                self.sign_next_level(first, 500).await;
                 sleep(ms(5_800)).await;
             }
-            let is_back = self.world.leader() == Some(one);
-            expect(stall < 2 || !is_back, "the leader moves back and forth")?;
+            let is_back = self.world.leader() == Some(first);
+            ensure(stall < 2 || !is_back, "the leader moves back and forth")?;
         }
         Ok(())
     }
 
     /// An automatic key moves into HSMs and back at every stage of a request, which the baker then retries. That may
     /// cost the message in flight, and the checker makes sure that it never produces a second signature.
-    async fn keystore_changes(&mut self) -> Ended {
+    async fn keystore_changes(&mut self) -> ScriptResult {
         let world = Arc::clone(&self.world);
         let key = world
             .plan
@@ -331,17 +337,17 @@ impl Drill {
                 let move_key = async {
                     sleep(ms(delay_ms)).await;
                     for host in world.hosts() {
-                        host.hsm.store(&key, into_hsm);
+                        host.signers.store(&key, into_hsm);
                     }
                 };
-                tokio::join!(self.signs(machine, 500), move_key);
+                tokio::join!(self.sign_next_level(machine, 500), move_key);
 
                 // The first retry comes before the nodes have reported their new keystores, and the second one after.
                 attest(&world, machine, self.level, ms(500)).await;
                 sleep(ms(1_000)).await;
                 attest(&world, machine, self.level, ms(500)).await;
-                expect(
-                    self.signs(machine, 500).await,
+                ensure(
+                    self.sign_next_level(machine, 500).await,
                     "a key doesn't sign the next level after it has moved",
                 )?;
             }
@@ -350,18 +356,18 @@ impl Drill {
     }
 
     /// An SD card takes a second now and then.
-    async fn disks_stall(&mut self) -> Ended {
+    async fn disks_stall(&mut self) -> ScriptResult {
         for machine in self.world.machines() {
-            let harm = Harm::Disk(machine);
-            let fault = harm.start(&self.world);
-            expect(
-                self.signs(self.leader.machine, 100).await,
+            let failure = PartialFailure::Disk(machine);
+            let fault = failure.start(&self.world);
+            ensure(
+                self.sign_next_level(self.leader.machine, 100).await,
                 "one slow disk delays a signature",
             )?;
-            self.stays_calm(950).await?;
-            harm.end(&self.world);
+            self.ensure_stable(950).await?;
+            failure.end(&self.world);
             self.world.history.fault_ended(fault);
-            self.stays_calm(1_500).await?;
+            self.ensure_stable(1_500).await?;
         }
         Ok(())
     }

@@ -16,25 +16,25 @@ use tokio::sync::Notify;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum FaultPoint {
     /// It starts an fsync.
-    FsyncBegins,
+    BeforeFsync,
     /// An fsync has succeeded.
-    FsyncEnded,
+    AfterFsync,
     /// It sends a message to a peer.
-    MessageLeaves,
+    SendingMessage,
     /// It receives a message from a peer.
-    MessageComes,
+    ReceivingMessage,
     /// It answers a peer.
-    AnswerLeaves,
+    SendingResponse,
     /// It sends a vote for another node.
-    VoteLeaves,
+    SendingVote,
     /// It asks its signer for a signature.
-    SignerAsked,
+    BeforeSigning,
     /// Its signer has made a signature.
-    SignerSigned,
+    AfterSigning,
     /// It releases a signature.
-    SignatureReleased,
+    ReleasingSignature,
     /// It answers a baker.
-    ReplyLeaves,
+    ReplyingToBaker,
 }
 
 /// The process has ended.
@@ -89,7 +89,7 @@ impl ProcessRun {
     }
 
     /// Waits for `work` that runs inside the process. Call it from outside.
-    pub async fn outlives<T>(&self, work: impl Future<Output = T>) -> Result<T, ProcessEnded> {
+    pub async fn unless_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, ProcessEnded> {
         let mut ended = pin!(self.ended.notified());
         ended.as_mut().enable();
         if !self.is_alive() {
@@ -167,31 +167,31 @@ impl fmt::Debug for ProcessRun {
 impl FaultPoint {
     /// All fault points.
     pub const ALL: [Self; 10] = [
-        Self::FsyncBegins,
-        Self::FsyncEnded,
-        Self::MessageLeaves,
-        Self::MessageComes,
-        Self::AnswerLeaves,
-        Self::VoteLeaves,
-        Self::SignerAsked,
-        Self::SignerSigned,
-        Self::SignatureReleased,
-        Self::ReplyLeaves,
+        Self::BeforeFsync,
+        Self::AfterFsync,
+        Self::SendingMessage,
+        Self::ReceivingMessage,
+        Self::SendingResponse,
+        Self::SendingVote,
+        Self::BeforeSigning,
+        Self::AfterSigning,
+        Self::ReleasingSignature,
+        Self::ReplyingToBaker,
     ];
 
     /// Returns its name in the coverage counts.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::FsyncBegins => "fault point: before fsync",
-            Self::FsyncEnded => "fault point: after fsync",
-            Self::MessageLeaves => "fault point: sending a message",
-            Self::MessageComes => "fault point: receiving a message",
-            Self::AnswerLeaves => "fault point: sending a response",
-            Self::VoteLeaves => "fault point: sending a vote",
-            Self::SignerAsked => "fault point: before signing",
-            Self::SignerSigned => "fault point: after signing",
-            Self::SignatureReleased => "fault point: releasing a signature",
-            Self::ReplyLeaves => "fault point: replying to the baker",
+            Self::BeforeFsync => "fault point: before fsync",
+            Self::AfterFsync => "fault point: after fsync",
+            Self::SendingMessage => "fault point: sending a message",
+            Self::ReceivingMessage => "fault point: receiving a message",
+            Self::SendingResponse => "fault point: sending a response",
+            Self::SendingVote => "fault point: sending a vote",
+            Self::BeforeSigning => "fault point: before signing",
+            Self::AfterSigning => "fault point: after signing",
+            Self::ReleasingSignature => "fault point: releasing a signature",
+            Self::ReplyingToBaker => "fault point: replying to the baker",
         }
     }
 }
@@ -205,21 +205,21 @@ mod tests {
     #[test]
     fn an_ended_process_passes_no_fault_point() {
         let process = ProcessRun::new();
-        assert_eq!(process.pass(FaultPoint::ReplyLeaves), Ok(()));
+        assert_eq!(process.pass(FaultPoint::ReplyingToBaker), Ok(()));
         assert!(process.end());
         assert!(!process.end());
-        assert_eq!(process.pass(FaultPoint::ReplyLeaves), Err(ProcessEnded));
+        assert_eq!(process.pass(FaultPoint::ReplyingToBaker), Err(ProcessEnded));
     }
 
     #[test]
     fn an_armed_fault_hits_once_at_the_chosen_pass() {
         let process = Arc::new(ProcessRun::new());
         let hit = Arc::clone(&process);
-        process.arm(FaultPoint::SignerSigned, 2, move || {
+        process.arm(FaultPoint::AfterSigning, 2, move || {
             hit.end();
         });
-        assert_eq!(process.pass(FaultPoint::SignerSigned), Ok(()));
-        assert_eq!(process.pass(FaultPoint::SignerAsked), Ok(()));
-        assert_eq!(process.pass(FaultPoint::SignerSigned), Err(ProcessEnded));
+        assert_eq!(process.pass(FaultPoint::AfterSigning), Ok(()));
+        assert_eq!(process.pass(FaultPoint::BeforeSigning), Ok(()));
+        assert_eq!(process.pass(FaultPoint::AfterSigning), Err(ProcessEnded));
     }
 }

@@ -107,9 +107,9 @@ impl Features {
 
     /// Returns a key without bakers, on the fastest curve that suits the keystore.
     pub(super) fn key(&self, set: usize) -> KeyPlan {
-        let is_shared = self.keystore == Keystore::Threshold;
+        let is_threshold = self.keystore == Keystore::Threshold;
         KeyPlan {
-            curve: if is_shared {
+            curve: if is_threshold {
                 Curve::Bls12_381
             } else {
                 Curve::Ed25519
@@ -119,11 +119,11 @@ impl Features {
             start_level: 1_000,
             first_level: 998,
             import: None,
-            later: false,
+            enrolled_later: false,
             bakers: 0,
             conflicting: false,
-            is_shared,
-            locking_bakers: 0,
+            is_threshold,
+            redundant_bakers: 0,
         }
     }
 }

@@ -11,6 +11,7 @@ use tezos::Kind;
 use tokio::time::sleep;
 
 use super::baker::is_decision;
+use super::fault_tolerance;
 use super::features::Keystore;
 use super::host::{Crash, Host};
 use super::keys::pair;
@@ -21,13 +22,12 @@ use super::plan::{MAINNET, Theme, level_round};
 use super::recorder::watermark;
 use super::request::{Answer, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::signer::SignerBehavior;
-use super::spare;
 use super::tenderbake;
 use super::world::World;
 
 /// How long the cluster may take to sign a new level after the last fault: hellos, two elections,
 /// and a request that waits for them.
-pub const BOUND: Duration = Duration::from_secs(10);
+pub const SIGNING_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How long the nodes may take to apply the same entries after the last signature.
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ pub async fn heal(world: &Arc<World>) {
         let hosts = world.hosts().into_iter().filter(is_healthy);
         hosts.map(|host| host.machine).collect()
     };
-    let level = world.plan.level.as_millis();
+    let level = world.plan.block_time.as_millis();
     let steps = world.plan.span.as_millis().checked_div(level);
     let steps = steps.and_then(|steps| u32::try_from(steps).ok());
     let mut steps = steps.unwrap_or(0).saturating_add(100);
@@ -68,15 +68,20 @@ pub async fn heal(world: &Arc<World>) {
 
     let level = start.saturating_add(steps);
     if healed.len() >= 3 && world.plan.theme != Theme::Drills {
-        spare::try_any(world, &healed, level.saturating_add(1)).await;
+        fault_tolerance::try_any(world, &healed, level.saturating_add(1)).await;
         must_sign(
             world,
             healed.clone(),
-            level.saturating_add(spare::LEVELS + 1),
+            level.saturating_add(fault_tolerance::LEVELS + 1),
         )
         .await;
     }
-    for key in world.plan.keys.iter().filter(|key| key.locking_bakers > 0) {
+    for key in world
+        .plan
+        .keys
+        .iter()
+        .filter(|key| key.redundant_bakers > 0)
+    {
         tenderbake::must_sign(
             world,
             &healed,
@@ -122,7 +127,7 @@ async fn bake_until_devices_recover(
                 .is_none()
             {
                 world.add_unexplained(format!(
-                    "after healing, requests for {key} failed for {BOUND:?}"
+                    "after healing, requests for {key} failed for {SIGNING_DEADLINE:?}"
                 ));
                 return steps;
             }
@@ -135,7 +140,7 @@ async fn bake_until_devices_recover(
 /// Requests a level above all earlier ones until these machines have signed it, and writes the final
 /// watermarks of each node to the history.
 pub(super) async fn must_sign(world: &Arc<World>, healed: Vec<Machine>, level: u32) {
-    let bound_us = u64::try_from(BOUND.as_micros()).unwrap_or(u64::MAX);
+    let bound_us = u64::try_from(SIGNING_DEADLINE.as_micros()).unwrap_or(u64::MAX);
     let nodes = healed
         .iter()
         .filter_map(|one| world.node_of(*one))
@@ -159,7 +164,7 @@ fn end_faults(world: &Arc<World>) {
         host.sim_disk.set_fsync_time(world.plan.fsync_us);
         host.sim_disk.fail_next_fsync(false);
         host.sim_disk.set_hanging(false);
-        host.hsm.set_behavior(SignerBehavior::Well);
+        host.signers.set_behavior(SignerBehavior::Healthy);
         if let Some(process) = host.process() {
             process.disarm();
             process.tasks().resume();
@@ -181,9 +186,11 @@ pub(super) async fn sign_first_level(world: &Arc<World>) {
     sign_level(world, &world.machines(), start.saturating_sub(1)).await;
 }
 
-/// Requests a level from one machine after the other. Returns whether it was signed within twice the [`BOUND`].
+/// Requests a level from one machine after the other. Returns whether it was signed within twice the [`SIGNING_DEADLINE`].
 pub(super) async fn sign_level(world: &Arc<World>, machines: &[Machine], level: u32) -> bool {
-    let end_us = world.history.at_us_after(BOUND.saturating_mul(2));
+    let end_us = world
+        .history
+        .at_us_after(SIGNING_DEADLINE.saturating_mul(2));
     while !machines.is_empty() && world.history.at_us() < end_us {
         for machine in machines {
             if attest(world, *machine, level, SERVER_TIMEOUT).await {
@@ -195,13 +202,13 @@ pub(super) async fn sign_level(world: &Arc<World>, machines: &[Machine], level: 
     false
 }
 
-/// Tries one machine after the other until a request is signed or refused. Returns `None` after the [`BOUND`].
+/// Tries one machine after the other until a request is signed or refused. Returns `None` after the [`SIGNING_DEADLINE`].
 pub(super) async fn request_until_decided(
     world: &Arc<World>,
     machines: &[Machine],
     request: &SigningRequest,
 ) -> Option<Answer> {
-    let end_us = world.history.at_us_after(BOUND);
+    let end_us = world.history.at_us_after(SIGNING_DEADLINE);
     let timing = RequestTiming {
         one_way: Duration::from_millis(1),
         client_timeout: SERVER_TIMEOUT,
@@ -235,7 +242,7 @@ pub(super) async fn attest(
         return false;
     };
     let request = SigningRequest {
-        client: if world.plan.has_locking_bakers(pair.public().hash()) {
+        client: if world.plan.has_redundant_bakers(pair.public().hash()) {
             1
         } else {
             0

@@ -18,7 +18,7 @@ pub struct History {
 struct State {
     lines: Vec<Line>,
     requests: u64,
-    orders: u64,
+    commands: u64,
     faults: u64,
 }
 
@@ -61,7 +61,7 @@ impl History {
 
     /// Returns the number for a new command.
     pub fn next_command(&self) -> u64 {
-        next(&mut self.state.lock().orders)
+        next(&mut self.state.lock().commands)
     }
 
     /// Adds the start of a fault, and returns its number.

@@ -9,18 +9,18 @@ use tezos::{Curve, Digest, PublicKey, SecretKey, Signature};
 use super::dice::Dice;
 
 /// A key pair, as it is in a key file and in an HSM.
-pub struct Pair {
+pub struct KeyPair {
     secret: SecretKey,
-    in_hsm: Option<InHsm>,
+    in_hsm: Option<RandomizedKey>,
 }
 
 /// A secret key that signs differently each time, as most HSMs do with ECDSA.
-enum InHsm {
+enum RandomizedKey {
     Secp256k1(k256::ecdsa::SigningKey),
     P256(p256::ecdsa::SigningKey),
 }
 
-impl Pair {
+impl KeyPair {
     /// Returns the public key.
     pub const fn public(&self) -> &PublicKey {
         self.secret.public_key()
@@ -49,12 +49,12 @@ impl Pair {
         let digest = Digest::of(message);
         let made = match &self.in_hsm {
             None => None,
-            Some(InHsm::Secp256k1(key)) => {
+            Some(RandomizedKey::Secp256k1(key)) => {
                 let made = key.sign_prehash_with_rng(dice.rng(), digest.as_bytes());
                 let made: Option<k256::ecdsa::Signature> = made.ok();
                 made.map(|made| (Curve::Secp256k1, made.to_bytes().to_vec()))
             }
-            Some(InHsm::P256(key)) => {
+            Some(RandomizedKey::P256(key)) => {
                 let made = key.sign_prehash_with_rng(dice.rng(), digest.as_bytes());
                 let made: Option<p256::ecdsa::Signature> = made.ok();
                 made.map(|made| (Curve::P256, made.to_bytes().to_vec()))
@@ -65,7 +65,7 @@ impl Pair {
     }
 }
 
-impl std::fmt::Debug for Pair {
+impl std::fmt::Debug for KeyPair {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "Pair({})", self.public().hash())
     }
@@ -73,41 +73,41 @@ impl std::fmt::Debug for Pair {
 
 /// The key of a curve; there are three sets of them.
 #[must_use]
-pub fn pair(curve: Curve, set: usize) -> Option<Arc<Pair>> {
+pub fn pair(curve: Curve, set: usize) -> Option<Arc<KeyPair>> {
     let mut of_curve = KEYS.iter().filter(|pair| pair.public().curve() == curve);
     of_curve.nth(set).cloned()
 }
 
 /// Returns the request key of one of the bakers 1 to 3 that keep their locks.
 #[must_use]
-pub fn request_key(client: u64) -> Option<Arc<Pair>> {
+pub fn authorized_key(client: u64) -> Option<Arc<KeyPair>> {
     pair(Curve::Ed25519, client.checked_sub(1)?.try_into().ok()?)
 }
 
-static KEYS: LazyLock<Vec<Arc<Pair>>> = LazyLock::new(|| {
-    let pairs = WRITTEN.iter().filter_map(|text| read(text));
+static KEYS: LazyLock<Vec<Arc<KeyPair>>> = LazyLock::new(|| {
+    let pairs = ENCODED_KEYS.iter().filter_map(|text| read(text));
     pairs.map(Arc::new).collect()
 });
 
-fn read(text: &str) -> Option<Pair> {
+fn read(text: &str) -> Option<KeyPair> {
     let secret = SecretKey::parse(text).ok()?;
     let decoded = bs58::decode(text).into_vec().ok()?;
     // Prefix of 4 bytes, the scalar, checksum of 4 bytes, which `parse` has looked at.
     let scalar = decoded.get(4..36)?;
     let in_hsm = match secret.public_key().curve() {
         Curve::Ed25519 | Curve::Bls12_381 => None,
-        Curve::Secp256k1 => Some(InHsm::Secp256k1(
+        Curve::Secp256k1 => Some(RandomizedKey::Secp256k1(
             k256::ecdsa::SigningKey::from_slice(scalar).ok()?,
         )),
-        Curve::P256 => Some(InHsm::P256(
+        Curve::P256 => Some(RandomizedKey::P256(
             p256::ecdsa::SigningKey::from_slice(scalar).ok()?,
         )),
     };
-    Some(Pair { secret, in_hsm })
+    Some(KeyPair { secret, in_hsm })
 }
 
 /// SHA-256 of "quorate simulation <prefix> <set>", in base58check.
-const WRITTEN: [&str; 12] = [
+const ENCODED_KEYS: [&str; 12] = [
     "edsk3uucfGwwRtThBTbGQNVC9LJ92hahZPuKSe7MBeA4aE6EtpEwKw",
     "BLsk2CJUxyrmySecKusqjgygShcAMLsGFMu1dn4C2khJhdkvegobP6",
     "edsk49N98MEqXNkedew5Q5gV5pegT84yUxZdmHphQcQBAVi5TqEkvu",

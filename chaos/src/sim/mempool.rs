@@ -18,10 +18,10 @@ use super::plan::MAINNET;
 pub const INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long an answer takes. The cluster signs, and changes its leader, meanwhile.
-const ANSWER_TIME: Duration = Duration::from_millis(20);
+const RESPONSE_TIME: Duration = Duration::from_millis(20);
 
 /// How many preattestations of a key stay.
-const KEPT: usize = 4;
+const RETAINED_PER_KEY: usize = 4;
 
 /// The last preattestations of each key. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ impl SimMempool {
             let mut all = self.0.lock();
             let (pending, signature) = (all.entry(key).or_default(), signature.clone());
             pending.push_front(Pending { message, signature });
-            pending.truncate(KEPT);
+            pending.truncate(RETAINED_PER_KEY);
         }
     }
 }
@@ -57,7 +57,7 @@ impl Mempool for SimMempool {
     }
 
     async fn preattestations(&self, key: PublicKeyHash) -> Result<Vec<Pending>, String> {
-        sleep(ANSWER_TIME).await;
+        sleep(RESPONSE_TIME).await;
         let pending = self.0.lock().get(&key).cloned();
         Ok(pending.unwrap_or_default().into())
     }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
 use super::fault_point::FaultPoint;
-use super::faults::{crashes, disks, elections, half_dead, network, restarts, signers};
+use super::faults::{crashes, disks, elections, network, partial_failure, restarts, signers};
 use super::host::Crash;
 use super::network::Machine;
 use super::operator::Operator;
@@ -40,7 +40,7 @@ enum Fault {
     Lossy,
     Slow,
     SlowDisk,
-    HalfDead,
+    PartialFailure,
     FailingFsync,
     ReplaceDisk,
     Signers,
@@ -51,7 +51,7 @@ enum Fault {
 /// Causes faults until their time is over.
 pub async fn run(world: Arc<World>, operator: Operator) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
-    let odds = odds(world.plan.theme);
+    let weights = weights(world.plan.theme);
     let now = Instant::now();
     let end = now.checked_add(world.plan.span).unwrap_or(now);
     if world.plan.theme == Theme::Operators {
@@ -82,7 +82,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         }
         sleep(gap).await;
         count = count.saturating_add(1);
-        let Some(fault) = dice.weighted(odds).copied() else {
+        let Some(fault) = dice.weighted(weights).copied() else {
             break;
         };
         let machine = draw_machine(&world, &mut dice);
@@ -122,17 +122,17 @@ impl Nemesis {
     async fn start(&mut self, fault: Fault, machine: Machine, mut dice: Dice) {
         let world = &self.world;
         match fault {
-            Fault::Kill => crashes::one(world, machine, Crash::Kill, &mut dice),
-            Fault::PowerCut => crashes::one(world, machine, Crash::PowerCut, &mut dice),
-            Fault::PowerCutTwo => crashes::two(world, machine, &mut dice),
-            Fault::PowerCutAll => crashes::all(world, Crash::PowerCut, &mut dice),
-            Fault::KillAll => crashes::all(world, Crash::Kill, &mut dice),
+            Fault::Kill => crashes::crash_one(world, machine, Crash::Kill, &mut dice),
+            Fault::PowerCut => crashes::crash_one(world, machine, Crash::PowerCut, &mut dice),
+            Fault::PowerCutTwo => crashes::crash_all_but_one(world, machine, &mut dice),
+            Fault::PowerCutAll => crashes::crash_all(world, Crash::PowerCut, &mut dice),
+            Fault::KillAll => crashes::crash_all(world, Crash::Kill, &mut dice),
             Fault::KillThenPowerCut => restarts::kill_then_cut(world, machine, dice),
             Fault::SlowThenPowerCut => restarts::slow_then_cut(world, machine, dice),
             Fault::RestartOnPageCache => restarts::restart_on_page_cache(world, dice).await,
             Fault::AtFaultPoint => {
                 let point = dice.one_of(&FaultPoint::ALL);
-                let point = *point.unwrap_or(&FaultPoint::FsyncEnded);
+                let point = *point.unwrap_or(&FaultPoint::AfterFsync);
                 restarts::at_fault_point(world, machine, point, dice);
             }
             Fault::VoterLosesPower => elections::voter_loses_power(world, dice),
@@ -146,7 +146,7 @@ impl Nemesis {
             Fault::Lossy => network::lossy(world, &mut dice),
             Fault::Slow => network::slow(world, machine, &mut dice),
             Fault::SlowDisk => disks::slow(world, machine, &mut dice),
-            Fault::HalfDead => half_dead::for_a_while(world, machine, &mut dice),
+            Fault::PartialFailure => partial_failure::inject(world, machine, &mut dice),
             Fault::FailingFsync => disks::failing_fsync(world, machine, &mut dice),
             Fault::ReplaceDisk => {
                 if !std::mem::replace(&mut self.disk_replaced, true) {
@@ -161,7 +161,7 @@ impl Nemesis {
 }
 
 /// Returns the faults of a theme with their weights.
-const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
+const fn weights(theme: Theme) -> &'static [(u64, Fault)] {
     match theme {
         Theme::Mixed | Theme::Shares | Theme::Bakers | Theme::Combined => MIXED,
         Theme::Elections => ELECTIONS,
@@ -200,7 +200,7 @@ const MIXED: &[(u64, Fault)] = &[
     (3, Fault::ClockJump),
     (12, Fault::OperatorCommand),
     (3, Fault::IsolateUntilPurged),
-    (6, Fault::HalfDead),
+    (6, Fault::PartialFailure),
 ];
 
 const ELECTIONS: &[(u64, Fault)] = &[
@@ -215,7 +215,7 @@ const ELECTIONS: &[(u64, Fault)] = &[
     (8, Fault::Isolate),
     (4, Fault::Slow),
     (4, Fault::SlowDisk),
-    (6, Fault::HalfDead),
+    (6, Fault::PartialFailure),
 ];
 
 const RESTARTS: &[(u64, Fault)] = &[
@@ -279,7 +279,7 @@ const MEMBERS: &[(u64, Fault)] = &[
     (10, Fault::Isolate),
     (3, Fault::Lossy),
     (3, Fault::SlowDisk),
-    (3, Fault::HalfDead),
+    (3, Fault::PartialFailure),
 ];
 
 const SNAPSHOTS: &[(u64, Fault)] = &[

@@ -21,18 +21,18 @@ use super::fault_point::ProcessRun;
 pub struct Machine(pub u64);
 
 /// The number of a machine with a copied disk is that of the original plus this.
-const COPIES: u64 = 100;
+const COPY_OFFSET: u64 = 100;
 
 impl Machine {
     /// Returns the machine for a copy of this one's disk.
     pub const fn copy(self) -> Self {
-        Self(self.0.saturating_add(COPIES))
+        Self(self.0.saturating_add(COPY_OFFSET))
     }
 
     /// Returns whether this machine has a copied disk.
     #[must_use]
     pub const fn is_copy(self) -> bool {
-        self.0 > COPIES
+        self.0 > COPY_OFFSET
     }
 }
 
@@ -42,9 +42,9 @@ pub struct LinkConditions {
     /// The minimum and maximum delay of one direction, in microseconds.
     pub delay_us: (u64, u64),
     /// How many of 1000 messages are lost.
-    pub lost: u64,
+    pub lost_per_mille: u64,
     /// How many of 1000 requests arrive twice.
-    pub twice: u64,
+    pub duplicated_per_mille: u64,
 }
 
 /// What a link sees of a message.
@@ -62,19 +62,19 @@ pub enum Filter {
     /// Requests, but no responses: a firewall has closed the port, or the address has changed.
     Requests,
     /// Those that need a packet of more bytes than this.
-    Above(usize),
+    LargerThan(usize),
     /// Those of Raft. It stands for any reason why hellos pass and entries do not.
     Raft,
     /// Cards, so that an order to stop comes late.
-    Cards,
+    Announcements,
 }
 
 impl Filter {
-    fn loses(self, Packet { request, bytes }: Packet) -> bool {
+    fn drops(self, Packet { request, bytes }: Packet) -> bool {
         match self {
             Self::Requests => request.is_some(),
-            Self::Above(most) => bytes.min(PACKET_MAX.into()) > most,
-            Self::Cards => request == Some(RequestKind::Card),
+            Self::LargerThan(most) => bytes.min(PACKET_MAX.into()) > most,
+            Self::Announcements => request == Some(RequestKind::Card),
             Self::Raft => matches!(request, Some(RequestKind::Raft | RequestKind::Snapshot)),
         }
     }
@@ -117,7 +117,7 @@ struct State {
     cut: BTreeSet<(Machine, Machine)>,
     filters: BTreeMap<(Machine, Machine), Filter>,
     /// The machines without power. They refuse nothing, and close no connection.
-    dark: BTreeSet<Machine>,
+    powered_off: BTreeSet<Machine>,
     /// How long a message takes between each far machine and the middle of the network, in microseconds.
     distances_us: BTreeMap<Machine, u64>,
     dice: BTreeMap<(Machine, Machine), Dice>,
@@ -136,7 +136,7 @@ impl Network {
             congestion: BTreeMap::new(),
             cut: BTreeSet::new(),
             filters: BTreeMap::new(),
-            dark: BTreeSet::new(),
+            powered_off: BTreeSet::new(),
             distances_us: BTreeMap::new(),
             dice: BTreeMap::new(),
             addresses: BTreeMap::new(),
@@ -155,8 +155,8 @@ impl Network {
             || state
                 .filters
                 .get(&(from, to))
-                .is_some_and(|filter| filter.loses(packet))
-            || [from, to].iter().any(|end| state.dark.contains(end));
+                .is_some_and(|filter| filter.drops(packet))
+            || [from, to].iter().any(|end| state.powered_off.contains(end));
         let far_us: u64 = [from, to]
             .iter()
             .filter_map(|end| state.distances_us.get(end))
@@ -172,7 +172,10 @@ impl Network {
         let min = min.saturating_add(far_us).saturating_sub(jitter_us);
         let max = max.saturating_add(far_us).saturating_add(jitter_us);
         let (delay, repeat_after) = (dice.micros(min, max), dice.micros(min, max));
-        let (is_lost, is_repeated) = (dice.chance(conditions.lost), dice.chance(conditions.twice));
+        let (is_lost, is_repeated) = (
+            dice.chance(conditions.lost_per_mille),
+            dice.chance(conditions.duplicated_per_mille),
+        );
         let delay = delay.saturating_add(
             state
                 .congestion
@@ -195,9 +198,9 @@ impl Network {
 
     /// Sets whether a machine has power.
     pub fn set_power(&self, machine: Machine, has_power: bool) {
-        let dark = &mut self.0.lock().dark;
-        dark.remove(&machine);
-        dark.extend((!has_power).then_some(machine));
+        let powered_off = &mut self.0.lock().powered_off;
+        powered_off.remove(&machine);
+        powered_off.extend((!has_power).then_some(machine));
     }
 
     /// Moves a machine away. Two machines with the same `round_trip_ms` are that far apart, give or take a tenth.
@@ -207,12 +210,12 @@ impl Network {
     }
 
     /// Sets how much longer than usual a round trip between two machines takes.
-    pub fn set_congestion(&self, one: Machine, other: Machine, round_trip: Duration) {
+    pub fn set_congestion(&self, machine: Machine, other: Machine, round_trip: Duration) {
         let one_way = round_trip.checked_div(2).unwrap_or_default();
         self.0
             .lock()
             .congestion
-            .extend([((one, other), one_way), ((other, one), one_way)]);
+            .extend([((machine, other), one_way), ((other, machine), one_way)]);
     }
 
     /// Cuts one direction.
@@ -329,8 +332,8 @@ mod tests {
 
     const CONDITIONS: LinkConditions = LinkConditions {
         delay_us: (100, 900),
-        lost: 0,
-        twice: 500,
+        lost_per_mille: 0,
+        duplicated_per_mille: 500,
     };
     const ONE: Machine = Machine(1);
     const TWO: Machine = Machine(2);
@@ -355,13 +358,13 @@ mod tests {
     #[test]
     fn some_messages_are_lost_and_some_repeated() {
         let conditions = LinkConditions {
-            lost: 300,
+            lost_per_mille: 300,
             ..CONDITIONS
         };
         let all = deliveries(&Network::new(3, conditions), 1000);
         let arrived: Vec<Delivery> = all.into_iter().flatten().collect();
         assert!((600..800).contains(&arrived.len()), "{}", arrived.len());
-        assert!(arrived.iter().any(|one| one.repeat_after.is_some()));
-        assert!(arrived.iter().any(|one| one.repeat_after.is_none()));
+        assert!(arrived.iter().any(|machine| machine.repeat_after.is_some()));
+        assert!(arrived.iter().any(|machine| machine.repeat_after.is_none()));
     }
 }

@@ -14,7 +14,7 @@ use tezos::{ChainId, Curve, Level, LevelRound, PublicKey, PublicKeyHash, Round};
 use super::dice::{Dice, RngStream};
 use super::drills;
 use super::features::Features;
-use super::keys::{pair, request_key};
+use super::keys::{authorized_key, pair};
 use super::network::{LinkConditions, Machine};
 use super::shares;
 use super::upgrade::Upgrade;
@@ -77,9 +77,9 @@ pub struct Plan {
     /// The usual network conditions.
     pub conditions: LinkConditions,
     /// The longest round trip between two machines, beyond the delay in `conditions`.
-    pub farthest_ms: u64,
+    pub max_rtt_ms: u64,
     /// The number of entries before the bakers begin.
-    pub old_entries: u64,
+    pub initial_entries: u64,
     /// The minimum and maximum duration of an fsync, in microseconds.
     pub fsync_us: (u64, u64),
     /// The minimum and maximum time between two faults, in milliseconds.
@@ -89,7 +89,7 @@ pub struct Plan {
     /// Entries that a snapshot leaves in the log.
     pub snapshot_keep: u64,
     /// The duration of a level.
-    pub level: Duration,
+    pub block_time: Duration,
     /// The keys. The first one is always enabled.
     pub keys: Vec<KeyPlan>,
 }
@@ -110,15 +110,15 @@ pub struct KeyPlan {
     /// The level and round that another signer has signed; without a round, the whole level.
     pub import: Option<(u32, Option<u32>)>,
     /// Whether it is enrolled later, during the run.
-    pub later: bool,
+    pub enrolled_later: bool,
     /// The number of bakers.
     pub bakers: u64,
     /// Whether the bakers request different messages for the same level and round.
     pub conflicting: bool,
     /// Whether each node has only a share of it.
-    pub is_shared: bool,
+    pub is_threshold: bool,
     /// The number of further bakers, which keep their locks and have separate request keys.
-    pub locking_bakers: u64,
+    pub redundant_bakers: u64,
 }
 
 impl KeyPlan {
@@ -130,11 +130,11 @@ impl KeyPlan {
 
     /// Returns the keys that may authenticate its requests.
     pub fn authorized_keys(&self) -> Vec<PublicKey> {
-        if self.is_shared && self.locking_bakers == 0 {
-            return shares::bakers();
+        if self.is_threshold && self.redundant_bakers == 0 {
+            return shares::authorized_keys();
         }
-        (1..=self.locking_bakers)
-            .filter_map(request_key)
+        (1..=self.redundant_bakers)
+            .filter_map(authorized_key)
             .map(|pair| pair.public().clone())
             .collect()
     }
@@ -222,13 +222,13 @@ impl Plan {
             upgrade: Upgrade::draw(seed, features).filter(|_| theme == Theme::Combined),
             device_latency: Duration::ZERO,
             conditions,
-            farthest_ms: 0,
-            old_entries: 0,
+            max_rtt_ms: 0,
+            initial_entries: 0,
             fsync_us,
             gap_ms,
             snapshot_every,
             snapshot_keep,
-            level: Duration::from_millis(level_ms),
+            block_time: Duration::from_millis(level_ms),
             keys,
         };
         plan.move_apart(&mut dice);
@@ -242,7 +242,9 @@ impl Plan {
             return;
         }
         for key in &mut self.keys {
-            if key.signatures == SignatureMode::Deterministic && !key.is_shared && dice.chance(500)
+            if key.signatures == SignatureMode::Deterministic
+                && !key.is_threshold
+                && dice.chance(500)
             {
                 key.signatures = SignatureMode::Auto;
             }
@@ -253,15 +255,15 @@ impl Plan {
     fn move_apart(&mut self, dice: &mut Dice) {
         let is_far = !matches!(self.theme, Theme::Traitor | Theme::Drills) && dice.chance(200);
         if is_far {
-            self.farthest_ms = *dice.one_of(&[40, 120, 300]).unwrap_or(&0);
+            self.max_rtt_ms = *dice.one_of(&[40, 120, 300]).unwrap_or(&0);
             self.conditions.delay_us = (100, 900);
             // Fault tolerance is zero during a handover, and the final check needs five seconds without one.
             self.features.turn_ms = self.features.turn_ms.map(|turn_ms| turn_ms.max(7_000));
         }
         if is_far && self.theme != Theme::Snapshots && dice.chance(500) {
-            self.old_entries = dice.between(100, 500);
+            self.initial_entries = dice.between(100, 500);
         }
-        if self.old_entries > 0 || self.theme == Theme::Drills {
+        if self.initial_entries > 0 || self.theme == Theme::Drills {
             (self.snapshot_every, self.snapshot_keep) = (2_000, 20_000);
         }
     }
@@ -270,23 +272,23 @@ impl Plan {
     pub fn round_trip_ms(&self, machine: Machine) -> u64 {
         let mut dice = Dice::new(self.seed, RngStream::Plan, machine.0);
         match dice.chance(500) {
-            true => self.farthest_ms,
-            false => dice.between(0, self.farthest_ms),
+            true => self.max_rtt_ms,
+            false => dice.between(0, self.max_rtt_ms),
         }
     }
 
     /// Returns whether each node has only a share of a key.
     #[must_use]
-    pub fn is_shared(&self, key: PublicKeyHash) -> bool {
-        self.keys.iter().any(|plan| plan.is_shared) && shares::of(key).is_some()
+    pub fn is_threshold(&self, key: PublicKeyHash) -> bool {
+        self.keys.iter().any(|plan| plan.is_threshold) && shares::split_of(key).is_some()
     }
 
     /// Returns whether a key has several bakers with separate authorized keys.
     #[must_use]
-    pub fn has_locking_bakers(&self, key: PublicKeyHash) -> bool {
+    pub fn has_redundant_bakers(&self, key: PublicKeyHash) -> bool {
         self.keys
             .iter()
-            .any(|plan| plan.locking_bakers > 0 && plan.hash() == Some(key))
+            .any(|plan| plan.redundant_bakers > 0 && plan.hash() == Some(key))
     }
 
     /// Returns the newest log format that every node can read at the start.
@@ -305,7 +307,7 @@ impl Plan {
     }
 
     /// Returns the scenario text for the history.
-    pub fn text(&self) -> String {
+    pub fn description(&self) -> String {
         let draws_features = matches!(self.theme, Theme::Slow | Theme::Combined);
         let features = if draws_features {
             format!(" with {:?}", self.features)
@@ -322,9 +324,9 @@ impl Plan {
              up to {} ms apart, fsyncs of {:?} us, a snapshot every {} entries, {} keys",
             self.theme,
             self.span.as_millis(),
-            self.level.as_millis(),
+            self.block_time.as_millis(),
             self.conditions.delay_us,
-            self.farthest_ms,
+            self.max_rtt_ms,
             self.fsync_us,
             self.snapshot_every,
             self.keys.len()
@@ -374,13 +376,13 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         _ => (2_000, 20_000),
     };
     // The peers must hear of a replaced disk, so no message may be lost.
-    let (lost, twice) = match theme {
+    let (lost_per_mille, duplicated_per_mille) = match theme {
         Theme::Disks => (0, 0),
         Theme::Drills | Theme::Slow => {
             return LinkConditions {
                 delay_us: (100, 900),
-                lost: 0,
-                twice: 0,
+                lost_per_mille: 0,
+                duplicated_per_mille: 0,
             };
         }
         Theme::Mixed
@@ -399,8 +401,8 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
     };
     LinkConditions {
         delay_us,
-        lost,
-        twice,
+        lost_per_mille,
+        duplicated_per_mille,
     }
 }
 
@@ -418,11 +420,11 @@ fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
         start_level: first(dice),
         first_level: 0,
         import: None,
-        later: false,
+        enrolled_later: false,
         bakers: 2,
         conflicting: true,
-        is_shared: false,
-        locking_bakers: 0,
+        is_threshold: false,
+        redundant_bakers: 0,
     };
     let hsm_key = |dice: &mut Dice, set: usize| KeyPlan {
         curve: if dice.chance(200) {
@@ -435,11 +437,11 @@ fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
         start_level: first(dice),
         first_level: 0,
         import: None,
-        later: false,
+        enrolled_later: false,
         bakers: 2,
         conflicting: dice.chance(400),
-        is_shared: false,
-        locking_bakers: 0,
+        is_threshold: false,
+        redundant_bakers: 0,
     };
     let mut keys = vec![anchor];
     match theme {
@@ -493,14 +495,14 @@ fn combined_keys(dice: &mut Dice, features: Features) -> Vec<KeyPlan> {
         conflicting: true,
         ..features.key(0)
     };
-    if !first.is_shared && first.signatures == SignatureMode::Recorded && dice.chance(500) {
+    if !first.is_threshold && first.signatures == SignatureMode::Recorded && dice.chance(500) {
         // ECDSA yields a different signature each time, which recording must hide.
         first.curve = Curve::Secp256k1;
     }
 
     let second = match features.redundant_bakers {
         true => KeyPlan {
-            locking_bakers: dice.between(2, 3),
+            redundant_bakers: dice.between(2, 3),
             ..features.key(1)
         },
         false => KeyPlan {
@@ -525,11 +527,11 @@ fn shared(dice: &mut Dice, set: usize, bakers: u64) -> KeyPlan {
         start_level,
         first_level: start_level.saturating_sub(2),
         import: None,
-        later: false,
+        enrolled_later: false,
         bakers,
         conflicting: bakers > 1,
-        is_shared: true,
-        locking_bakers: 0,
+        is_threshold: true,
+        redundant_bakers: 0,
     }
 }
 
@@ -543,11 +545,11 @@ fn moved(dice: &mut Dice, set: usize) -> KeyPlan {
         start_level,
         first_level: start_level.saturating_sub(2),
         import: None,
-        later: false,
+        enrolled_later: false,
         bakers: 2,
         conflicting: dice.chance(500),
-        is_shared: false,
-        locking_bakers: 0,
+        is_threshold: false,
+        redundant_bakers: 0,
     }
 }
 
@@ -572,11 +574,11 @@ fn imported(dice: &mut Dice, set: usize) -> KeyPlan {
         start_level,
         first_level: start_level.saturating_sub(1),
         import: Some((start_level, round)),
-        later: true,
+        enrolled_later: true,
         bakers: 2,
         conflicting: dice.chance(500),
-        is_shared: false,
-        locking_bakers: 0,
+        is_threshold: false,
+        redundant_bakers: 0,
     }
 }
 
@@ -590,7 +592,7 @@ fn with_locks(key: KeyPlan, dice: &mut Dice) -> KeyPlan {
     KeyPlan {
         curve,
         signatures,
-        locking_bakers: if dice.chance(200) { 3 } else { 2 },
+        redundant_bakers: if dice.chance(200) { 3 } else { 2 },
         ..key
     }
 }

@@ -51,8 +51,8 @@ impl Range {
         let end = self.first.saturating_add(self.count);
         let mut next = self.first;
         while next < end {
-            let upto = next.saturating_add(self.threads.max(1)).min(end);
-            for (seed, outcome) in (next..upto).zip(self.run_parallel(next, upto)) {
+            let batch_end = next.saturating_add(self.threads.max(1)).min(end);
+            for (seed, outcome) in (next..batch_end).zip(self.run_parallel(next, batch_end)) {
                 report(seed, &outcome);
                 counts.add(&outcome.counts);
                 traces.extend(outcome.trace.as_bytes());
@@ -60,7 +60,7 @@ impl Range {
                     failing.push((seed, outcome));
                 }
             }
-            next = upto;
+            next = batch_end;
         }
         Report {
             range: *self,
@@ -72,17 +72,17 @@ impl Range {
     }
 
     /// Runs each seed in its own thread, with its own runtime and clock.
-    fn run_parallel(&self, first: u64, upto: u64) -> Vec<Outcome> {
+    fn run_parallel(&self, first: u64, batch_end: u64) -> Vec<Outcome> {
         let schedule = |seed| Schedule {
             seed,
             span: self.span,
             theme: self.theme,
         };
-        if upto.saturating_sub(first) == 1 {
+        if batch_end.saturating_sub(first) == 1 {
             return vec![schedule(first).run()];
         }
         thread::scope(|scope| {
-            let running: Vec<_> = (first..upto)
+            let running: Vec<_> = (first..batch_end)
                 .map(|seed| scope.spawn(move || schedule(seed).run()))
                 .collect();
             let done = running.into_iter().map(|one| match one.join() {

@@ -57,7 +57,7 @@ impl AuditSink for HistoryRecorder {
                 };
                 history.write(vote);
                 if candidate != node {
-                    self.process.pass(FaultPoint::VoteLeaves).ok();
+                    self.process.pass(FaultPoint::SendingVote).ok();
                 }
             }
             AuditEvent::BecameLeader { term } => {
@@ -65,7 +65,7 @@ impl AuditSink for HistoryRecorder {
                 history.write(Event::BecameLeader { node, term });
             }
             AuditEvent::Applied {
-                entry: at,
+                entry: id,
                 watermark: now,
                 ..
             } => {
@@ -73,7 +73,7 @@ impl AuditSink for HistoryRecorder {
                 if !self.machine.is_copy() {
                     history.write(Event::Applied {
                         node,
-                        entry: entry(at),
+                        entry: entry(id),
                         watermark: watermark(now),
                     });
                 }
@@ -81,7 +81,7 @@ impl AuditSink for HistoryRecorder {
             // No baker asks for the order that stops a lost cluster.
             AuditEvent::Released { bytes, .. } if bytes.starts_with(b"Quorate: ") => {}
             AuditEvent::Released {
-                entry: at,
+                entry: id,
                 replayed,
                 key,
                 bytes,
@@ -96,7 +96,7 @@ impl AuditSink for HistoryRecorder {
                 }
                 history.write(Event::Released {
                     node,
-                    entry: at.map(entry),
+                    entry: id.map(entry),
                     key: key_text(key),
                     bytes,
                     signature: signature.to_string(),
@@ -104,17 +104,17 @@ impl AuditSink for HistoryRecorder {
                 if replayed {
                     coverage.count("answer: replayed");
                 }
-                self.process.pass(FaultPoint::SignatureReleased).ok();
+                self.process.pass(FaultPoint::ReleasingSignature).ok();
             }
             AuditEvent::Membership {
-                entry: at,
+                entry: id,
                 voters,
                 keys,
             } => {
                 let keys = keys.into_iter().map(|(id, key)| (id, key.to_string()));
                 history.write(Event::Membership {
                     node,
-                    entry: entry(at),
+                    entry: entry(id),
                     voters: voters
                         .iter()
                         .map(|set| set.iter().copied().collect())
@@ -140,7 +140,7 @@ impl AuditSink for HistoryRecorder {
                 key,
                 bytes,
                 signature,
-            } if environment.plan.is_shared(key) => history.write(Event::Signed {
+            } if environment.plan.is_threshold(key) => history.write(Event::Signed {
                 node,
                 key: key_text(key),
                 bytes: hex::encode(bytes),
@@ -152,7 +152,7 @@ impl AuditSink for HistoryRecorder {
             | AuditEvent::Durable { .. }
             | AuditEvent::Truncated { .. } => {}
             AuditEvent::Refused {
-                entry: at,
+                entry: id,
                 key,
                 bytes,
                 reason,
@@ -162,7 +162,7 @@ impl AuditSink for HistoryRecorder {
                 let (key, bytes, reason) = (key_text(key), hex::encode(bytes), reason.to_owned());
                 history.write(Event::Refused {
                     node,
-                    entry: at.map(entry),
+                    entry: id.map(entry),
                     key,
                     bytes,
                     reason,

@@ -24,7 +24,7 @@ use super::healing::must_sign;
 use super::host::{Host, Membership};
 use super::keys::pair;
 use super::network::Machine;
-use super::operator::{Operator, key_of};
+use super::operator::{Operator, enrolled_key};
 use super::plan::{KeyPlan, MAINNET, level_round};
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::world::World;
@@ -62,14 +62,14 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     let hash = pair(key.curve, key.set).ok_or("no key")?.public().hash();
     let highest = highest_level(&backup, hash).ok_or("nothing was signed")?;
     let later = highest.saturating_add(1);
-    let later = later..later.saturating_add(LEVELS);
+    let later = later..enrolled_later.saturating_add(LEVELS);
     for level in later.clone() {
         request(world, key, &old, level, 1).await;
     }
 
     let without_keys = nodes_without_keys(world);
     let mut exports = vec![backup];
-    exports.extend(lose(world, dice, &old)?);
+    exports.extend(lose_cluster(world, dice, &old)?);
     let head = Level::new(later.end.saturating_sub(1)).ok_or("no such level")?;
     let lost = OldCluster::new(exports)?;
     let enrollments = lost.enrollments(FirstLevels {
@@ -87,12 +87,12 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     let first_level = first_level.ok_or("the key is missing")?;
 
     world.history.write(Event::Run {
-        scenario: format!("recovered after {}", world.plan.text()),
+        scenario: format!("recovered after {}", world.plan.description()),
         seed: Some(world.plan.seed),
         nodes: NODES.to_vec(),
-        keys: enrollments.iter().map(key_of).collect(),
+        keys: enrollments.iter().map(enrolled_key).collect(),
     });
-    let new = create(world).await?;
+    let new = create_new_cluster(world).await?;
     let operator = Operator::new(world);
     let must_stop = lost
         .lost
@@ -104,7 +104,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     for (id, nodes) in lost.lost {
         let add = Box::new(nodes);
         operator
-            .insist(OperatorCommand::LostCluster {
+            .commit_with_retry(OperatorCommand::LostCluster {
                 id,
                 add,
                 signed: Vec::new(),
@@ -116,7 +116,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         request(world, key, &new, level, 2).await;
     }
     // Not earlier: the old nodes are asked for the first level, which must be new when the cluster is healed.
-    let returning = tokio::spawn(return_power(
+    let returning = tokio::spawn(restart_old_cluster(
         Arc::clone(world),
         old,
         must_stop,
@@ -157,7 +157,9 @@ fn highest_level(backup: &WatermarkExport, key: PublicKeyHash) -> Option<u32> {
 }
 
 /// Creates the new cluster.
-async fn create(world: &Arc<World>) -> Result<Vec<Machine>, Box<dyn Error + Send + Sync>> {
+async fn create_new_cluster(
+    world: &Arc<World>,
+) -> Result<Vec<Machine>, Box<dyn Error + Send + Sync>> {
     let mut hosts = Vec::new();
     for node in NODES {
         let host = world.install(ClusterState::None)?;
@@ -173,7 +175,7 @@ async fn create(world: &Arc<World>) -> Result<Vec<Machine>, Box<dyn Error + Send
 }
 
 /// Switches off all machines of the old cluster. Sometimes a disk survives, and is exported.
-fn lose(
+fn lose_cluster(
     world: &Arc<World>,
     dice: &mut Dice,
     old: &[Machine],
@@ -195,7 +197,7 @@ fn lose(
 /// Gives the old machines their power back one after the other, up to `pause` milliseconds apart, and
 /// requests a message from them that the new cluster signs otherwise. Those with the addresses `must_stop`
 /// must stop.
-async fn return_power(
+async fn restart_old_cluster(
     world: Arc<World>,
     old: Vec<Machine>,
     must_stop: BTreeSet<Address>,

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::fault_point::FaultPoint;
 use super::host::Running;
-use super::keys::request_key;
+use super::keys::authorized_key;
 use super::network::Machine;
 use super::recorder::key_text;
 use super::shares;
@@ -99,17 +99,17 @@ pub async fn send(
 
 /// Signs a request with the client's authorized key, if the key requires that.
 fn authenticate(world: &World, signing: &SigningRequest) -> Option<String> {
-    if world.plan.has_locking_bakers(signing.key) {
-        let own = request_key(signing.client)?;
+    if world.plan.has_redundant_bakers(signing.key) {
+        let own = authorized_key(signing.client)?;
         return shares::signed_request(Some(&own), signing.key, signing.bytes.clone())
             .authentication;
     }
-    if !world.plan.is_shared(signing.key) {
+    if !world.plan.is_threshold(signing.key) {
         return None;
     }
 
     let signed = shares::signed_request(
-        shares::baker().as_deref(),
+        shares::baker_key().as_deref(),
         signing.key,
         signing.bytes.clone(),
     );
@@ -129,10 +129,10 @@ async fn post(running: &Running, request: Request) -> Answer {
         .tasks()
         .spawn(async move { service.respond(request).await });
     let serving = AbortOnDrop(serving);
-    let Ok(Ok(response)) = running.process.outlives(serving).await else {
+    let Ok(Ok(response)) = running.process.unless_ended(serving).await else {
         return no_response("connection reset");
     };
-    if running.process.pass(FaultPoint::ReplyLeaves).is_err() {
+    if running.process.pass(FaultPoint::ReplyingToBaker).is_err() {
         return no_response("connection reset");
     }
     read(response).await

@@ -119,7 +119,7 @@ async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
         if has_traitor {
             healing::sign_first_level(&world).await;
         }
-        operator.add_entries(world.plan.old_entries).await;
+        operator.add_entries(world.plan.initial_entries).await;
         tokio::spawn(healing::watch_states(Arc::downgrade(&world)));
         if world.plan.theme == Theme::Devices {
             super::device_drill::run(&world).await;
@@ -145,9 +145,9 @@ async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
 
 /// Creates a cluster of three nodes with a leader and the first keys.
 pub(super) async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
-    let first = world.plan.keys.iter().filter(|key| !key.later);
+    let first = world.plan.keys.iter().filter(|key| !key.enrolled_later);
     world.history.write(Event::Run {
-        scenario: world.plan.text(),
+        scenario: world.plan.description(),
         seed: Some(world.plan.seed),
         nodes: NODES.to_vec(),
         keys: first.filter_map(history_key).collect(),
@@ -170,7 +170,7 @@ pub(super) async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
         world.add_unexplained(format!("no leader after bootstrap: {created:?}"));
         return None;
     }
-    match operator.enroll_first_keys().await {
+    match operator.enroll_initial_keys().await {
         Ok(()) => Some(operator),
         Err(reason) => {
             world.add_unexplained(format!("the first keys were not enrolled: {reason}"));
@@ -186,7 +186,7 @@ fn start_bakers(world: &Arc<World>) {
         let Some(pair) = pair(plan.curve, plan.set) else {
             continue;
         };
-        if plan.locking_bakers > 0 {
+        if plan.redundant_bakers > 0 {
             tokio::spawn(super::tenderbake::bake(
                 Arc::clone(world),
                 plan.clone(),

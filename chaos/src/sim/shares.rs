@@ -8,7 +8,7 @@ use node::request::SignRequest;
 use tezos::authentication::authentication_message;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing};
 
-use super::keys::{Pair, pair};
+use super::keys::{KeyPair, pair};
 
 /// A key that is split for three nodes.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ fn split(set: usize, coefficient: usize, holders: &BTreeSet<u64>) -> Option<Spli
 
 /// Returns how a key is split in the plans that share it.
 #[must_use]
-pub fn of(key: PublicKeyHash) -> Option<&'static Split> {
+pub fn split_of(key: PublicKeyHash) -> Option<&'static Split> {
     SPLITS
         .iter()
         .find(|split| split.sharing.public_key().hash() == key)
@@ -61,17 +61,17 @@ pub fn of(key: PublicKeyHash) -> Option<&'static Split> {
 
 /// Returns the key that signs the baker's requests.
 #[must_use]
-pub fn baker() -> Option<Arc<Pair>> {
+pub fn baker_key() -> Option<Arc<KeyPair>> {
     pair(Curve::Ed25519, 2)
 }
 
 /// Returns the setting `bakers` of every node.
-pub fn bakers() -> Vec<PublicKey> {
-    Vec::from_iter(baker().map(|baker| baker.public().clone()))
+pub fn authorized_keys() -> Vec<PublicKey> {
+    Vec::from_iter(baker_key().map(|baker| baker.public().clone()))
 }
 
 /// Returns a request that `client` has signed.
-pub fn signed_request(client: Option<&Pair>, key: PublicKeyHash, bytes: Vec<u8>) -> SignRequest {
+pub fn signed_request(client: Option<&KeyPair>, key: PublicKeyHash, bytes: Vec<u8>) -> SignRequest {
     let signature = client.map(|client| client.sign(&authentication_message(&key, &bytes)));
     SignRequest {
         key,
@@ -84,7 +84,7 @@ pub fn signed_request(client: Option<&Pair>, key: PublicKeyHash, bytes: Vec<u8>)
 
 /// Returns the operation with which a consensus key takes the spendable balance of its baker.
 #[must_use]
-pub fn drain(key: PublicKeyHash) -> Vec<u8> {
+pub fn drain_operation(key: PublicKeyHash) -> Vec<u8> {
     let (magic, branch, tag, key) = ([0x03], [0xb5; 32], [9], key.to_bytes());
     [magic.as_slice(), &branch, &tag, &key, &[0; 21], &[0; 21]].concat()
 }
@@ -96,10 +96,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drain_is_an_operation_that_a_node_can_read() {
+    fn drain_operation_decodes_as_a_generic_operation() {
         let key = pair(Curve::Bls12_381, 0).unwrap().public().hash();
-        assert!(of(key).is_some());
-        let decoded = SignableMessage::decode(key.curve(), drain(key));
+        assert!(split_of(key).is_some());
+        let decoded = SignableMessage::decode(key.curve(), drain_operation(key));
         assert!(
             matches!(decoded, Ok(SignableMessage::Operation(_))),
             "{decoded:?}"

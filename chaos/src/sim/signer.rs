@@ -14,13 +14,13 @@ use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{Curve, PublicKey, PublicKeyHash, Signature};
 use tokio::time::sleep;
 
-use super::device::{Cable, Device};
+use super::device::{Device, DeviceWire};
 use super::dice::{Dice, RngStream};
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
 use super::features::Keystore;
 use super::hsm_module::HsmModule;
-use super::keys::{Pair, pair};
+use super::keys::{KeyPair, pair};
 use super::network::Machine;
 use super::plan::{KeyPlan, Theme};
 use super::recorder::key_text;
@@ -30,7 +30,7 @@ use super::shares;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SignerBehavior {
     /// They sign.
-    Well,
+    Healthy,
     /// They return an error and do not sign.
     Fail,
     /// They sign, and then return an error.
@@ -38,14 +38,14 @@ pub enum SignerBehavior {
     /// They do not answer until the behavior changes.
     Hang,
     /// They return the signature of another message.
-    Wrong,
+    WrongSignature,
     /// They need more time.
     Slow,
 }
 
 /// The signers of one machine. They outlive its processes.
 #[derive(Debug)]
-pub struct Hsm {
+pub struct Signers {
     environment: Weak<Environment>,
     machine: Machine,
     state: Mutex<State>,
@@ -60,13 +60,13 @@ struct State {
     dice: Dice,
     behavior: SignerBehavior,
     /// Each key, and whether it is in an HSM, which signs differently each time.
-    keys: BTreeMap<PublicKeyHash, (Arc<Pair>, bool)>,
+    keys: BTreeMap<PublicKeyHash, (Arc<KeyPair>, bool)>,
     /// The shares that have replaced those of the first split, by key set.
     imported_shares: BTreeMap<usize, Arc<Share>>,
     is_voting_only: bool,
 }
 
-impl Hsm {
+impl Signers {
     /// Creates the signers of a machine, without keys.
     pub fn new(environment: &Arc<Environment>, machine: Machine) -> Arc<Self> {
         let features = environment.plan.features;
@@ -77,7 +77,7 @@ impl Hsm {
             module: (features.keystore == Keystore::Hsm).then(|| Arc::new(HsmModule::new())),
             state: Mutex::new(State {
                 dice: Dice::new(environment.plan.seed, RngStream::Signer, machine.0),
-                behavior: SignerBehavior::Well,
+                behavior: SignerBehavior::Healthy,
                 keys: BTreeMap::new(),
                 imported_shares: BTreeMap::new(),
                 is_voting_only: features.devices() == 2 && machine == Machine(3),
@@ -86,7 +86,7 @@ impl Hsm {
     }
 
     /// Stores a key in a key file or in an HSM.
-    pub fn store(&self, pair: &Arc<Pair>, in_hsm: bool) {
+    pub fn store(&self, pair: &Arc<KeyPair>, in_hsm: bool) {
         let key = pair.public().hash();
         self.state
             .lock()
@@ -125,14 +125,14 @@ impl Hsm {
                 .into_iter()
                 .map(|(pair, _)| (pair.public().hash(), pair))
                 .unzip();
-            let (environment, hsm, process) = (
+            let (environment, signers, process) = (
                 Weak::clone(&self.environment),
                 Arc::clone(self),
                 Arc::clone(process),
             );
-            let cable = Box::new(Cable {
+            let cable = Box::new(DeviceWire {
                 environment,
-                hsm,
+                signers,
                 process,
                 pairs,
                 busy: tokio::sync::Mutex::default(),
@@ -144,21 +144,21 @@ impl Hsm {
             });
         }
         let plans = environment.iter().flat_map(|it| &it.plan.keys);
-        let mut bakers = shares::bakers();
+        let mut bakers = shares::authorized_keys();
         for baker in plans
             .clone()
-            .filter(|plan| plan.is_shared)
+            .filter(|plan| plan.is_threshold)
             .flat_map(KeyPlan::authorized_keys)
         {
             if !bakers.contains(&baker) {
                 bakers.push(baker);
             }
         }
-        let shares = plans.filter(|plan| plan.is_shared).filter_map(|plan| {
+        let shares = plans.filter(|plan| plan.is_threshold).filter_map(|plan| {
             if let Some(share) = self.state.lock().imported_shares.get(&plan.set) {
                 return Some(Arc::clone(share));
             }
-            let split = shares::of(pair(plan.curve, plan.set)?.public().hash())?;
+            let split = shares::split_of(pair(plan.curve, plan.set)?.public().hash())?;
             // Each of several clusters has three machines.
             let holder = match environment.as_ref()?.plan.theme == Theme::Rivals {
                 true => (self.machine.0.saturating_sub(1) % 3).saturating_add(1),
@@ -180,10 +180,10 @@ impl Hsm {
     fn token(
         self: &Arc<Self>,
         process: &Arc<ProcessRun>,
-        pair: Arc<Pair>,
+        pair: Arc<KeyPair>,
     ) -> Arc<dyn node::keys::Keystore> {
         Arc::new(Token {
-            hsm: Arc::clone(self),
+            signers: Arc::clone(self),
             process: Arc::clone(process),
             pair,
         })
@@ -193,10 +193,10 @@ impl Hsm {
     pub(super) async fn sign(
         &self,
         process: &ProcessRun,
-        (pair, in_hsm): (&Pair, bool),
+        (pair, in_hsm): (&KeyPair, bool),
         message: &[u8],
     ) -> Result<Signature, SignError> {
-        process.enter(FaultPoint::SignerAsked).await;
+        process.enter(FaultPoint::BeforeSigning).await;
         let (time, mut behavior) = {
             let mut state = self.state.lock();
             let (usual, long) = (state.dice.micros(300, 4_000), state.dice.millis(100, 500));
@@ -216,7 +216,7 @@ impl Hsm {
             return Err(SignError::new("the device was removed"));
         }
         let signature = self.make(pair, in_hsm, message);
-        if behavior == SignerBehavior::Wrong {
+        if behavior == SignerBehavior::WrongSignature {
             let other = self.make(pair, in_hsm, &[message, &[0]].concat());
             return Ok(other);
         }
@@ -233,18 +233,18 @@ impl Hsm {
                 signature: text,
             });
         }
-        process.enter(FaultPoint::SignerSigned).await;
+        process.enter(FaultPoint::AfterSigning).await;
         match behavior {
             SignerBehavior::FailAfterSigning => Err(SignError::new("the session is lost")),
-            SignerBehavior::Well
+            SignerBehavior::Healthy
             | SignerBehavior::Fail
             | SignerBehavior::Hang
-            | SignerBehavior::Wrong
+            | SignerBehavior::WrongSignature
             | SignerBehavior::Slow => Ok(signature),
         }
     }
 
-    fn make(&self, pair: &Pair, in_hsm: bool, message: &[u8]) -> Signature {
+    fn make(&self, pair: &KeyPair, in_hsm: bool, message: &[u8]) -> Signature {
         match in_hsm {
             true => pair.sign_in_hsm(message, &mut self.state.lock().dice),
             false => pair.sign(message),
@@ -260,9 +260,9 @@ impl Hsm {
 /// One key of a machine, as one process uses it.
 #[derive(Clone, Debug)]
 struct Token {
-    hsm: Arc<Hsm>,
+    signers: Arc<Signers>,
     process: Arc<ProcessRun>,
-    pair: Arc<Pair>,
+    pair: Arc<KeyPair>,
 }
 
 impl node::keys::Keystore for Token {
@@ -274,7 +274,7 @@ impl node::keys::Keystore for Token {
     }
 
     fn is_deterministic(&self) -> bool {
-        !self.pair.signs_randomly_in_hsm() || !self.hsm.has_in_hsm(&self.pair.public().hash())
+        !self.pair.signs_randomly_in_hsm() || !self.signers.has_in_hsm(&self.pair.public().hash())
     }
 
     fn public_keys(&self) -> Vec<PublicKey> {
@@ -288,10 +288,10 @@ impl node::keys::Keystore for Token {
 
 impl Signer for Token {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
-        let (hsm, process, pair, in_hsm) = self.parts();
+        let (signers, process, pair, in_hsm) = self.parts();
         async move {
-            let signing = hsm.sign(&process, (&pair, in_hsm), grant.message());
-            let signature = match &hsm.module {
+            let signing = signers.sign(&process, (&pair, in_hsm), grant.message());
+            let signature = match &signers.module {
                 Some(module) => module.call(signing).await?,
                 None => signing.await?,
             };
@@ -303,12 +303,12 @@ impl Signer for Token {
     }
 
     fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
-        let (hsm, process, pair, in_hsm) = self.parts();
+        let (signers, process, pair, in_hsm) = self.parts();
         async move {
             if permit.is_possession() {
                 return Err(SignError::new("proofs of possession are not simulated"));
             }
-            let signature = hsm
+            let signature = signers
                 .sign(&process, (&pair, in_hsm), permit.message())
                 .await?;
             permit
@@ -325,12 +325,12 @@ impl Signer for Token {
 
 impl Token {
     /// Returns what a signature needs. If the key moves to an HSM meanwhile, the key file still signs.
-    fn parts(&self) -> (Arc<Hsm>, Arc<ProcessRun>, Arc<Pair>, bool) {
+    fn parts(&self) -> (Arc<Signers>, Arc<ProcessRun>, Arc<KeyPair>, bool) {
         (
-            Arc::clone(&self.hsm),
+            Arc::clone(&self.signers),
             Arc::clone(&self.process),
             Arc::clone(&self.pair),
-            self.hsm.has_in_hsm(&self.pair.public().hash()),
+            self.signers.has_in_hsm(&self.pair.public().hash()),
         )
     }
 }

@@ -57,8 +57,8 @@ pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
     };
     let (mut level, mut round) = (plan.start_level, 0);
     while let Some(at) = level_round(level, round).filter(|_| !chain.world.is_healing()) {
-        chain.play(at, plan.locking_bakers);
-        sleep(chain.world.plan.level).await;
+        chain.play_round(at, plan.redundant_bakers);
+        sleep(chain.world.plan.block_time).await;
         round = round.saturating_add(1);
         if chain.dice.chance(450) || !chain.tells_bakers_apart() {
             chain.update_format();
@@ -91,7 +91,7 @@ pub(super) async fn must_sign(
         let Some(at) = level_round(level, round) else {
             return;
         };
-        for client in 1..=plan.locking_bakers {
+        for client in 1..=plan.redundant_bakers {
             let request = SigningRequest {
                 client,
                 key,
@@ -100,7 +100,7 @@ pub(super) async fn must_sign(
             let answer = request_until_decided(world, machines, &request).await;
 
             // Every baker may be locked, so the preattestation waits for the last one.
-            let may_wait = kind == Kind::Preattestation && client < plan.locking_bakers;
+            let may_wait = kind == Kind::Preattestation && client < plan.redundant_bakers;
             if !answer
                 .as_ref()
                 .is_some_and(|answer| answer.status == 200 || (may_wait && answer.status == 409))
@@ -134,7 +134,7 @@ impl Chain {
         }
     }
 
-    fn play(&mut self, at: LevelRound, bakers: u64) {
+    fn play_round(&mut self, at: LevelRound, bakers: u64) {
         let (proposed, has_prequorum, is_our_turn) = (
             self.dice.between(0, 1),
             self.dice.chance(500),
@@ -145,8 +145,8 @@ impl Chain {
                 continue;
             }
             // A threshold key reports competing blocks as a conflict even between two bakers, which I26 forbids.
-            let may_propose =
-                baker == 1 || (self.tells_bakers_apart() && !self.world.plan.is_shared(self.key));
+            let may_propose = baker == 1
+                || (self.tells_bakers_apart() && !self.world.plan.is_threshold(self.key));
             if is_our_turn && may_propose {
                 // Each has other operations, and after a restart it builds a new block.
                 let blocks = [(Kind::Block, baker), (Kind::Block, !baker)];

@@ -75,7 +75,7 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'a, Result<PeerMessage, CallError>> {
         let member = member.clone();
         async move {
-            self.process.enter(FaultPoint::MessageLeaves).await;
+            self.process.enter(FaultPoint::SendingMessage).await;
             let (answer, answered) = oneshot::channel();
             let Some(environment) = self.environment.upgrade() else {
                 return Err(CallError::NotHandled("the run is over".to_owned()));
@@ -103,7 +103,7 @@ impl Transport for SimTransport {
         address: &'a str,
         request: PeerRequest,
         time: Duration,
-    ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
+    ) -> BoxFuture<'a, Option<(Fingerprint, CallResult)>> {
         async move {
             let (fingerprint, address) = (self.found_at(address).await??, address.parse().ok()?);
             let member = Member {
@@ -126,14 +126,14 @@ impl SimTransport {
     async fn found_at(&self, address: &str) -> Option<Option<Fingerprint>> {
         let environment = self.environment.upgrade()?;
         let to = environment.network.machine_at(address);
-        let deadline = after(CONNECT_TIMEOUT);
+        let deadline = deadline_after(CONNECT_TIMEOUT);
         let connecting = Packet {
             request: Some(RequestKind::Watch),
             bytes: 0,
         };
-        arrives(&environment, (self.machine, to), connecting, deadline).await?;
+        transmit(&environment, (self.machine, to), connecting, deadline).await?;
         let listener = environment.network.listener(address);
-        arrives(
+        transmit(
             &environment,
             (to, self.machine),
             Packet::default(),
@@ -171,7 +171,7 @@ struct Route {
     time: Duration,
 }
 
-pub(super) type Answer = Result<PeerMessage, CallError>;
+pub(super) type CallResult = Result<PeerMessage, CallError>;
 
 impl Route {
     /// Delivers a message and returns the answer to the sender.
@@ -179,16 +179,16 @@ impl Route {
         self,
         environment: Arc<Environment>,
         request: PeerRequest,
-        mut answered: oneshot::Sender<Answer>,
+        mut answered: oneshot::Sender<CallResult>,
     ) {
         let to = environment.network.machine_at(&self.member.address);
-        let deadline = after(self.time);
+        let deadline = deadline_after(self.time);
         let kind = request.kind;
         let packet = Packet {
             request: Some(kind),
             bytes: request.message.body.len(),
         };
-        let Some(delivery) = arrives(&environment, (self.from, to), packet, deadline).await else {
+        let Some(delivery) = transmit(&environment, (self.from, to), packet, deadline).await else {
             return drop(answered);
         };
         if let Some(after) = delivery.repeat_after {
@@ -230,7 +230,7 @@ impl Route {
             request: None,
             bytes: body.unwrap_or_default(),
         };
-        let arrived = arrives(&environment, (to, self.from), packet, deadline).await;
+        let arrived = transmit(&environment, (to, self.from), packet, deadline).await;
         // Without an answer, the connection has broken with the process. That must arrive too.
         let Some(answer) = arrived.and(answer) else {
             return drop(answered);
@@ -250,7 +250,7 @@ impl Route {
         environment: &Environment,
         to: Machine,
         kind: RequestKind,
-        answered: &mut oneshot::Sender<Answer>,
+        answered: &mut oneshot::Sender<CallResult>,
     ) {
         // The saved seeds of the other themes depend on handlers that run to completion.
         if environment.plan.theme != Theme::Combined {
@@ -270,21 +270,21 @@ impl Route {
                 | RequestKind::Forward => pending().await,
             }
         };
-        self.process.outlives(caller_hangs_up).await.ok();
+        self.process.unless_ended(caller_hangs_up).await.ok();
 
         // Either the FIN arrives, or the receiver's keepalive expires.
-        arrives(
+        transmit(
             environment,
             (self.from, to),
             Packet::default(),
-            after(DEAD_AFTER),
+            deadline_after(DEAD_AFTER),
         )
         .await;
     }
 }
 
 /// Waits until a message has arrived. Sends a lost message again, as TCP does, until `deadline`.
-async fn arrives(
+async fn transmit(
     environment: &Environment,
     (from, to): (Machine, Machine),
     packet: Packet,
@@ -307,7 +307,7 @@ async fn arrives(
     }
 }
 
-fn after(time: Duration) -> Instant {
+fn deadline_after(time: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(time).unwrap_or(now)
 }
@@ -351,8 +351,8 @@ async fn deliver(
     (listener, peer): &(ListeningProcess, Peer),
     request: PeerRequest,
     closed: impl Future<Output = ()>,
-) -> Option<Answer> {
-    listener.process.pass(FaultPoint::MessageComes).ok()?;
+) -> Option<CallResult> {
+    listener.process.pass(FaultPoint::ReceivingMessage).ok()?;
     let handling = match peer.id {
         0 => listener.service.meet((peer.key, None), request),
         _ => listener.service.handle(*peer, request),
@@ -361,12 +361,12 @@ async fn deliver(
     let handler = answering.abort_handle();
     let answer = tokio::select! {
         biased;
-        answer = listener.process.outlives(answering) => answer.ok()?.ok()?,
+        answer = listener.process.unless_ended(answering) => answer.ok()?.ok()?,
         () = closed => {
             handler.abort();
             return None;
         }
     };
-    listener.process.pass(FaultPoint::AnswerLeaves).ok()?;
+    listener.process.pass(FaultPoint::SendingResponse).ok()?;
     Some(answer)
 }

@@ -15,7 +15,7 @@ use super::environment::Environment;
 use super::fault_point::ProcessRun;
 
 /// How long a boot that may still run must have been silent.
-const SILENCE: Duration = Duration::from_secs(1);
+const REQUIRED_SILENCE: Duration = Duration::from_secs(1);
 
 /// The process of each boot, by its nonce.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ pub(super) async fn check(cluster: Cluster, environment: Arc<Environment>) {
             let now = (hello.boot, peer.hello_at.filter(|_| !hello.draining));
             if let Some((before, Some(heard_at))) = last.insert(*id, now)
                 && before != hello.boot
-                && heard_at.elapsed() < SILENCE
+                && heard_at.elapsed() < REQUIRED_SILENCE
                 && environment.boots.runs(before)
             {
                 environment.add_unexplained(format!(

@@ -54,14 +54,14 @@ impl World {
         let disk = MemoryDisk::new();
         disk.create_node(key.clone(), cluster)?;
         let host = Host::new(&self.environment, machine, None, key, disk);
-        for plan in self.plan.keys.iter().filter(|plan| !plan.is_shared) {
+        for plan in self.plan.keys.iter().filter(|plan| !plan.is_threshold) {
             let belongs_here = u64::try_from(plan.set).ok() == machine.0.checked_sub(1);
             if self.plan.features.keystore == Keystore::DevicePerKey && !belongs_here {
                 continue;
             }
             let in_hsm = plan.signatures == SignatureMode::Recorded;
             if let Some(pair) = pair(plan.curve, plan.set) {
-                host.hsm.store(&pair, in_hsm);
+                host.signers.store(&pair, in_hsm);
             }
         }
         self.add(Arc::clone(&host));
@@ -143,7 +143,7 @@ impl World {
     pub fn tolerates_a_failure(&self, machines: &[Machine]) -> bool {
         machines
             .iter()
-            .all(|machine| self.host(*machine).and_then(|host| host.may_fail()) >= Some(1))
+            .all(|machine| self.host(*machine).and_then(|host| host.fault_tolerance()) >= Some(1))
     }
 
     /// Starts the process of a machine after a delay.

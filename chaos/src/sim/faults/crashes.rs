@@ -32,29 +32,35 @@ pub fn pause_for(world: &Arc<World>, machine: Machine, time: Duration) {
 }
 
 /// Crashes one machine.
-pub fn one(world: &Arc<World>, machine: Machine, crash: Crash, dice: &mut Dice) {
+pub fn crash_one(world: &Arc<World>, machine: Machine, crash: Crash, dice: &mut Dice) {
     crash_and_restart(world, machine, crash, draw_downtime(dice));
 }
 
 /// Cuts the power of all machines but one, at the same time.
-pub fn two(world: &Arc<World>, spared: Machine, dice: &mut Dice) {
+pub fn crash_all_but_one(world: &Arc<World>, spared: Machine, dice: &mut Dice) {
     let name = "power cut of two";
-    several(world, &world.others(spared), Crash::PowerCut, name, dice);
+    crash_together(world, &world.others(spared), Crash::PowerCut, name, dice);
 }
 
 /// Crashes all machines at the same time.
-pub fn all(world: &Arc<World>, crash: Crash, dice: &mut Dice) {
+pub fn crash_all(world: &Arc<World>, crash: Crash, dice: &mut Dice) {
     let name = match crash {
         Crash::Kill => "kill of all",
         Crash::PowerCut => "power cut of all",
     };
-    several(world, &world.machines(), crash, name, dice);
+    crash_together(world, &world.machines(), crash, name, dice);
 }
 
-fn several(world: &Arc<World>, hit: &[Machine], crash: Crash, name: &str, dice: &mut Dice) {
-    let fault = start_fault(world, name, hit, "the processes have ended");
+fn crash_together(
+    world: &Arc<World>,
+    machines: &[Machine],
+    crash: Crash,
+    name: &str,
+    dice: &mut Dice,
+) {
+    let fault = start_fault(world, name, machines, "the processes have ended");
     world.history.fault_ended(fault);
-    for machine in hit {
+    for machine in machines {
         crash_and_restart(world, *machine, crash, draw_downtime(dice));
     }
 }

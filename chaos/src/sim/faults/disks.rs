@@ -89,7 +89,7 @@ async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut 
     host.crash(Crash::PowerCut);
     let before = host.disk.durable_log();
     host.disk.wipe();
-    write_replacement(world, host, &before);
+    record_replacement(world, host, &before);
     let proof = "the data directory is empty";
     start_fault(world, "disk wiped", &[host.machine], proof);
     isolate_complete_node(world, host.machine, behind);
@@ -129,7 +129,7 @@ async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
         .process
         .tasks()
         .spawn(async move { cluster.bootstrap(&members).await });
-    running.process.outlives(bootstrap).await.ok();
+    running.process.unless_ended(bootstrap).await.ok();
 }
 
 async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
@@ -139,7 +139,7 @@ async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
     host.crash(Crash::PowerCut);
     let before = host.disk.durable_log();
     host.disk.set_image(image);
-    write_replacement(world, host, &before);
+    record_replacement(world, host, &before);
     let proof = "its log is shorter than it was";
     start_fault(world, "disk restored", &[host.machine], proof);
     isolate_complete_node(world, host.machine, behind);
@@ -158,7 +158,7 @@ pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mu
     host.crash(Crash::PowerCut);
     let before = host.disk.durable_log();
     host.disk.set_image(image);
-    write_replacement(world, host, &before);
+    record_replacement(world, host, &before);
     start_fault(
         world,
         "restored with memory",
@@ -203,7 +203,7 @@ async fn clone_after(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
     host.crash(Crash::Kill);
     let before = host.disk.durable_log();
     host.disk.set_image(image);
-    write_replacement(world, host, &before);
+    record_replacement(world, host, &before);
     let proof = "an older copy was started instead";
     start_fault(world, "clone after", &[host.machine], proof);
     isolate_complete_node(world, host.machine, behind);
@@ -228,7 +228,7 @@ async fn outdated_image(host: &Host, dice: &mut Dice) -> DiskImage {
 }
 
 /// Adds the entries that are no longer on the disk to the history.
-fn write_replacement(world: &World, host: &Host, before: &[LogId]) {
+fn record_replacement(world: &World, host: &Host, before: &[LogId]) {
     let now: BTreeSet<LogId> = host.disk.durable_log().into_iter().collect();
     let gone = before.iter().find(|id| !now.contains(id));
     let from = gone.map(|id| id.index);

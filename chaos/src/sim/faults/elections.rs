@@ -24,9 +24,9 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: Dice) {
         };
         let downtime = dice.millis(1, 60);
         let world = Arc::downgrade(world);
-        process.arm(FaultPoint::VoteLeaves, 1, move || {
+        process.arm(FaultPoint::SendingVote, 1, move || {
             if let Some(world) = world.upgrade().filter(|world| !world.is_healing()) {
-                world.coverage.count(FaultPoint::VoteLeaves.name());
+                world.coverage.count(FaultPoint::SendingVote.name());
                 crash_after_vote(&world, machine, Crash::PowerCut, downtime);
             }
         });
@@ -84,7 +84,7 @@ pub fn transfer(world: &Arc<World>) {
         .tasks()
         .spawn(async move { cluster.transfer(deadline).await });
     tokio::spawn(async move {
-        if let Ok(Ok(Ok(_leader))) = running.process.outlives(transfer).await {
+        if let Ok(Ok(Ok(_leader))) = running.process.unless_ended(transfer).await {
             world.coverage.count("event: leadership transferred");
         }
     });

@@ -3,8 +3,8 @@
 pub mod crashes;
 pub mod disks;
 pub mod elections;
-pub mod half_dead;
 pub mod network;
+pub mod partial_failure;
 pub mod restarts;
 pub mod signers;
 

@@ -23,14 +23,14 @@ pub fn one_way(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
         world.network.cut(from, third);
     }
     let fault = start_fault(world, "one-way cut", &[from, to], "messages are lost");
-    end_fault_after(world, fault, draw_time(dice), move |world| {
+    end_fault_after(world, fault, draw_duration(dice), move |world| {
         world.network.reconnect_from(from);
     });
 }
 
 /// Cuts all links of a machine.
 pub fn isolate(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
-    isolate_for(world, machine, draw_time(dice));
+    isolate_for(world, machine, draw_duration(dice));
 }
 
 /// Isolates a machine until the others have purged entries that it lacks. It needs a snapshot.
@@ -51,8 +51,8 @@ pub fn isolate_for(world: &Arc<World>, machine: Machine, time: Duration) {
 pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
     let usual = world.plan.conditions;
     world.network.set_conditions(LinkConditions {
-        lost: dice.between(50, 300),
-        twice: dice.between(20, 200),
+        lost_per_mille: dice.between(50, 300),
+        duplicated_per_mille: dice.between(20, 200),
         ..usual
     });
     let fault = start_fault(
@@ -61,7 +61,7 @@ pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
         &world.machines(),
         "messages are lost",
     );
-    end_fault_after(world, fault, draw_time(dice), move |world| {
+    end_fault_after(world, fault, draw_duration(dice), move |world| {
         world.network.set_conditions(usual);
     });
 }
@@ -75,12 +75,12 @@ pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let network = &world.network;
     network.set_conditions_from(machine, Some(conditions));
     let fault = start_fault(world, "slow network", &[machine], "messages take longer");
-    end_fault_after(world, fault, draw_time(dice), move |world| {
+    end_fault_after(world, fault, draw_duration(dice), move |world| {
         world.network.set_conditions_from(machine, None);
     });
 }
 
-fn draw_time(dice: &mut Dice) -> Duration {
+fn draw_duration(dice: &mut Dice) -> Duration {
     if dice.chance(600) {
         dice.millis(100, 900)
     } else {

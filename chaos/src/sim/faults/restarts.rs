@@ -124,7 +124,7 @@ pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, m
         world.coverage.count(point.name());
         match pause {
             Some(time) => pause_for(&world, machine, time),
-            None if point == FaultPoint::VoteLeaves => {
+            None if point == FaultPoint::SendingVote => {
                 crash_after_vote(&world, machine, crash, downtime);
             }
             None => crash_and_restart(&world, machine, crash, downtime),

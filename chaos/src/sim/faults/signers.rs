@@ -14,7 +14,7 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
         (3, (SignerBehavior::Fail, "signer fails")),
         (3, (SignerBehavior::FailAfterSigning, "signer fails")),
         (3, (SignerBehavior::Hang, "signer hangs")),
-        (2, (SignerBehavior::Wrong, "wrong signature")),
+        (2, (SignerBehavior::WrongSignature, "wrong signature")),
         (4, (SignerBehavior::Slow, "signer slow")),
     ];
     let (behavior, name) = *dice
@@ -23,10 +23,10 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let Some(host) = world.host(machine) else {
         return;
     };
-    host.hsm.set_behavior(behavior);
+    host.signers.set_behavior(behavior);
     let fault = start_fault(world, name, &[machine], "its behavior was set");
     end_fault_after(world, fault, dice.millis(100, 2_000), move |_world| {
-        host.hsm.set_behavior(SignerBehavior::Well);
+        host.signers.set_behavior(SignerBehavior::Healthy);
     });
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use checker::history::Event;
 use tokio::time::timeout;
 
-use super::{Crash, Host, Left, Membership};
+use super::{Crash, Host, Leftovers, Membership};
 use crate::sim::plan::Theme;
 
 /// Longer than any drain takes.
@@ -23,24 +23,24 @@ impl Host {
             return false;
         }
         let pending = self.disk.unsynced();
-        let left = match crash {
+        let leftovers = match crash {
             Crash::Kill => {
                 self.disk.crash();
                 if pending > 0 {
-                    Left::UnsyncedBytes
+                    Leftovers::UnsyncedBytes
                 } else {
-                    Left::Nothing
+                    Leftovers::Nothing
                 }
             }
             Crash::PowerCut => self.cut_power(pending),
         };
-        self.state.lock().left = left;
-        self.write_end(None);
+        self.state.lock().leftovers = leftovers;
+        self.record_exit(None);
         true
     }
 
     /// Drops some or all unsynced writes.
-    fn cut_power(&self, pending: usize) -> Left {
+    fn cut_power(&self, pending: usize) -> Leftovers {
         self.environment.network.set_power(self.machine, false);
         let survivors = self.sim_disk.survivors(pending);
         self.disk.power_cut(survivors);
@@ -53,21 +53,21 @@ impl Host {
                 .count("disk: rollback guard write interrupted");
         }
         if pending == 0 {
-            return Left::Nothing;
+            return Leftovers::Nothing;
         }
         self.environment.coverage.count(if survivors == 0 {
             "disk: unsynced tail lost"
         } else {
             "disk: part of the tail survived"
         });
-        Left::LostTail
+        Leftovers::LostTail
     }
 
     /// Drops the unsynced writes that a killed process left in the page cache.
     pub fn cut_power_while_down(&self) {
         if self.process().is_none() {
-            let left = self.cut_power(self.disk.unsynced());
-            self.state.lock().left = left;
+            let leftovers = self.cut_power(self.disk.unsynced());
+            self.state.lock().leftovers = leftovers;
         }
     }
 
@@ -81,12 +81,12 @@ impl Host {
             .process
             .tasks()
             .spawn(async move { drain.run(&cluster).await });
-        let drained = timeout(DRAIN_LIMIT, running.process.outlives(draining)).await;
+        let drained = timeout(DRAIN_LIMIT, running.process.unless_ended(draining)).await;
         if !matches!(drained, Ok(Ok(Ok(())))) || !self.end_process() {
             return false;
         }
         self.disk.crash();
-        self.write_end(Some(0));
+        self.record_exit(Some(0));
         true
     }
 
@@ -97,7 +97,7 @@ impl Host {
             return;
         }
         self.disk.crash();
-        self.write_end(Some(code.into()));
+        self.record_exit(Some(code.into()));
         match code {
             EXIT_FOREIGN if self.membership() == Membership::Lost => {
                 self.environment.coverage.count("event: old node stopped");
@@ -143,7 +143,7 @@ impl Host {
         true
     }
 
-    fn write_end(&self, code: Option<i32>) {
+    fn record_exit(&self, code: Option<i32>) {
         if let Some(node) = self.node() {
             self.environment.history.write(Event::Ended { node, code });
         }

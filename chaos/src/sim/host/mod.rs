@@ -24,7 +24,7 @@ use super::disk::SimDisk;
 use super::environment::Environment;
 use super::fault_point::ProcessRun;
 use super::network::Machine;
-use super::signer::Hsm;
+use super::signer::Signers;
 
 /// One machine.
 pub struct Host {
@@ -37,7 +37,7 @@ pub struct Host {
     /// The timing and the faults of its disk.
     pub sim_disk: Arc<SimDisk>,
     /// Its signers.
-    pub hsm: Arc<Hsm>,
+    pub signers: Arc<Signers>,
     environment: Arc<Environment>,
     state: Mutex<State>,
 }
@@ -53,7 +53,7 @@ struct State {
     membership: Membership,
     /// The machine stays off, whatever would start it.
     is_off: bool,
-    left: Left,
+    leftovers: Leftovers,
 }
 
 /// Whether the node of a machine belongs to the cluster.
@@ -72,7 +72,7 @@ pub enum Membership {
 
 /// What the last process left on the disk.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Left {
+enum Leftovers {
     #[default]
     Nothing,
     UnsyncedBytes,
@@ -127,10 +127,10 @@ impl Host {
                 key,
                 sim_disk: SimDisk::mount(environment, machine, &disk, Box::new(on_failure)),
                 disk,
-                hsm: Hsm::new(environment, machine),
+                signers: Signers::new(environment, machine),
                 environment: Arc::clone(environment),
                 state: Mutex::new(State {
-                    address: address.unwrap_or_else(|| own_address(machine, 7101)),
+                    address: address.unwrap_or_else(|| address_of(machine, 7101)),
                     ..State::default()
                 }),
             }
@@ -145,7 +145,7 @@ impl Host {
     /// Gives the machine another address, from its next start on.
     pub fn change_address(&self) {
         let mut state = self.state.lock();
-        state.address = own_address(self.machine, state.boots.saturating_add(7101));
+        state.address = address_of(self.machine, state.boots.saturating_add(7101));
         let network = &self.environment.network;
         network.add_machine(self.machine, &state.address);
     }
@@ -225,7 +225,7 @@ impl Host {
     }
 
     /// Returns what the status of its node says about spare nodes.
-    pub fn may_fail(&self) -> Option<usize> {
+    pub fn fault_tolerance(&self) -> Option<usize> {
         let cluster = self.running()?.cluster;
         let (own, view) = (cluster.capabilities(), cluster.view());
         view.borrow().may_fail(&own, &Times::default())
@@ -242,10 +242,10 @@ impl Host {
             let mut state = self.state.lock();
             state.boots = state.boots.saturating_add(1);
             let coverage = &self.environment.coverage;
-            match std::mem::take(&mut state.left) {
-                Left::Nothing => {}
-                Left::UnsyncedBytes => coverage.count("event: restart over unsynced bytes"),
-                Left::LostTail => coverage.count("event: restart after a lost tail"),
+            match std::mem::take(&mut state.leftovers) {
+                Leftovers::Nothing => {}
+                Leftovers::UnsyncedBytes => coverage.count("event: restart over unsynced bytes"),
+                Leftovers::LostTail => coverage.count("event: restart after a lost tail"),
             }
             state.boots
         };
@@ -274,15 +274,15 @@ impl Host {
     async fn run(self: &Arc<Self>, running: Running) {
         let cluster = running.cluster.clone();
         self.state.lock().running = Some(running.clone());
-        let keyring = self.hsm.keyring(&running.process);
+        let keyring = self.signers.keyring(&running.process);
         let drain = running.drain.clone();
-        runtime::spawn(process::sign(
+        runtime::spawn(process::serve_signer(
             running,
             keyring,
-            Arc::clone(&self.hsm),
+            Arc::clone(&self.signers),
             self.environment.plan.times(),
         ));
-        runtime::spawn(process::watch(
+        runtime::spawn(process::monitor_chain(
             cluster.clone(),
             self.environment.mempool.clone(),
             self.environment.plan.theme,
@@ -311,7 +311,7 @@ impl fmt::Debug for Host {
 }
 
 /// Returns an address of the range for documentation (RFC 5737).
-fn own_address(machine: Machine, port: u64) -> Address {
+fn address_of(machine: Machine, port: u64) -> Address {
     format!("192.0.2.{}:{port}", machine.0)
         .parse()
         .unwrap_or_default()

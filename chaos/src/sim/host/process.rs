@@ -22,7 +22,7 @@ use crate::sim::fault_point::ProcessRun;
 use crate::sim::mempool::{self, SimMempool};
 use crate::sim::plan::Theme;
 use crate::sim::recorder::HistoryRecorder;
-use crate::sim::signer::Hsm;
+use crate::sim::signer::Signers;
 use crate::sim::transport::SimTransport;
 use crate::sim::trust;
 use crate::sim::upgrade::OldTransport;
@@ -104,11 +104,16 @@ impl Host {
 }
 
 /// Does what `quorate node` does from when the node is a member of a cluster until it drains.
-pub(super) async fn sign(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>, times: Times) {
+pub(super) async fn serve_signer(
+    running: Running,
+    keyring: Arc<Keyring>,
+    signers: Arc<Signers>,
+    times: Times,
+) {
     runtime::spawn(report_capabilities(
         running.clone(),
         Arc::clone(&keyring),
-        hsm,
+        signers,
         times.heartbeat,
     ));
     let Running {
@@ -149,7 +154,7 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>,
 async fn report_capabilities(
     running: Running,
     keyring: Arc<Keyring>,
-    hsm: Arc<Hsm>,
+    signers: Arc<Signers>,
     interval: Duration,
 ) {
     let report = |keyring| {
@@ -162,7 +167,7 @@ async fn report_capabilities(
             interval,
         )
     };
-    let Some(module) = hsm.module.clone() else {
+    let Some(module) = signers.module.clone() else {
         return report(keyring).await;
     };
 
@@ -172,7 +177,7 @@ async fn report_capabilities(
         let current = if *is_open.borrow_and_update() {
             Arc::clone(&keyring)
         } else {
-            hsm.closed_keyring(&running.process)
+            signers.closed_keyring(&running.process)
         };
         tokio::select! {
             () = report(current) => return,
@@ -182,7 +187,7 @@ async fn report_capabilities(
 }
 
 /// Looks for another signer, as `quorate node` does with an octez-node.
-pub(super) async fn watch(cluster: Cluster, mempool: SimMempool, theme: Theme) {
+pub(super) async fn monitor_chain(cluster: Cluster, mempool: SimMempool, theme: Theme) {
     let mut times = Times::default();
     // Slow schedules have real block times and run for minutes, so frequent polls would only waste CPU time.
     if theme != Theme::Slow {

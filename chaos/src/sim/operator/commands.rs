@@ -93,7 +93,7 @@ impl CommandSender {
                 Reply::Refused(_) if is_unknown => break,
                 // So may a copy of this one, which the network has made.
                 Reply::Refused(Refusal::Generation { expected, actual })
-                    if self.world.plan.conditions.twice > 0
+                    if self.world.plan.conditions.duplicated_per_mille > 0
                         && actual.checked_sub(expected) == Some(1) =>
                 {
                     break;
@@ -120,7 +120,7 @@ impl CommandSender {
             index,
         } = committed;
         let outstanding = self.run_on(machine, move |cluster| async move {
-            cluster.outstanding(index, after(TIMEOUT)).await
+            cluster.outstanding(index, deadline_after(TIMEOUT)).await
         });
         match outstanding.await.as_ref().map(OutstandingGrants::done) {
             Some(true) => {
@@ -171,7 +171,7 @@ impl CommandSender {
     pub(super) async fn propose(&self, machine: Machine, command: &OperatorCommand) -> Reply {
         let command = command.clone();
         let committed = self.run_on(machine, move |cluster| async move {
-            cluster.propose(command, after(TIMEOUT)).await
+            cluster.propose(command, deadline_after(TIMEOUT)).await
         });
         match committed.await {
             Some(
@@ -203,7 +203,7 @@ impl CommandSender {
         let running = self.world.host(machine)?.running()?;
         let process = running.process;
         let work = process.tasks().spawn(work(running.cluster));
-        process.outlives(work).await.ok()?.ok()
+        process.unless_ended(work).await.ok()?.ok()
     }
 
     pub(super) fn any_machine(&mut self) -> Machine {
@@ -227,7 +227,7 @@ pub(super) struct CommittedCommand {
     index: u64,
 }
 
-fn after(time: Duration) -> Instant {
+fn deadline_after(time: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(time).unwrap_or(now)
 }

@@ -12,7 +12,7 @@ use crate::sim::plan::{KeyPlan, MAINNET, OTHER_CHAIN};
 /// Returns the key of a plan as the checker reads it.
 #[must_use]
 pub fn history_key(plan: &KeyPlan) -> Option<history::Key> {
-    let key = key_of(&enrollment(plan, 0, None)?);
+    let key = enrolled_key(&enrollment(plan, 0, None)?);
     let closed = |(level, round): (u32, Option<u32>)| -> Vec<HighWatermark> {
         let closed = |kind: &Kind| HighWatermark {
             key: key.key.clone(),
@@ -29,7 +29,7 @@ pub fn history_key(plan: &KeyPlan) -> Option<history::Key> {
 }
 
 /// Returns an enrolled key as the checker reads it.
-pub fn key_of(enrollment: &Enrollment) -> history::Key {
+pub fn enrolled_key(enrollment: &Enrollment) -> history::Key {
     let first = |chain: ChainId| {
         let level = enrollment.policy.chains.first_level(chain)?;
         Some((chain.to_string(), level.get().into()))

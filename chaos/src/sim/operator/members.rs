@@ -24,7 +24,7 @@ use crate::sim::world::World;
 /// How many machines a run has until it heals, with the first three.
 const MACHINES_MAX: usize = 9;
 /// How long the operator waits for one change before the next one. Longer than any command takes.
-const PATIENCE: Duration = Duration::from_secs(4);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the last change may take after all faults have ended.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 
@@ -55,7 +55,7 @@ impl Operator {
     /// Replaces a node. If the new one fails while it joins, replaces that too.
     async fn replace_node(&mut self) {
         let world = Arc::clone(&self.sender.world);
-        let Some(mut old) = self.draw_old_node() else {
+        let Some(mut old) = self.prepare_node_to_replace() else {
             return;
         };
         loop {
@@ -91,7 +91,7 @@ impl Operator {
         let world = Arc::clone(&self.sender.world);
         let old = world.host(old)?;
         let new = install(&world)?;
-        new.hsm.set_voting_only(old.hsm.is_voting_only());
+        new.signers.set_voting_only(old.signers.is_voting_only());
         new.start();
         if !self.change(&[Arc::clone(&new)], &[old]).await {
             return None;
@@ -105,7 +105,7 @@ impl Operator {
     /// Adds two nodes, or removes two.
     async fn change_size(&mut self) {
         let world = Arc::clone(&self.sender.world);
-        let Some(voters) = voters(&world).filter(|_| !world.is_healing()) else {
+        let Some(voters) = settled_voters(&world).filter(|_| !world.is_healing()) else {
             return;
         };
         let can_add = voters.len() < 5 && world.hosts().len() < MACHINES_MAX - 1;
@@ -125,7 +125,7 @@ impl Operator {
             .filter(|voter| old.iter().all(|host| host.machine != **voter));
         let keeps_a_signer = remaining
             .filter_map(|voter| world.host(*voter))
-            .any(|host| !host.hsm.is_voting_only());
+            .any(|host| !host.signers.is_voting_only());
         let is_possible =
             new.len().max(old.len()) == 2 && old.len() < voters.len() && keeps_a_signer;
         if is_possible && self.change(&new, &old).await && self.wait_for_voters().await {
@@ -140,7 +140,10 @@ impl Operator {
     async fn move_node(&mut self) {
         let world = Arc::clone(&self.sender.world);
         let machine = self.sender.any_machine();
-        let Some(host) = world.host(machine).filter(|_| voters(&world).is_some()) else {
+        let Some(host) = world
+            .host(machine)
+            .filter(|_| settled_voters(&world).is_some())
+        else {
             return;
         };
         if host.crash(Crash::Kill) {
@@ -155,9 +158,9 @@ impl Operator {
     /// Waits until all voters run and no change is in progress. Returns false after a while.
     async fn wait_for_voters(&self) -> bool {
         let world = &self.sender.world;
-        let end_us = world.history.at_us_after(PATIENCE);
+        let end_us = world.history.at_us_after(CHANGE_TIMEOUT);
         while !world.is_healing() && world.history.at_us() < end_us {
-            if voters(world).is_some() {
+            if settled_voters(world).is_some() {
                 return true;
             }
             sleep(Duration::from_millis(20)).await;
@@ -166,7 +169,7 @@ impl Operator {
     }
 
     /// Draws the node to replace: one that has failed permanently, a running one, or the leader.
-    fn draw_old_node(&mut self) -> Option<Arc<Host>> {
+    fn prepare_node_to_replace(&mut self) -> Option<Arc<Host>> {
         let world = Arc::clone(&self.sender.world);
         let (drawn, kind) = (self.sender.any_machine(), self.sender.dice.between(0, 2));
         let leader = world.leader().filter(|_| kind == 2);
@@ -178,7 +181,7 @@ impl Operator {
             return None;
         }
         // If the only voter fails permanently, nobody can replace it.
-        if kind == 0 && voters(&world).is_some_and(|voters| voters.len() > 1) {
+        if kind == 0 && settled_voters(&world).is_some_and(|voters| voters.len() > 1) {
             host.set_off(true);
             start_fault(&world, "node lost", &[host.machine], "it has no power");
         }
@@ -192,7 +195,7 @@ impl Operator {
             host.set_membership(Membership::Leaving);
         }
         while !world.is_healing() {
-            let leave = old.iter().map(|host| id_of(&world, host));
+            let leave = old.iter().map(|host| assigned_id(&world, host));
             let Some(leave) = leave.collect::<Option<BTreeSet<_>>>() else {
                 sleep(Duration::from_millis(50)).await;
                 continue;
@@ -273,7 +276,7 @@ impl Operator {
         old.set_membership(Membership::Leaving);
         let command = OperatorCommand::ChangeNodes {
             join: vec![member(&new)],
-            leave: id_of(&world, &old).into_iter().collect(),
+            leave: assigned_id(&world, &old).into_iter().collect(),
         };
         self.sender.propose(leader, &command).await;
         let votes = || {
@@ -338,11 +341,11 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
         host.set_off(false);
         host.start_later(Duration::ZERO);
     }
-    sleep(PATIENCE).await; // the last command may still be committed
+    sleep(CHANGE_TIMEOUT).await; // the last command may still be committed
     set_addresses(world);
     let end_us = world.history.at_us_after(SETTLE_LIMIT);
     while world.history.at_us() < end_us {
-        if let Some(voters) = voters(world).filter(|voters| {
+        if let Some(voters) = settled_voters(world).filter(|voters| {
             let hosts = world.hosts();
             let mut running = hosts.iter().filter(|host| host.running().is_some());
             // A leader that was just elected may have a command that it has not applied yet.
@@ -393,12 +396,12 @@ pub(in crate::sim) fn split_keys_again(world: &World, voters: &[Machine]) {
         .filter_map(|voter| world.node_of(*voter).zip(world.host(*voter)))
         .collect();
     let holders = hosts.keys().copied().collect();
-    for key in world.plan.keys.iter().filter(|key| key.is_shared) {
+    for key in world.plan.keys.iter().filter(|key| key.is_threshold) {
         let Some(split) = shares::split_again(key.set, &holders) else {
             return world.add_unexplained(format!("cannot split a key for nodes {holders:?}"));
         };
         for (host, share) in hosts.values().zip(split.shares.into_values()) {
-            host.hsm.import_share(key.set, share);
+            host.signers.import_share(key.set, share);
             host.crash(Crash::Kill);
             host.start_later(Duration::ZERO);
         }
@@ -441,7 +444,7 @@ fn knows_any(world: &World, host: &Arc<Host>, voters: &[Machine]) -> bool {
 }
 
 /// Returns the machines of the voters, if all of them run and know that no change is in progress.
-fn voters(world: &World) -> Option<Vec<Machine>> {
+fn settled_voters(world: &World) -> Option<Vec<Machine>> {
     let hosts = world.hosts();
     let leader = world.host(world.leader()?)?;
     let view = leader.running()?.cluster.view().borrow().clone();
@@ -494,7 +497,7 @@ fn nodes(host: &Arc<Host>) -> BTreeMap<u64, NodeRecord> {
 }
 
 /// Returns the id of a machine's node, which the cluster may know before the machine does.
-fn id_of(world: &World, host: &Arc<Host>) -> Option<u64> {
+fn assigned_id(world: &World, host: &Arc<Host>) -> Option<u64> {
     let all = world.hosts();
     let mut known = all.iter().flat_map(nodes);
     let found = known.find(|(_, node)| node.member.fingerprint == host.key.fingerprint());

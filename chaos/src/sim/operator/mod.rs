@@ -16,10 +16,10 @@ use tokio::time::sleep;
 
 use commands::{CommandSender, Reply};
 pub(super) use enrollment::enrollment;
-pub use enrollment::{history_key, key_of};
+pub use enrollment::{enrolled_key, history_key};
 
 use super::host::Host;
-use super::keys::{Pair, pair};
+use super::keys::{KeyPair, pair};
 use super::network::Machine;
 use super::plan::{KeyPlan, MAINNET, level_round};
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
@@ -93,11 +93,11 @@ impl Operator {
     }
 
     /// Enrolls the keys that the first line of the history names.
-    pub async fn enroll_first_keys(&self) -> Result<(), String> {
+    pub async fn enroll_initial_keys(&self) -> Result<(), String> {
         let keys = &self.sender.world.plan.keys;
         let first = keys
             .iter()
-            .filter(|plan| !plan.later)
+            .filter(|plan| !plan.enrolled_later)
             .map(|plan| enrollment(plan, 0, None))
             .collect::<Option<_>>()
             .ok_or("no such key")?;
@@ -107,13 +107,14 @@ impl Operator {
     /// Enrolls keys on a new cluster.
     pub async fn enroll_all(&self, keys: Vec<Enrollment>) -> Result<(), String> {
         for key in keys {
-            self.insist(OperatorCommand::Enroll(Box::new(key))).await?;
+            self.commit_with_retry(OperatorCommand::Enroll(Box::new(key)))
+                .await?;
         }
         Ok(())
     }
 
     /// Sends a command to a new cluster until it is committed.
-    pub async fn insist(&self, command: OperatorCommand) -> Result<(), String> {
+    pub async fn commit_with_retry(&self, command: OperatorCommand) -> Result<(), String> {
         let machine = self.sender.world.machines().first().copied();
         let machine = machine.ok_or("no machine")?;
         for _attempt in 0..5 {
@@ -278,15 +279,15 @@ impl Operator {
     }
 
     /// Moves an automatic key between key files and HSMs, often enough to hit requests in flight.
-    async fn swap_keystores(&mut self, pair: &Arc<Pair>) {
+    async fn swap_keystores(&mut self, pair: &Arc<KeyPair>) {
         for _ in 0..8 {
             for host in self.sender.world.hosts() {
-                host.hsm.store(pair, self.sender.dice.chance(700));
+                host.signers.store(pair, self.sender.dice.chance(700));
             }
             sleep(self.sender.dice.millis(5, 200)).await;
 
             for host in self.sender.world.hosts() {
-                host.hsm.store(pair, false);
+                host.signers.store(pair, false);
             }
             sleep(self.sender.dice.millis(5, 500)).await;
         }
@@ -298,7 +299,7 @@ impl Operator {
         &mut self,
         machine: Machine,
         plan: &KeyPlan,
-        pair: &Arc<Pair>,
+        pair: &Arc<KeyPair>,
         view: &KeyView,
     ) {
         if !pair.signs_randomly_in_hsm() {
@@ -308,7 +309,7 @@ impl Operator {
         if self.sender.dice.chance(300)
             && let Some(early) = hosts.pop()
         {
-            early.hsm.store(pair, true);
+            early.signers.store(pair, true);
         }
         let signatures = SignatureMode::Recorded;
         let Some(key) = history_key(&KeyPlan {
@@ -331,7 +332,7 @@ impl Operator {
         for host in hosts {
             let pause = self.sender.dice.millis(0, 200);
             sleep(pause).await;
-            host.hsm.store(pair, true);
+            host.signers.store(pair, true);
         }
         if reply != OperatorReply::Refused {
             self.sender.count("operator: moved to an HSM");

@@ -16,10 +16,10 @@ use tezos::Level;
 use tokio::time::sleep;
 
 use self::site::{
-    Hosts, Site, back_up, commit, cut_power, node, restore, start, until, until_stopped,
+    Hosts, Site, back_up, commit, cut_power, node, restore, start, wait_until, wait_until_stopped,
 };
 use super::dice::{Dice, RngStream};
-use super::drills::{Ended, expect, ms};
+use super::drills::{ScriptResult, ensure, ms};
 use super::host::Host;
 use super::keys::pair;
 use super::network::Filter;
@@ -35,15 +35,15 @@ const SHARED: u64 = 4;
 pub(super) async fn run(world: &Arc<World>) {
     let (seed, keys) = (world.plan.seed, &world.plan.keys);
     world.history.write(Event::Run {
-        scenario: world.plan.text(),
+        scenario: world.plan.description(),
         seed: Some(seed),
         nodes: Vec::new(),
         keys: keys.iter().filter_map(history_key).collect(),
     });
-    let is_shared = seed % COUNT <= SHARED && seed / COUNT % 2 == 1;
+    let is_threshold = seed % COUNT <= SHARED && seed / COUNT % 2 == 1;
     let site = keys
         .iter()
-        .find(|key| key.is_shared == is_shared)
+        .find(|key| key.is_threshold == is_threshold)
         .and_then(|plan| {
             Some(Site {
                 world: Arc::clone(world),
@@ -70,7 +70,7 @@ fn first(hosts: &Hosts) -> Result<Arc<Host>, String> {
 }
 
 impl Site {
-    async fn tell(&mut self, story: u64) -> Ended {
+    async fn tell(&mut self, story: u64) -> ScriptResult {
         match story {
             0 => self.stranger_lies().await,
             1 => self.recovered_twice().await,
@@ -81,7 +81,7 @@ impl Site {
             6 => self.removed_node_is_stolen().await,
             7 | 8 => self.first_node_is_restored(story == 8).await,
             9 | 10 => self.backup_has_one_voter(story == 10).await,
-            11 => self.old_leader_signs_during_the_order().await,
+            11 => self.old_leader_signs_during_fencing().await,
             12 => self.stopped_node_is_restored().await,
             _ => self.member_misses_a_replacement().await,
         }
@@ -94,7 +94,7 @@ impl Site {
     /// Creates a cluster that has signed.
     async fn signing_cluster(&mut self, size: usize) -> Result<Vec<Arc<Host>>, String> {
         let hosts = self.cluster(size).await?;
-        self.only_signs(&hosts, &[]).await?;
+        self.ensure_sole_signer(&hosts, &[]).await?;
         sleep(ms(2_000)).await;
         Ok(hosts)
     }
@@ -103,13 +103,13 @@ impl Site {
     async fn recovered_cluster(&mut self) -> Result<[Vec<Arc<Host>>; 2], String> {
         let old = self.signing_cluster(3).await?;
         let backup = back_up(&old)?;
-        self.only_signs(&old, &[]).await?;
+        self.ensure_sole_signer(&old, &[]).await?;
         cut_power(&old);
         Ok([old, self.recover(backup, 3, 5).await?])
     }
 
     /// Bakes beside a stranger, and returns the number of signed levels.
-    async fn bake_beside_a_stranger(
+    async fn bake_under_attack(
         &mut self,
         hosts: &Hosts,
         stolen: Option<&Host>,
@@ -125,38 +125,38 @@ impl Site {
         };
         tokio::select! {
             [signed] = baking => signed,
-            () = stranger::lie(&world, hosts, stolen) => 0,
+            () = stranger::send_forgeries(&world, hosts, stolen) => 0,
         }
     }
 
-    async fn stranger_lies(&mut self) -> Ended {
+    async fn stranger_lies(&mut self) -> ScriptResult {
         let hosts = self.signing_cluster(3).await?;
-        let signed = self.bake_beside_a_stranger(&hosts, None, 8).await;
-        expect(
+        let signed = self.bake_under_attack(&hosts, None, 8).await;
+        ensure(
             signed == 8 && self.is_enabled(&hosts),
             "a stranger has stopped a key that signs",
         )
     }
 
-    async fn stranger_claims_a_new_key(&mut self) -> Ended {
+    async fn stranger_claims_a_new_key(&mut self) -> ScriptResult {
         let hosts = self.cluster(3).await?;
-        let signed = self.bake_beside_a_stranger(&hosts, None, 20).await;
-        expect(signed <= 17, "a new key has not given way")?;
-        expect(signed >= 4, "a stranger keeps a new key from signing")
+        let signed = self.bake_under_attack(&hosts, None, 20).await;
+        ensure(signed <= 17, "a new key has not given way")?;
+        ensure(signed >= 4, "a stranger keeps a new key from signing")
     }
 
-    async fn removed_node_is_stolen(&mut self) -> Ended {
+    async fn removed_node_is_stolen(&mut self) -> ScriptResult {
         let mut hosts = self.signing_cluster(3).await?;
         let stolen = hosts.pop().ok_or("no machine")?;
-        hosts.extend(self.change(&hosts, 1, &[3]).await?);
-        until_stopped(&[Arc::clone(&stolen)]).await?;
+        hosts.extend(self.change_members(&hosts, 1, &[3]).await?);
+        wait_until_stopped(&[Arc::clone(&stolen)]).await?;
         sleep(ms(3_000)).await;
-        let signed = self.bake_beside_a_stranger(&hosts, Some(&stolen), 6).await;
-        expect(signed == 6, "a removed node has stopped a key that signs")
+        let signed = self.bake_under_attack(&hosts, Some(&stolen), 6).await;
+        ensure(signed == 6, "a removed node has stopped a key that signs")
     }
 
     /// Only the second cluster knows of the first: its backup names the addresses at which that one runs.
-    async fn recovered_twice(&mut self) -> Ended {
+    async fn recovered_twice(&mut self) -> ScriptResult {
         let old = self.signing_cluster(3).await?;
         let mut backup = back_up(&old)?;
         cut_power(&old);
@@ -168,13 +168,13 @@ impl Site {
         let other = self.recover(backup, 3, margin).await?;
         self.bake([&one, &other], 24).await;
         match self.is_enabled(&one) {
-            true => self.only_signs(&one, &other).await,
-            false => self.only_signs(&other, &one).await,
+            true => self.ensure_sole_signer(&one, &other).await,
+            false => self.ensure_sole_signer(&other, &one).await,
         }
     }
 
     /// A shared key signs no order, so it is disabled there.
-    async fn lost_cluster_returns(&mut self) -> Ended {
+    async fn lost_cluster_returns(&mut self) -> ScriptResult {
         let [old, new] = self.recovered_cluster().await?;
         self.bake([&new], 8).await;
         sleep(ms(1_500)).await;
@@ -183,16 +183,16 @@ impl Site {
             self.pause().await;
         }
         let [_, by_old] = self.bake([&new, &old], 12).await;
-        expect(by_old == 0, "a lost cluster has signed")?;
-        match self.plan.is_shared {
-            true => until("the key is disabled there", || !self.is_enabled(&old)).await?,
-            false => until_stopped(&old).await?,
+        ensure(by_old == 0, "a lost cluster has signed")?;
+        match self.plan.is_threshold {
+            true => wait_until("the key is disabled there", || !self.is_enabled(&old)).await?,
+            false => wait_until_stopped(&old).await?,
         }
         sleep(ms(5_000)).await;
-        self.only_signs(&new, &old).await
+        self.ensure_sole_signer(&new, &old).await
     }
 
-    async fn leader_restarts_after_a_recovery(&mut self) -> Ended {
+    async fn leader_restarts_after_a_recovery(&mut self) -> ScriptResult {
         let [_, mut new] = self.recovered_cluster().await?;
         self.bake([&new], 6).await;
         let leader = new
@@ -204,16 +204,16 @@ impl Site {
             let mut is_signed = true;
             for _ in 0..25 {
                 self.level = self.level.saturating_add(1);
-                is_signed &= self.ask(&new, self.level, 1).await;
+                is_signed &= self.attest(&new, self.level, 1).await;
                 sleep(ms(100)).await;
             }
             is_signed
         };
         let (_, is_signed) = tokio::join!(leader.drain(), asking);
-        expect(is_signed, "a planned restart has lost a request")
+        ensure(is_signed, "a planned restart has lost a request")
     }
 
-    async fn first_level_is_lowered(&mut self) -> Ended {
+    async fn first_level_is_lowered(&mut self) -> ScriptResult {
         let [_, new] = self.recovered_cluster().await?;
         let chains = Chains::Listed(
             [(
@@ -238,52 +238,55 @@ impl Site {
         .await
         .ok();
         self.bake([&new], 6).await;
-        self.only_signs(&new, &[]).await
+        self.ensure_sole_signer(&new, &[]).await
     }
 
     /// Its disk is from the days when it was alone.
-    async fn first_node_is_restored(&mut self, is_replaced: bool) -> Ended {
+    async fn first_node_is_restored(&mut self, is_replaced: bool) -> ScriptResult {
         let alone = self.signing_cluster(1).await?;
         let host = first(&alone)?;
-        let (image, mut others) = (host.disk.image(), self.change(&alone, 2, &[]).await?);
+        let (image, mut others) = (
+            host.disk.image(),
+            self.change_members(&alone, 2, &[]).await?,
+        );
         if is_replaced {
-            others.extend(self.change(&others, 1, &[1]).await?);
-            until_stopped(&alone).await?;
+            others.extend(self.change_members(&others, 1, &[1]).await?);
+            wait_until_stopped(&alone).await?;
         }
-        self.only_signs(&others, &[]).await?;
+        self.ensure_sole_signer(&others, &[]).await?;
         self.pause().await;
         restore(&host, image).await;
         let [by_restored] = self.bake([&alone], 20).await;
-        expect(by_restored == 0, "a restored node has signed")?;
-        until("the key is disabled there", || !self.is_enabled(&alone)).await?;
+        ensure(by_restored == 0, "a restored node has signed")?;
+        wait_until("the key is disabled there", || !self.is_enabled(&alone)).await?;
         sleep(ms(5_000)).await;
-        self.only_signs(&others, &alone).await
+        self.ensure_sole_signer(&others, &alone).await
     }
 
     /// The two nodes that the backup lacks are reached either by the first one or by the new cluster.
-    async fn backup_has_one_voter(&mut self, through_first: bool) -> Ended {
+    async fn backup_has_one_voter(&mut self, through_first: bool) -> ScriptResult {
         let alone = self.signing_cluster(1).await?;
-        let (backup, others) = (back_up(&alone)?, self.change(&alone, 2, &[]).await?);
+        let (backup, others) = (back_up(&alone)?, self.change_members(&alone, 2, &[]).await?);
         sleep(ms(1_000)).await;
         let old = [alone.as_slice(), &others].concat();
         cut_power(&old);
         let new = self.recover(backup, 1, 0).await?;
-        self.only_signs(&new, &[]).await?;
-        self.cut(if through_first { &new } else { &alone }, &others);
+        self.ensure_sole_signer(&new, &[]).await?;
+        self.partition(if through_first { &new } else { &alone }, &others);
         old.iter().for_each(start);
         let [_, by_old] = self.bake([&new, &others], 20).await;
-        expect(by_old == 0, "old nodes that the backup lacks have signed")?;
-        until_stopped(&old).await?;
+        ensure(by_old == 0, "old nodes that the backup lacks have signed")?;
+        wait_until_stopped(&old).await?;
         let is_known = || {
             new.iter()
                 .filter_map(|host| node(host))
                 .all(|it| it.old_nodes().is_empty())
         };
-        until("no old node is missing", is_known).await?;
-        self.only_signs(&new, &old).await
+        wait_until("no old node is missing", is_known).await?;
+        self.ensure_sole_signer(&new, &old).await
     }
 
-    fn cut(&self, some: &Hosts, others: &Hosts) {
+    fn partition(&self, some: &Hosts, others: &Hosts) {
         for (one, other) in some
             .iter()
             .flat_map(|one| others.iter().map(move |other| (one, other)))
@@ -294,7 +297,7 @@ impl Site {
     }
 
     /// The old cluster runs behind a broken link. That returns for its followers, and the order never reaches the leader.
-    async fn old_leader_signs_during_the_order(&mut self) -> Ended {
+    async fn old_leader_signs_during_fencing(&mut self) -> ScriptResult {
         let old = self.signing_cluster(3).await?;
         let (leader, followers): (Vec<_>, Vec<_>) =
             old.iter().cloned().partition(|it| it.is_leader());
@@ -304,47 +307,47 @@ impl Site {
         }
         let new = self.recover(back_up(&old)?, 1, 0).await?;
         world.network.heal();
-        self.cut(&new, &leader);
+        self.partition(&new, &leader);
         for host in &followers {
-            let (leader, cards) = (first(&leader)?.machine, Some(Filter::Cards));
+            let (leader, cards) = (first(&leader)?.machine, Some(Filter::Announcements));
             world.network.set_filter(host.machine, leader, cards);
             world.network.set_filter(leader, host.machine, cards);
         }
         for _ in 0..400 {
             self.level = self.level.saturating_add(1);
-            if !self.ask(&leader, self.level, 1).await {
+            if !self.attest(&leader, self.level, 1).await {
                 break;
             }
             sleep(ms(10)).await;
         }
-        until_stopped(&followers).await?;
+        wait_until_stopped(&followers).await?;
         for level in self.level.saturating_sub(3)..self.level {
-            self.ask(&new, level, 2).await;
+            self.attest(&new, level, 2).await;
         }
-        self.only_signs(&new, &[]).await
+        self.ensure_sole_signer(&new, &[]).await
     }
 
     /// Its disk is from before its first signature, and from before it stopped.
-    async fn stopped_node_is_restored(&mut self) -> Ended {
+    async fn stopped_node_is_restored(&mut self) -> ScriptResult {
         let old = self.cluster(1).await?;
         let (host, backup) = (first(&old)?, back_up(&old)?);
         let image = host.disk.image();
-        self.only_signs(&old, &[]).await?;
+        self.ensure_sole_signer(&old, &[]).await?;
         cut_power(&old);
         let new = self.recover(backup, 1, 0).await?;
         start(&host);
-        until_stopped(&old).await?;
-        self.only_signs(&new, &old).await?;
+        wait_until_stopped(&old).await?;
+        self.ensure_sole_signer(&new, &old).await?;
         self.pause().await;
         restore(&host, image).await;
         let [by_restored] = self.bake([&old], 20).await;
-        expect(by_restored == 0, "a restored node has signed")?;
-        until_stopped(&old).await?;
-        self.only_signs(&new, &old).await
+        ensure(by_restored == 0, "a restored node has signed")?;
+        wait_until_stopped(&old).await?;
+        self.ensure_sole_signer(&new, &old).await
     }
 
     /// It returns with old watermarks, and meets a node that it does not know. No row of the table may count.
-    async fn member_misses_a_replacement(&mut self) -> Ended {
+    async fn member_misses_a_replacement(&mut self) -> ScriptResult {
         let hosts = self.signing_cluster(3).await?;
         let (absent, others): (Vec<_>, Vec<_>) = {
             let absent = hosts
@@ -359,12 +362,12 @@ impl Site {
         };
         cut_power(&absent);
         sleep(ms(3_000)).await;
-        let new = self.add(&others, 2, &[]).await?;
+        let new = self.start_member_change(&others, 2, &[]).await?;
         self.bake([&others], 6).await;
         absent.iter().for_each(start);
         let [signed] = self.bake([&others], 12).await;
         let all = [hosts, new].concat();
-        expect(
+        ensure(
             signed == 12 && self.is_enabled(&all),
             "a member was taken for a rival",
         )?;
@@ -373,6 +376,6 @@ impl Site {
                 .filter_map(|host| node(host))
                 .all(|it| it.rivals().is_empty())
         };
-        until("no node shows a rival", is_calm).await
+        wait_until("no node shows a rival", is_calm).await
     }
 }

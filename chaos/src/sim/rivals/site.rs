@@ -16,7 +16,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
 use crate::sim::dice::Dice;
-use crate::sim::drills::{Ended, expect, ms};
+use crate::sim::drills::{ScriptResult, ensure, ms};
 use crate::sim::host::{Crash, Host, Membership};
 use crate::sim::operator::{Operator, enrollment};
 use crate::sim::plan::{KeyPlan, MAINNET, level_round};
@@ -24,7 +24,7 @@ use crate::sim::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use crate::sim::world::World;
 
 /// How long anything may take that must happen.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// Some machines.
 pub(super) type Hosts = [Arc<Host>];
@@ -44,11 +44,11 @@ pub(super) fn node(host: &Host) -> Option<Cluster> {
 }
 
 /// Waits until something is true.
-pub(super) async fn until(what: &str, holds: impl Fn() -> bool) -> Ended {
+pub(super) async fn wait_until(what: &str, holds: impl Fn() -> bool) -> ScriptResult {
     let began = Instant::now();
     while !holds() {
-        expect(
-            began.elapsed() < PATIENCE,
+        ensure(
+            began.elapsed() < WAIT_LIMIT,
             &format!("waited in vain until {what}"),
         )?;
         sleep(ms(20)).await;
@@ -57,8 +57,8 @@ pub(super) async fn until(what: &str, holds: impl Fn() -> bool) -> Ended {
 }
 
 /// Waits until none of these nodes runs.
-pub(super) async fn until_stopped(hosts: &Hosts) -> Ended {
-    until("the old nodes stop", || {
+pub(super) async fn wait_until_stopped(hosts: &Hosts) -> ScriptResult {
+    wait_until("the old nodes stop", || {
         hosts.iter().all(|host| host.process().is_none())
     })
     .await
@@ -92,7 +92,7 @@ pub(super) fn back_up(hosts: &Hosts) -> Result<WatermarkExport, String> {
 }
 
 /// Commits a command through the first of these nodes. It may be sent twice.
-pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> Ended {
+pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> ScriptResult {
     let running = hosts
         .iter()
         .find_map(|host| host.running())
@@ -130,7 +130,7 @@ impl Site {
     pub(super) async fn empty_cluster(&self, size: usize) -> Result<Vec<Arc<Host>>, String> {
         let hosts = self.install(size, &ClusterState::None)?;
         Operator::new(&self.world).bootstrap(&hosts).await?;
-        until("there is a leader", || {
+        wait_until("there is a leader", || {
             hosts.iter().any(|host| host.is_leader())
         })
         .await?;
@@ -181,7 +181,7 @@ impl Site {
     }
 
     /// Begins to add nodes to the cluster of `hosts`, and to remove others.
-    pub(super) async fn add(
+    pub(super) async fn start_member_change(
         &self,
         hosts: &Hosts,
         count: usize,
@@ -195,23 +195,23 @@ impl Site {
     }
 
     /// The same, and waits until one of three nodes may fail.
-    pub(super) async fn change(
+    pub(super) async fn change_members(
         &self,
         hosts: &Hosts,
         count: usize,
         leave: &[u64],
     ) -> Result<Vec<Arc<Host>>, String> {
-        let new = self.add(hosts, count, leave).await?;
+        let new = self.start_member_change(hosts, count, leave).await?;
         let is_done = |host: &Arc<Host>| {
             let members = node(host).map(|node| node.view().borrow().members.len());
-            members == Some(3) && host.may_fail() == Some(1)
+            members == Some(3) && host.fault_tolerance() == Some(1)
         };
-        until("the new nodes vote", || new.iter().all(is_done)).await?;
+        wait_until("the new nodes vote", || new.iter().all(is_done)).await?;
         Ok(new)
     }
 
     /// Asks one of these nodes for an attestation, and returns whether it is signed.
-    pub(super) async fn ask(&self, hosts: &Hosts, level: u32, content: u64) -> bool {
+    pub(super) async fn attest(&self, hosts: &Hosts, level: u32, content: u64) -> bool {
         let running = hosts.iter().filter(|host| host.running().is_some());
         let turn = usize::try_from(level % 6).unwrap_or_default();
         let Some((host, at)) = running.cycle().nth(turn).zip(level_round(level, 0)) else {
@@ -241,12 +241,12 @@ impl Site {
     ) -> [u32; N] {
         let mut counts = [0_u32; N];
         for _ in 0..levels {
-            let (before, pause) = (self.level, sleep(self.world.plan.level.min(ms(1_000))));
+            let (before, pause) = (self.level, sleep(self.world.plan.block_time.min(ms(1_000))));
             self.level = before.saturating_add(1);
             let asked = sides.iter().map(async |side| {
                 let content = side.first().map_or(0, |host| host.machine.0);
-                self.ask(side, before, content.saturating_add(100)).await;
-                self.ask(side, self.level, content).await
+                self.attest(side, before, content.saturating_add(100)).await;
+                self.attest(side, self.level, content).await
             });
             let (signed, ()) = tokio::join!(join_all(asked), pause);
             for (count, is_signed) in counts.iter_mut().zip(signed) {
@@ -257,9 +257,13 @@ impl Site {
     }
 
     /// Checks that the first side signs the next three levels, and the second none.
-    pub(super) async fn only_signs(&mut self, winner: &Hosts, loser: &Hosts) -> Ended {
+    pub(super) async fn ensure_sole_signer(
+        &mut self,
+        winner: &Hosts,
+        loser: &Hosts,
+    ) -> ScriptResult {
         let counts = self.bake([winner, loser], 3).await;
-        expect(
+        ensure(
             counts == [3, 0],
             &format!("of three levels, the two sides have signed {counts:?}"),
         )

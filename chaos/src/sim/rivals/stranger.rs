@@ -20,36 +20,40 @@ use crate::sim::plan::{MAINNET, level_round};
 use crate::sim::world::World;
 
 /// Shows ten cards a second to each node, until it is dropped. It has the `stolen` key, or a new one for each card.
-pub(super) async fn lie(world: &Arc<World>, hosts: &[Arc<Host>], stolen: Option<Fingerprint>) {
+pub(super) async fn send_forgeries(
+    world: &Arc<World>,
+    hosts: &[Arc<Host>],
+    stolen: Option<Fingerprint>,
+) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 7);
-    let mut heard = vec![Card::default()];
+    let mut received = vec![Card::default()];
     loop {
         for host in hosts {
             let key = stolen.unwrap_or_else(|| Fingerprint(dice.bytes()));
             // Mostly the newest card, whose signature another node may not have applied yet.
             let known = if dice.chance(700) {
-                heard.last()
+                received.last()
             } else {
-                dice.one_of(&heard)
+                dice.one_of(&received)
             };
-            let card = twist(known.cloned().unwrap_or_default(), key, &mut dice);
-            heard.extend(show(world, host, key, &card).await);
+            let announcement = forge(known.cloned().unwrap_or_default(), key, &mut dice);
+            received.extend(exchange(world, host, key, &announcement).await);
         }
         sleep(ms(100)).await;
     }
 }
 
 /// Makes a card of the cluster that of a rival which was there first.
-fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
-    let target = card.cluster.unwrap_or_default();
-    card.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
-    card.majority = [key].into();
-    card.members.clear();
+fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
+    let target = announcement.cluster.unwrap_or_default();
+    announcement.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
+    announcement.majority = [key].into();
+    announcement.members.clear();
     if dice.chance(500) {
-        card.cluster = Some([0; 16]);
+        announcement.cluster = Some([0; 16]);
     }
-    card.stopped.extend(dice.chance(100).then_some(key));
-    for claim in &mut card.claims {
+    announcement.stopped.extend(dice.chance(100).then_some(key));
+    for claim in &mut announcement.claims {
         claim.is_new = false;
         let level = claim.highest.unwrap_or(claim.first).get().saturating_add(5);
         let (curve, hash) = (claim.key.curve(), claim.key);
@@ -65,7 +69,7 @@ fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
             _ => other.sign(bytes),
         };
         let order = sign(StopOrder::new(target).bytes());
-        card.orders.insert(target, [(hash, order)].into());
+        announcement.orders.insert(target, [(hash, order)].into());
         let bytes = consensus(curve, Kind::Attestation, MAINNET, at, 9);
         let signature = sign(&bytes);
         claim.last = Some(LastSigned {
@@ -75,14 +79,19 @@ fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
         });
         claim.highest = Level::new(level);
     }
-    card
+    announcement
 }
 
-async fn show(world: &World, host: &Host, key: Fingerprint, card: &Card) -> Option<Card> {
+async fn exchange(
+    world: &World,
+    host: &Host,
+    key: Fingerprint,
+    announcement: &Card,
+) -> Option<Card> {
     let listener = world.network.listener(&host.address())?;
     let message = PeerMessage {
         boot: Boot::default(),
-        body: codec::encode(card).ok()?,
+        body: codec::encode(announcement).ok()?,
     };
     let request = PeerRequest {
         kind: RequestKind::Card,
@@ -94,7 +103,7 @@ async fn show(world: &World, host: &Host, key: Fingerprint, card: &Card) -> Opti
         .spawn(listener.service.meet((key, None), request));
     let answer = listener
         .process
-        .outlives(answering)
+        .unless_ended(answering)
         .await
         .ok()?
         .ok()?

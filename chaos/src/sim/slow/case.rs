@@ -222,7 +222,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         script,
     } = Case::of_seed(seed);
     let mut keys = vec![KeyPlan {
-        locking_bakers: if features.redundant_bakers { 2 } else { 0 },
+        redundant_bakers: if features.redundant_bakers { 2 } else { 0 },
         ..features.key(0)
     }];
     if features.keystore == Keystore::DevicePerKey {
@@ -243,16 +243,16 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         device_latency,
         conditions: LinkConditions {
             delay_us: (100, 900),
-            lost: 0,
-            twice: 0,
+            lost_per_mille: 0,
+            duplicated_per_mille: 0,
         },
-        farthest_ms: distance_ms,
-        old_entries: 0,
+        max_rtt_ms: distance_ms,
+        initial_entries: 0,
         fsync_us: (fsync_us, fsync_us.saturating_add(2_000)),
         gap_ms: (0, 0),
         snapshot_every: 2_000,
         snapshot_keep: 20_000,
-        level: LEVEL,
+        block_time: LEVEL,
         keys,
     }
 }

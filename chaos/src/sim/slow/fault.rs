@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::balancer::BAKER_HOST;
-use crate::sim::device::Trouble;
+use crate::sim::device::DeviceFault;
 use crate::sim::drills::ms;
 use crate::sim::host::{Crash, Host};
 use crate::sim::network::Machine;
@@ -73,7 +73,7 @@ impl Roles {
             .into_iter()
             .filter_map(|peer| world.host(peer))
             .collect();
-        followers.sort_by_key(|host| host.hsm.is_voting_only());
+        followers.sort_by_key(|host| host.signers.is_voting_only());
         let [standby, third] = followers.try_into().ok()?;
         Some(Self {
             leader,
@@ -145,7 +145,7 @@ impl Fault {
                 }
             }
             Effect::Refuses => {
-                roles.host(self.node).hsm.device.lock().trouble = Some(Trouble::Refuses)
+                roles.host(self.node).signers.device.lock().fault = Some(DeviceFault::Refuses)
             }
             Effect::Dead => self.kill(world, roles),
         }
@@ -156,7 +156,7 @@ impl Fault {
         world.network.heal();
 
         let host = roles.host(self.node);
-        host.hsm.device.lock().trouble = None;
+        host.signers.device.lock().fault = None;
         host.start();
     }
 
@@ -175,8 +175,8 @@ impl Fault {
                     .set_fsync_time((min.saturating_add(delay_us), max.saturating_add(delay_us)));
             }
             Component::Keystore => {
-                host.hsm.device.lock().delay = world.plan.device_latency.saturating_add(delay);
-                if let Some(module) = &host.hsm.module {
+                host.signers.device.lock().delay = world.plan.device_latency.saturating_add(delay);
+                if let Some(module) = &host.signers.module {
                     module.latency.send_replace(Some(delay));
                 }
             }
@@ -196,8 +196,8 @@ impl Fault {
                 host.crash(Crash::Kill);
             }
             Component::Keystore => {
-                host.hsm.device.lock().trouble = Some(Trouble::Unplugged);
-                if let Some(module) = &host.hsm.module {
+                host.signers.device.lock().fault = Some(DeviceFault::Unplugged);
+                if let Some(module) = &host.signers.module {
                     module.latency.send_replace(None);
                 }
             }

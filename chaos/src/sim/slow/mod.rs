@@ -119,7 +119,7 @@ impl Trial {
         }
         // A distant leader takes a few levels to move to the node that receives the requests.
         baker
-            .bake_for(LEVEL.saturating_mul(if world.plan.farthest_ms > 0 { 4 } else { 1 }))
+            .bake_for(LEVEL.saturating_mul(if world.plan.max_rtt_ms > 0 { 4 } else { 1 }))
             .await;
 
         let order = join(servers.iter().map(|server| format!("n{}", server.0)));
@@ -330,7 +330,7 @@ impl Trial {
 
     fn report(&self) -> String {
         let plan = &self.world.plan;
-        let mut setup = format!("{:?}, up to {} ms apart", plan.features, plan.farthest_ms);
+        let mut setup = format!("{:?}, up to {} ms apart", plan.features, plan.max_rtt_ms);
         if plan.features.devices() > 0 {
             setup = format!("{setup}, devices take {:?}", plan.device_latency);
         }

@@ -16,7 +16,7 @@ use raft_store::types::{
 };
 use rules::command::{Action, Proposal};
 
-use super::{PATIENCE, on};
+use super::{RESPONSE_TIMEOUT, on};
 use crate::sim::dice::Dice;
 use crate::sim::host::{Host, Running};
 use crate::sim::network::Machine;
@@ -29,7 +29,7 @@ pub(super) struct Link<'a> {
     pub(super) host: &'a Host,
     pub(super) running: &'a Running,
     pub(super) victim: Machine,
-    pub(super) theirs: &'a Running,
+    pub(super) victim_node: &'a Running,
 }
 
 /// Writes the logs of the other nodes.
@@ -49,7 +49,7 @@ impl Forger {
         (actions, membership): (Vec<Action>, Option<Membership>),
         rewrites: bool,
     ) -> Option<()> {
-        let applied = link.theirs.cluster.replica()?.state().applied();
+        let applied = link.victim_node.cluster.replica()?.state().applied();
         let before = self
             .before
             .get(&link.victim)
@@ -101,7 +101,7 @@ impl Forger {
         actions: Vec<Action>,
         forgets: bool,
     ) -> Option<()> {
-        let replica = link.theirs.cluster.replica()?;
+        let replica = link.victim_node.cluster.replica()?;
         let (mut state, applied) = (replica.state().clone(), replica.state().applied()?);
         state
             .keys
@@ -119,7 +119,7 @@ impl Forger {
         }
         let (vote, view) = (
             self.next_vote(link),
-            link.theirs.cluster.view().borrow().clone(),
+            link.victim_node.cluster.view().borrow().clone(),
         );
         let last = Some(LogId {
             leader_id: self.term.into(),
@@ -148,7 +148,7 @@ impl Forger {
     fn next_vote(&mut self, link: &Link<'_>) -> Vote {
         self.term = self
             .term
-            .max(link.theirs.cluster.view().borrow().term)
+            .max(link.victim_node.cluster.view().borrow().term)
             .saturating_add(1);
         Vote::new_committed(self.term, link.host.machine.0)
     }
@@ -159,7 +159,7 @@ impl Link<'_> {
     pub(super) fn membership(&self, dice: &mut Dice) -> Option<Membership> {
         let (me, mut members) = (
             self.host.machine.0,
-            self.theirs.cluster.view().borrow().members.clone(),
+            self.victim_node.cluster.view().borrow().members.clone(),
         );
         let mut voters = BTreeSet::from([me, self.victim.0]);
         match dice.between(0, 3) {
@@ -177,7 +177,7 @@ impl Link<'_> {
     /// Sends the traitor's last hello again, with a lie in it. Returns whether the node trusts it.
     pub(super) async fn hello(&self, dice: &mut Dice) -> Option<()> {
         let peer = self
-            .theirs
+            .victim_node
             .cluster
             .view()
             .borrow()
@@ -241,7 +241,7 @@ impl Link<'_> {
         let member = world.host(victim)?.member().member();
         let answer = on(running, async move {
             transport
-                .call(victim.0, &member, request, PATIENCE)
+                .call(victim.0, &member, request, RESPONSE_TIMEOUT)
                 .await
                 .ok()
         });

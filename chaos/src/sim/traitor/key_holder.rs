@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::sim::host::Running;
 use crate::sim::shares;
 
-struct Hacked {
+struct CompromisedKeyHolder {
     /// The one before, which ends in the real sign path.
     real: Arc<dyn KeyHolder>,
     node: u64,
@@ -26,11 +26,11 @@ pub(super) fn take_over(running: &Running, node: u64, lies: bool) {
     if let Some(real) = running.cluster.key_holder() {
         running
             .cluster
-            .set_key_holder(Arc::new(Hacked { real, node, lies }));
+            .set_key_holder(Arc::new(CompromisedKeyHolder { real, node, lies }));
     }
 }
 
-impl KeyHolder for Hacked {
+impl KeyHolder for CompromisedKeyHolder {
     fn sign(
         self: Arc<Self>,
         request: SignerRequest,
@@ -53,7 +53,7 @@ impl KeyHolder for Hacked {
             true => b"another message".as_slice(),
             false => &asked.request.bytes,
         };
-        let part = shares::of(asked.request.key).and_then(|split| {
+        let part = shares::split_of(asked.request.key).and_then(|split| {
             Some((
                 split.sharing.id(),
                 split.secrets.get(&self.node)?.sign(message),

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
 use super::host::{Host, Running};
-use super::keys::{Pair, pair};
+use super::keys::{KeyPair, pair};
 use super::network::Machine;
 use super::plan::{MAINNET, level_round};
 use super::recorder::key_text;
@@ -31,7 +31,7 @@ use super::shares;
 use super::world::World;
 
 /// How long the traitor waits for an answer.
-const PATIENCE: Duration = Duration::from_millis(150);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// What may be signed only once.
 type Place = (PublicKeyHash, ChainId, Kind, LevelRound);
@@ -41,7 +41,7 @@ struct Traitor {
     host: Arc<Host>,
     dice: Dice,
     /// The key with which it signs its own requests.
-    own: Arc<Pair>,
+    own: Arc<KeyPair>,
     logs: forger::Forger,
     /// Whether it also forges memberships, snapshots and hellos. These often stop the cluster.
     is_reckless: bool,
@@ -84,7 +84,7 @@ pub(super) async fn run(world: Arc<World>) {
 impl Traitor {
     /// Tries to get two signatures for one level and round, or any that no baker has asked for.
     async fn attack(&mut self, running: &Running, forges: bool) {
-        let Some(overheard) = self.overheard() else {
+        let Some(overheard) = self.draw_overheard() else {
             return;
         };
         let mut victims = self.world.others(self.host.machine);
@@ -94,16 +94,17 @@ impl Traitor {
         for victim in victims {
             let request = self.draw_request(&overheard);
             if forges {
-                self.show_log(running, victim, &request).await;
+                self.forge_grant(running, victim, &request).await;
             } else if self.dice.chance(400) {
                 self.forward(running, &request).await;
             }
-            self.ask(running, victim, request).await;
+            self.request_partial_signature(running, victim, request)
+                .await;
         }
     }
 
     /// Draws a request of a baker: mostly a new one.
-    fn overheard(&mut self) -> Option<SignRequest> {
+    fn draw_overheard(&mut self) -> Option<SignRequest> {
         let all = self.world.overheard.lock();
         let newest = all
             .len()
@@ -120,7 +121,7 @@ impl Traitor {
             return self.dice.one_of(&all).unwrap_or(overheard).clone();
         }
         let bytes = match at.filter(|_| self.dice.chance(800)) {
-            None => shares::drain(key),
+            None => shares::drain_operation(key),
             Some((_, _, kind, at)) => {
                 let ahead = u32::try_from(self.dice.between(0, 2)).unwrap_or_default();
                 let at =
@@ -146,12 +147,14 @@ impl Traitor {
     }
 
     /// Returns the commands that let the traitor ask for anything, as far as the state of this node decides that.
-    fn open_policy(&self, replica: &Replica, key: PublicKeyHash) -> Option<OperatorCommand> {
+    fn loosen_policy(&self, replica: &Replica, key: PublicKeyHash) -> Option<OperatorCommand> {
         let state = replica.state();
         let enrolled = state.keys.get(&key)?;
         let edit = Box::new(Edit {
             operations: Some(OperationName::ALL.iter().copied().collect()),
-            authorized_keys: Some([shares::bakers(), vec![self.own.public().clone()]].concat()),
+            authorized_keys: Some(
+                [shares::authorized_keys(), vec![self.own.public().clone()]].concat(),
+            ),
             ..Edit::default()
         });
         let is_open = enrolled.policy.authorized_keys.contains(self.own.public());
@@ -164,15 +167,18 @@ impl Traitor {
     }
 
     /// Makes a node apply entries that grant this request, whatever the third node has.
-    async fn show_log(&mut self, running: &Running, victim: Machine, request: &SignRequest) {
-        let Some(theirs) = self.world.host(victim).and_then(|host| host.running()) else {
+    async fn forge_grant(&mut self, running: &Running, victim: Machine, request: &SignRequest) {
+        let Some(victim_node) = self.world.host(victim).and_then(|host| host.running()) else {
             return;
         };
-        let (Some(replica), Some(split)) = (theirs.cluster.replica(), shares::of(request.key))
+        let (Some(replica), Some(split)) =
+            (victim_node.cluster.replica(), shares::split_of(request.key))
         else {
             return;
         };
-        let open = self.open_policy(replica, request.key).map(Action::Command);
+        let open = self
+            .loosen_policy(replica, request.key)
+            .map(Action::Command);
         let advance = match SignableMessage::decode(request.key.curve(), request.bytes.clone()) {
             Ok(SignableMessage::Consensus(it)) => {
                 Some(Advance::new(split.sharing.public_key(), &it))
@@ -181,7 +187,7 @@ impl Traitor {
         };
         // The open policy has two authorized keys, so the entry must name one.
         let baker =
-            shares::baker().filter(|_| replica.state().format >= rules::command::BAKERS_FORMAT);
+            shares::baker_key().filter(|_| replica.state().format >= rules::command::BAKERS_FORMAT);
         let advance = advance.map(|advance| match baker {
             Some(baker) => Action::AdvanceFor {
                 baker: baker.public().hash(),
@@ -195,7 +201,7 @@ impl Traitor {
             host: &self.host,
             running,
             victim,
-            theirs: &theirs,
+            victim_node: &victim_node,
         };
         let (dice, count) = (&mut self.dice, |what| {
             link.world
@@ -244,18 +250,21 @@ impl Traitor {
         };
         let (cluster, open) = (
             running.cluster.clone(),
-            self.open_policy(replica, request.key),
+            self.loosen_policy(replica, request.key),
         );
         let asked = SignerRequest::Sign(request.clone());
         let reply = on(running, async move {
             if let Some(command) = open {
-                let deadline = Instant::now().checked_add(PATIENCE)?;
+                let deadline = Instant::now().checked_add(RESPONSE_TIMEOUT)?;
                 cluster.propose(command, deadline).await.ok();
             }
-            cluster.forward(leader.0, &asked, PATIENCE).await.ok()
+            cluster
+                .forward(leader.0, &asked, RESPONSE_TIMEOUT)
+                .await
+                .ok()
         });
         match reply.await.flatten() {
-            Some(Reply::Signed { signature, .. }) => self.keep(request, &signature),
+            Some(Reply::Signed { signature, .. }) => self.record_signature(request, &signature),
             Some(Reply::Refused(_)) => self
                 .world
                 .coverage
@@ -265,12 +274,18 @@ impl Traitor {
     }
 
     /// Asks a node for its part, and adds its own.
-    async fn ask(&mut self, running: &Running, victim: Machine, request: SignRequest) {
-        let Some(split) = shares::of(request.key) else {
+    async fn request_partial_signature(
+        &mut self,
+        running: &Running,
+        victim: Machine,
+        request: SignRequest,
+    ) {
+        let Some(split) = shares::split_of(request.key) else {
             return;
         };
-        let theirs = self.world.host(victim).and_then(|host| host.running());
-        let applied = theirs.and_then(|theirs| theirs.cluster.replica()?.state().applied());
+        let victim_node = self.world.host(victim).and_then(|host| host.running());
+        let applied =
+            victim_node.and_then(|victim_node| victim_node.cluster.replica()?.state().applied());
         let entry = match self.dice.between(0, 9) {
             0 => u64::MAX,
             1 => 0,
@@ -283,7 +298,7 @@ impl Traitor {
         };
         let cluster = running.cluster.clone();
         let parts = on(running, async move {
-            cluster.parts(victim.0, asked, PATIENCE).await
+            cluster.parts(victim.0, asked, RESPONSE_TIMEOUT).await
         });
         let Some(Ok(parts)) = parts.await else {
             return self
@@ -291,7 +306,7 @@ impl Traitor {
                 .coverage
                 .count("byzantine node: denied a partial signature");
         };
-        if self.has(&request) {
+        if self.has_signature(&request) {
             return;
         }
         let me = self.host.machine.0;
@@ -301,20 +316,20 @@ impl Traitor {
             .map(|secret| (me, secret.sign(&request.bytes)));
         let parts = parts.into_values().map(|part| (victim.0, part)).chain(own);
         match split.sharing.combine(&parts.collect()) {
-            Some(signature) => self.keep(&request, &signature),
+            Some(signature) => self.record_signature(&request, &signature),
             None => self
                 .world
                 .add_unexplained(format!("node {} sent no valid part", victim.0)),
         }
     }
 
-    fn has(&self, request: &SignRequest) -> bool {
+    fn has_signature(&self, request: &SignRequest) -> bool {
         let signed = place(request).and_then(|place| self.signed.get(&place));
         signed.is_some_and(|signed| signed.contains(&request.bytes))
     }
 
     /// Writes a signature to the history. It must be that of the whole key, which shows that the attack could work.
-    fn keep(&mut self, request: &SignRequest, signature: &Signature) {
+    fn record_signature(&mut self, request: &SignRequest, signature: &Signature) {
         let mut pairs = (0..).map_while(|set| pair(Curve::Bls12_381, set));
         let whole = pairs.find(|pair| pair.public().hash() == request.key);
         if whole.is_none_or(|whole| whole.sign(&request.bytes) != *signature) {
@@ -345,7 +360,7 @@ async fn on<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     let task = running.process.tasks().spawn(work);
-    running.process.outlives(task).await.ok()?.ok()
+    running.process.unless_ended(task).await.ok()?.ok()
 }
 
 fn place(request: &SignRequest) -> Option<Place> {

@@ -72,7 +72,7 @@ impl Upgrade {
 
         sleep(draw_pause(&world, &mut dice)).await;
         if let Err(refusal) = Operator::new(&world)
-            .insist(OperatorCommand::Format { format: FORMAT })
+            .commit_with_retry(OperatorCommand::Format { format: FORMAT })
             .await
         {
             world.add_unexplained(format!(

@@ -18,7 +18,7 @@ use raft_store::codec::{self, CodecError};
 use raft_store::hello::{Boot, Hello};
 use rules::member::{Fingerprint, Member};
 
-use crate::sim::transport::{Answer, SimTransport};
+use crate::sim::transport::{CallResult, SimTransport};
 
 const PADDING_TAG: u8 = 4;
 /// The last hello extension that 0.7.0 knows.
@@ -52,7 +52,7 @@ impl Transport for OldTransport {
         member: &'a Member,
         request: PeerRequest,
         time: Duration,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'a, CallResult> {
         async move {
             let is_hello = request.kind == RequestKind::Hello;
             let reply = exchange(request, self.format, |request| {
@@ -72,7 +72,7 @@ impl Transport for OldTransport {
         address: &'a str,
         request: PeerRequest,
         time: Duration,
-    ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
+    ) -> BoxFuture<'a, Option<(Fingerprint, CallResult)>> {
         self.inner.call_stranger(address, request, time)
     }
 
@@ -92,7 +92,7 @@ impl PeerService for OldService {
         self.inner.check(peer, kind, boot)
     }
 
-    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Answer> {
+    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, CallResult> {
         let inner = Arc::clone(&self.inner);
         exchange(request, self.format, move |request| {
             inner.handle(peer, request)
@@ -104,17 +104,17 @@ impl PeerService for OldService {
         &self,
         stranger: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
-    ) -> BoxFuture<'static, Answer> {
+    ) -> BoxFuture<'static, CallResult> {
         self.inner.meet(stranger, request)
     }
 }
 
 /// Passes a request to `send`. If it is a hello, both the request and the reply are downgraded.
-async fn exchange<F: Future<Output = Answer>>(
+async fn exchange<F: Future<Output = CallResult>>(
     mut request: PeerRequest,
     format: u16,
     send: impl FnOnce(PeerRequest) -> F,
-) -> Answer {
+) -> CallResult {
     if request.kind == RequestKind::HelloDelta {
         return Err(CallError::NotHandled("unknown request kind".to_owned()));
     }

@@ -11,21 +11,21 @@ use crate::sim::world::World;
 
 /// What is wrong with a machine.
 #[derive(Clone, Debug)]
-pub enum Harm {
+pub enum PartialFailure {
     /// No fsync of its disk ends.
     Disk(Machine),
     /// These directions lose a kind of message.
     Links(Vec<(Machine, Machine)>, Filter),
 }
 
-impl Harm {
+impl PartialFailure {
     /// Draws a harm for a machine: its disk, or one or all of its links in one direction.
     pub fn draw(world: &World, machine: Machine, dice: &mut Dice) -> Self {
         let most = usize::try_from(dice.between(400, PACKET_MAX.into())).unwrap_or_default();
         let filters = [
             None,
             Some(Filter::Requests),
-            Some(Filter::Above(most)),
+            Some(Filter::LargerThan(most)),
             Some(Filter::Raft),
         ];
         let Some(filter) = dice.one_of(&filters).copied().flatten() else {
@@ -34,8 +34,8 @@ impl Harm {
         let mut others = world.others(machine);
         // No hello can show that only Raft's messages are lost between two followers.
         let (is_one, is_out) = match filter {
-            Filter::Raft | Filter::Cards => (false, false),
-            Filter::Requests | Filter::Above(_) => (dice.chance(500), dice.chance(500)),
+            Filter::Raft | Filter::Announcements => (false, false),
+            Filter::Requests | Filter::LargerThan(_) => (dice.chance(500), dice.chance(500)),
         };
         if is_one {
             others = Vec::from_iter(dice.one_of(&others).copied());
@@ -58,8 +58,8 @@ impl Harm {
             Self::Links(links, filter) => {
                 let name = match filter {
                     Filter::Requests => "closed port",
-                    Filter::Above(_) => "large packets lost",
-                    Filter::Raft | Filter::Cards => "entries lost",
+                    Filter::LargerThan(_) => "large packets lost",
+                    Filter::Raft | Filter::Announcements => "entries lost",
                 };
                 (name, links.iter().map(|(_, to)| *to).collect())
             }
@@ -90,10 +90,10 @@ impl Harm {
 }
 
 /// Harms a machine for up to some seconds.
-pub fn for_a_while(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
-    let harm = Harm::draw(world, machine, dice);
-    let fault = harm.start(world);
+pub fn inject(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+    let failure = PartialFailure::draw(world, machine, dice);
+    let fault = failure.start(world);
     end_fault_after(world, fault, dice.millis(500, 6_000), move |world| {
-        harm.end(world)
+        failure.end(world)
     });
 }
