@@ -1,7 +1,7 @@
-//! The bakers. Several of them share a key and send conflicting messages.
+//! Misconfigured bakers that try to make the cluster double sign.
 //!
-//! They also repeat requests, try another node after a failure, close connections early, and
-//! sometimes send old messages.
+//! Several of them use the same key and request conflicting messages. They also repeat requests,
+//! retry on other nodes, disconnect early and request old levels.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,28 +11,34 @@ use tezos::{ChainId, Curve, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::dice::{Dice, RngStream};
+use super::key_plan::{ImportedLevel, KeyPlan};
 use super::network::Machine;
-use super::plan::{KeyPlan, MAINNET, OTHER_CHAIN, level_round};
+use super::plan::{MAINNET, OTHER_CHAIN, level_round};
 use super::request::{Answer, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::shares;
 use super::world::World;
 
-/// One baker.
+/// The HTTP status for a key that isn't enrolled.
+const UNKNOWN_KEY: u16 = 404;
+
+/// A client that requests the messages of each level for one key.
 #[derive(Debug)]
 pub struct Baker {
     world: Arc<World>,
     client: u64,
     key: PublicKeyHash,
     curve: Curve,
+    /// Determines the payload hash, so bakers with different variants conflict.
     variant: u64,
+    /// The machine that receives the first attempt of each request.
     home: Machine,
+    /// How long after the start of a level this baker acts.
     lag: Duration,
     dice: Dice,
     plan: KeyPlan,
 }
 
 impl Baker {
-    /// Creates a baker for a key.
     pub fn new(world: &Arc<World>, client: u64, plan: &KeyPlan, key: PublicKeyHash) -> Self {
         let mut dice = Dice::new(world.plan.seed, RngStream::Baker, client);
         let home = world.draw_machine(&mut dice);
@@ -49,19 +55,19 @@ impl Baker {
         }
     }
 
-    /// Sends requests until the time of faults is over.
+    /// Bakes until healing starts. All bakers count levels from the same instant, `began`.
     pub async fn bake(mut self, began: Instant) {
         sleep(self.lag).await;
+
         let mut step = 0_u32;
         let mut is_enrolled = false;
         while !self.world.is_healing() {
             if !self.world.machines().contains(&self.home) {
                 self.home = self.another_machine(self.home);
             }
+
             let level = self.plan.start_level.saturating_add(step);
-            if !is_enrolled {
-                is_enrolled = self.send_first_requests().await;
-            } else {
+            if is_enrolled {
                 for (round, kind) in self.draw_messages() {
                     self.request(MAINNET, kind, level, round).await;
                     if self.world.is_healing() {
@@ -69,24 +75,20 @@ impl Baker {
                     }
                 }
                 self.send_bad_requests(level).await;
+            } else {
+                is_enrolled = self.send_first_requests().await;
             }
+
             step = step.saturating_add(1);
-            let next = self.world.plan.block_time.saturating_mul(step);
-            let next = began.checked_add(next.saturating_add(self.lag));
-            match next.filter(|next| *next > Instant::now()) {
-                Some(next) => sleep_until(next).await,
-                // This baker is too slow: skip to the current level.
-                None => step = step.max(self.current_step(began)),
+            let offset = self.world.plan.block_time.saturating_mul(step);
+            match began.checked_add(offset.saturating_add(self.lag)) {
+                Some(next_level_at) if next_level_at > Instant::now() => {
+                    sleep_until(next_level_at).await
+                }
+                // This baker has fallen behind, so skip to the current level.
+                _ => step = step.max(self.world.plan.levels_in(began.elapsed())),
             }
         }
-    }
-
-    fn current_step(&self, began: Instant) -> u32 {
-        let level = self.world.plan.block_time.as_millis().max(1);
-        let passed = began.elapsed().as_millis().checked_div(level);
-        passed
-            .and_then(|passed| u32::try_from(passed).ok())
-            .unwrap_or(0)
     }
 
     /// Draws the messages of one level: attestations, and some blocks and preattestations.
@@ -106,18 +108,20 @@ impl Baker {
         messages
     }
 
-    /// Requests a signature, from other nodes too if there is no decision.
+    /// Requests a signature, retrying on other nodes until one of them signs or refuses.
     async fn request(&mut self, chain: ChainId, kind: Kind, level: u32, round: u32) {
         let Some(at) = level_round(level, round) else {
             return;
         };
         let bytes = consensus(self.curve, kind, chain, at, self.variant);
+
         let mut machine = self.home;
         for _attempt in 0..4 {
             let answer = self.send(machine, bytes.clone()).await;
-            if is_decision(&answer) || self.world.is_healing() {
+            if answer.is_decision() || self.world.is_healing() {
                 break;
             }
+
             machine = self.another_machine(machine);
             self.world.coverage.count("baker: retried on another node");
             let pause = self.dice.millis(1, 60);
@@ -125,9 +129,9 @@ impl Baker {
         }
     }
 
-    /// Sends requests that a baker should not send.
+    /// Occasionally sends requests that a correct baker never would.
     async fn send_bad_requests(&mut self, level: u32) {
-        // Whoever has the machine of the baker must not get the funds.
+        // An attacker who controls the baker host must not be able to take the funds.
         if self.plan.is_threshold && self.dice.chance(200) {
             self.send(self.home, shares::drain_operation(self.key))
                 .await;
@@ -135,6 +139,7 @@ impl Baker {
         if self.plan.bakers == 1 {
             return;
         }
+
         if self.dice.chance(120) {
             // A load balancer repeats a request after it has lost the answer.
             let machine = self.another_machine(self.home);
@@ -142,20 +147,26 @@ impl Baker {
                 self.send(machine, bytes).await;
             }
         }
+
+        // An old level, usually with a different payload.
         if self.dice.chance(120) {
-            let back = u32::try_from(self.dice.between(1, 4)).unwrap_or(1);
+            let levels_back = self.dice.between_u32(1, 4);
             let variant = self.dice.between(0, 9);
-            if let Some(bytes) = self.attestation(level.saturating_sub(back), variant) {
+            if let Some(bytes) = self.attestation(level.saturating_sub(levels_back), variant) {
                 self.send(self.home, bytes).await;
             }
         }
+
+        // The current level, with a payload that no baker normally uses.
         if self.dice.chance(60)
             && let Some(bytes) = self.attestation(level, 77)
         {
             let machine = self.another_machine(self.home);
             self.send(machine, bytes).await;
         }
-        // Not an attestation: the one after healing must be above all earlier ones.
+
+        // A level far in the future. It can't be an attestation, because if it were signed, the
+        // attestation that healing requests would be below the watermark.
         if self.dice.chance(25)
             && let Some(at) = level_round(level.saturating_add(1_000_000), 0)
         {
@@ -165,31 +176,37 @@ impl Baker {
         }
     }
 
-    /// Requests messages that must not be signed: below the first level, before any watermark
-    /// protects the key, and at the level and round that another signer has signed. Returns false
-    /// if the key is not enrolled yet.
+    /// Tests the limits of a new key before any watermark protects it. The cluster must refuse a
+    /// level below the first level, and the level and round that a previous signer has signed.
+    ///
+    /// Returns `false` if the key isn't enrolled yet.
     async fn send_first_requests(&mut self) -> bool {
-        let below = self.plan.first_level.checked_sub(1);
-        if let Some(at) = below.and_then(|below| level_round(below, 0)) {
+        if let Some(too_low) = self.plan.first_level.checked_sub(1)
+            && let Some(at) = level_round(too_low, 0)
+        {
             let bytes = consensus(self.curve, Kind::Block, MAINNET, at, self.variant);
-            if self.send(self.home, bytes).await.status == UNKNOWN_KEY {
+            let answer = self.send(self.home, bytes).await;
+            if answer.status == UNKNOWN_KEY {
                 return false;
             }
         }
-        if let Some((level, round)) = self.plan.import {
-            let round = round.unwrap_or(0);
-            let kind = Kind::Attestation;
-            self.request(MAINNET, kind, level, round).await;
+
+        if let Some(ImportedLevel { level, round }) = self.plan.import {
+            self.request(MAINNET, Kind::Attestation, level, round.unwrap_or(0))
+                .await;
         }
+
+        // Try the extreme levels on another chain, where they can't block the rest of the run.
         if self.plan.first_level == 0 && self.dice.chance(100) {
             let edge = if self.dice.chance(500) {
                 0
             } else {
                 Level::MAX.get()
             };
-            let kind = Kind::Preattestation;
-            self.request(OTHER_CHAIN, kind, edge, 0).await;
+            self.request(OTHER_CHAIN, Kind::Preattestation, edge, 0)
+                .await;
         }
+
         true
     }
 
@@ -197,6 +214,7 @@ impl Baker {
         while self.world.are_bakers_paused() {
             sleep(Duration::from_millis(10)).await;
         }
+
         let client_timeout = if self.dice.chance(40) {
             self.world.coverage.count("baker: closed the connection");
             self.dice.millis(1, 30)
@@ -207,6 +225,7 @@ impl Baker {
             one_way: self.dice.micros(100, 2_000),
             client_timeout,
         };
+
         let request = SigningRequest {
             client: self.client,
             key: self.key,
@@ -217,20 +236,17 @@ impl Baker {
 
     fn attestation(&self, level: u32, variant: u64) -> Option<Vec<u8>> {
         let at = level_round(level, 0)?;
-        let kind = Kind::Attestation;
-        Some(consensus(self.curve, kind, MAINNET, at, variant))
+        Some(consensus(
+            self.curve,
+            Kind::Attestation,
+            MAINNET,
+            at,
+            variant,
+        ))
     }
 
     fn another_machine(&mut self, machine: Machine) -> Machine {
         let others = self.world.others(machine);
         *self.dice.one_of(&others).unwrap_or(&machine)
     }
-}
-
-/// The HTTP status for a key that is not enrolled.
-const UNKNOWN_KEY: u16 = 404;
-
-/// Returns whether a node has signed or refused, so that no other node need be asked.
-pub(super) fn is_decision(answer: &Answer) -> bool {
-    !matches!(answer.status, 0 | 500 | 502 | 503)
 }

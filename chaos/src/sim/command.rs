@@ -1,16 +1,17 @@
-//! The command `quorate-chaos sim`.
+//! The `quorate-chaos sim` command, which runs a range of seeds and prints the results.
 
-use std::fs;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
+use std::{fs, io};
 
 use super::history::json_lines;
-use super::plan::Theme;
 use super::range::{Range, Report, reproduce};
-use super::saved_seed::{self, SavedSeed};
+use super::saved_seed;
+use super::saved_seed::SavedSeed;
 use super::schedule::Outcome;
+use super::theme::Theme;
 use crate::results::{Origin, Results, Tally};
 
 /// The options of `quorate-chaos sim`.
@@ -45,7 +46,7 @@ pub struct Args {
     pub coverage: bool,
 }
 
-/// Runs the seeds. Prints what each failing seed broke, and the command to run it again.
+/// Runs the seeds, printing the violations of each failing seed and how to reproduce them.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
     match simulate(args) {
@@ -58,19 +59,21 @@ pub fn run(args: &Args) -> ExitCode {
     }
 }
 
-/// A node stops at one of these when a traitor rewrites its log. The coverage counts that.
+/// A node trips openraft's assertions when a Byzantine peer rewrites its log. That is expected and
+/// shows up in the coverage counts, so the panic messages would only be noise.
 fn silence_openraft_panics() {
-    let print = std::panic::take_hook();
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if !panic
+        let is_in_openraft = panic
             .location()
-            .is_some_and(|at| at.file().contains("/openraft-"))
-        {
-            print(panic);
+            .is_some_and(|location| location.file().contains("/openraft-"));
+        if !is_in_openraft {
+            previous_hook(panic);
         }
     }));
 }
 
+/// Returns whether every seed passed.
 fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     let range = Range {
         first: args.seed,
@@ -82,27 +85,34 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     if args.theme == Some(Theme::Traitor) {
         silence_openraft_panics();
     }
+
     let mut out = io::stdout();
     let mut tally = Tally::start();
-    let end = args.seed.checked_add(args.count);
-    let end = end.ok_or_else(|| format!("the last seed is {}; use a smaller count", u64::MAX))?;
+    let end = args
+        .seed
+        .checked_add(args.count)
+        .ok_or_else(|| format!("the last seed is {}; use a smaller count", u64::MAX))?;
     let last = end.saturating_sub(1);
-    // Before the long part, so that a wrong path is reported immediately.
+    // Create the file first, so that a wrong path doesn't waste a long run.
     let trace_file = args.trace.as_deref().map(create).transpose()?;
     writeln!(out, "seeds {} to {last}", args.seed)?;
+
     let mut trace = None;
-    let mut errors = Vec::new();
+    let mut print_error = None;
     let report = range.run(|seed, outcome| {
         tally.count(outcome.is_ok());
         let done = tally.passed().saturating_add(tally.failed());
-        errors.extend(print_outcome(seed, outcome, args, done).err());
+        if let Err(error) = print_outcome(seed, outcome, args, done) {
+            print_error.get_or_insert(error);
+        }
         if args.trace.is_some() {
             trace = Some(json_lines(&outcome.lines));
         }
     });
-    if let Some(error) = errors.into_iter().next() {
+    if let Some(error) = print_error {
         return Err(error.into());
     }
+
     if let (Some(mut file), Some(trace)) = (trace_file, trace) {
         file.write_all(&trace?)?;
     }
@@ -110,6 +120,7 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     if args.coverage {
         write!(out, "{}", report.counts)?;
     }
+
     // A long run must reach every situation, or it proves less than it claims.
     let missing = report.counts.missing();
     if args.theme.is_none() && args.count >= FULL_COVERAGE_SEEDS {
@@ -118,6 +129,7 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
         }
         tally.count(missing.is_empty());
     }
+
     if let Some(path) = &args.results {
         let mut results = Results::of(Origin::here());
         results.simulations.push(report.result());
@@ -138,7 +150,7 @@ fn create(path: &Path) -> Result<fs::File, String> {
     fs::File::create(path).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
-/// Prints a line for each failing seed and for every 50th, or for each seed if there are few.
+/// Prints a failure in detail. A passing seed gets its own line only in a short run.
 fn print_outcome(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()> {
     let mut out = io::stdout();
     let result = &outcome.result;
@@ -156,6 +168,7 @@ fn print_outcome(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Re
         for text in &outcome.unexplained {
             writeln!(out, "  unexplained: {text}")?;
         }
+
         let span = Duration::from_secs(args.seconds);
         let command = reproduce(seed, 1, span, args.theme);
         writeln!(out, "  trace {}; run it again: {command}", outcome.trace)?;
@@ -177,28 +190,31 @@ fn save_first_failure(args: &Args, report: &Report) -> Result<(), Box<dyn std::e
     let (Some(name), Some((seed, outcome))) = (&args.save, report.failing.first()) else {
         return Ok(());
     };
+
     let result = &outcome.result;
-    let violation = result.violations.first();
-    let violation = violation.map(|violation| violation.text.clone());
-    let description = violation.or_else(|| outcome.unexplained.first().cloned());
+    let description = match result.violations.first() {
+        Some(violation) => violation.text.clone(),
+        None => outcome.unexplained.first().cloned().unwrap_or_default(),
+    };
     let saved = SavedSeed {
         seed: *seed,
         seconds: args.seconds,
         theme: args.theme,
         schedule: saved_seed::VERSION,
         found: format!("{:?}", result.broken()),
-        description: description.unwrap_or_default(),
+        description,
     };
+
     let path = saved.save(&saved_seed::directory(), name)?;
     writeln!(io::stdout(), "saved in {}", path.display())?;
     Ok(())
 }
 
-/// From this number of seeds on, every required situation must occur.
+/// A run with at least this many seeds must reach every required situation.
 const FULL_COVERAGE_SEEDS: u64 = 200;
 /// The maximum number of violations to print for each seed.
 const VIOLATIONS_SHOWN: usize = 8;
-/// Up to this number of seeds, each gets a line.
+/// A run with at most this many seeds prints a line for each.
 const VERBOSE_SEEDS_MAX: u64 = 20;
-/// Otherwise, print a line after this number of seeds.
+/// A longer run prints its progress once per this many seeds.
 const PROGRESS_INTERVAL: u64 = 50;

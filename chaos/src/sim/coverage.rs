@@ -16,7 +16,6 @@ pub struct Counts(pub BTreeMap<String, u64>);
 pub struct Coverage(Mutex<Counts>);
 
 impl Coverage {
-    /// Counts a situation.
     pub fn count(&self, name: &str) {
         let mut counts = self.0.lock();
         match counts.0.get_mut(name) {
@@ -27,7 +26,6 @@ impl Coverage {
         }
     }
 
-    /// Returns the counts so far.
     pub fn counts(&self) -> Counts {
         self.0.lock().clone()
     }
@@ -50,8 +48,11 @@ impl Counts {
 
     /// Returns the required situations that did not occur.
     pub fn missing(&self) -> Vec<&'static str> {
-        let never = |name: &&&str| self.of(name) == 0;
-        REQUIRED.iter().filter(never).copied().collect()
+        REQUIRED
+            .iter()
+            .copied()
+            .filter(|name| self.of(name) == 0)
+            .collect()
     }
 }
 
@@ -161,6 +162,7 @@ mod tests {
             coverage.count(name);
         }
         assert_eq!(coverage.counts().missing(), [REQUIRED[0]]);
+
         let mut sum = coverage.counts();
         sum.add(&coverage.counts());
         assert_eq!(sum.of(REQUIRED[1]), 2);

@@ -1,35 +1,25 @@
-//! The device of a machine, behind the real keystore. It refuses each repeated message, and may lose an answer.
+//! The state of a simulated hardware signer, which survives restarts of its node.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
-use node::keys::device::{Allowed, Wire, WireError};
-use tezos::message::SignableMessage;
-use tezos::{ChainId, Kind, LevelRound, PublicKey, PublicKeyHash, Signature};
-use tokio::time::sleep;
+use tezos::message::ConsensusMessage;
+use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 
-use super::environment::Environment;
-use super::fault_point::ProcessRun;
-use super::keys::KeyPair;
-use super::signer::Signers;
-
-/// What is wrong with a device, beside the faults of all signers.
+/// Faults that only devices have, in addition to those that can affect any signer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum DeviceFault {
     Unplugged,
     Locked,
     Hangs,
-    /// This and the next ones pass each check.
+    /// Passes health checks, but refuses to sign.
     Refuses,
+    /// Passes health checks and signs, but the signature never arrives.
     LosesReplies,
+    /// Passes health checks, but takes two seconds longer to sign.
     RepliesLate,
 }
 
-/// What outlives the processes of the machine.
 #[derive(Debug, Default)]
 pub(super) struct Device {
     pub(super) fault: Option<DeviceFault>,
@@ -44,110 +34,23 @@ impl Device {
             ..Self::default()
         }
     }
-}
 
-/// The way from one process to the device.
-pub(super) struct DeviceWire {
-    pub(super) environment: Weak<Environment>,
-    pub(super) signers: Arc<Signers>,
-    pub(super) process: Arc<ProcessRun>,
-    pub(super) pairs: Vec<Arc<KeyPair>>,
-    pub(super) busy: tokio::sync::Mutex<()>,
-}
-
-fn refused(status: u16) -> WireError {
-    WireError::Refused {
-        status: Some(status),
-        text: "no".to_owned(),
-    }
-}
-
-impl DeviceWire {
-    fn pair(&self, key: PublicKeyHash) -> Result<&Arc<KeyPair>, WireError> {
-        self.pairs
-            .iter()
-            .find(|pair| pair.public().hash() == key)
-            .ok_or_else(|| refused(404))
-    }
-
-    fn has(&self, fault: DeviceFault) -> bool {
-        self.signers.device.lock().fault == Some(fault)
-    }
-
-    /// Takes the time of a request.
-    async fn work(&self, more: Duration) -> Result<(), WireError> {
-        let busy = self.busy.try_lock();
-        if let Some(environment) = self.environment.upgrade().filter(|_| busy.is_err()) {
-            environment.add_unexplained("a device got two requests at the same time".to_owned());
+    /// Raises the device's own high watermark, and returns whether it may sign the message. Like a
+    /// real device, it refuses even an exact retry.
+    pub(super) fn advance_watermark(
+        &mut self,
+        key: PublicKeyHash,
+        message: &ConsensusMessage,
+    ) -> bool {
+        let scope = (key, message.chain(), message.kind());
+        let requested = message.level_round();
+        if self.fault == Some(DeviceFault::Refuses)
+            || self.watermarks.get(&scope) >= Some(&requested)
+        {
+            return false;
         }
-        while self.has(DeviceFault::Hangs) {
-            sleep(Duration::from_millis(20)).await;
-        }
-        let delay = self.signers.device.lock().delay;
-        sleep(delay.saturating_add(more)).await;
-        match self.signers.device.lock().fault {
-            Some(DeviceFault::Unplugged) => Err(WireError::Silent("connection refused".to_owned())),
-            Some(DeviceFault::Locked) => Err(refused(404)),
-            _ => Ok(()),
-        }
-    }
-}
 
-impl Wire for DeviceWire {
-    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, WireError>> {
-        async move { Ok(self.pair(key)?.public().clone()) }.boxed()
-    }
-
-    fn check<'a>(&'a self, _key: &'a PublicKey) -> BoxFuture<'a, Result<(), WireError>> {
-        self.work(Duration::ZERO).boxed()
-    }
-
-    fn sign<'a>(
-        &'a self,
-        key: &'a PublicKey,
-        message: &'a Allowed,
-    ) -> BoxFuture<'a, Result<Signature, WireError>> {
-        async move {
-            let Ok(SignableMessage::Consensus(message)) =
-                SignableMessage::decode(key.curve(), message.bytes().to_vec())
-            else {
-                return Err(refused(400));
-            };
-            let (place, at) = (
-                (key.hash(), message.chain(), message.kind()),
-                message.level_round(),
-            );
-            if self.has(DeviceFault::Refuses)
-                || self.signers.device.lock().watermarks.get(&place) >= Some(&at)
-            {
-                return Err(refused(409));
-            }
-            self.signers.device.lock().watermarks.insert(place, at);
-            self.work(Duration::from_secs(if self.has(DeviceFault::RepliesLate) {
-                2
-            } else {
-                0
-            }))
-            .await?;
-            let signed = self
-                .signers
-                .sign(
-                    &self.process,
-                    (self.pair(key.hash())?, true),
-                    message.bytes(),
-                )
-                .await;
-            signed
-                .ok()
-                .filter(|_| !self.has(DeviceFault::LosesReplies))
-                .ok_or_else(|| WireError::Silent("reset".to_owned()))
-        }
-        .boxed()
-    }
-}
-
-impl fmt::Display for DeviceWire {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("the cable")
+        self.watermarks.insert(scope, requested);
+        true
     }
 }

@@ -1,6 +1,7 @@
-//! Checks that no level is lost while one slow device or its machine fails, at any moment of a level.
+//! Checks that a cluster with slow hardware signers loses no level when one device or host fails.
 //!
-//! Nobody runs `quorate key reload` between two faults, so the spare may still count as failed when it is needed.
+//! Nobody runs `quorate key reload` between faults, so the standby device may still be marked as
+//! failed when it is needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,122 +12,138 @@ use tokio::time::{Instant, sleep};
 
 use super::device::DeviceFault;
 use super::dice::{Dice, RngStream};
-use super::drills::{ScriptResult, ensure, ms};
 use super::faults::start_fault;
 use super::host::{Crash, Host};
-use super::keys::pair;
-use super::network::Machine;
+use super::key_plan::DEVICE_DRILL_LEVELS;
+use super::network::{LinkConditions, Machine};
 use super::plan::{MAINNET, level_round};
-use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::request::{NO_RESPONSE, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::script::{ScriptResult, ensure};
+use super::time::ms;
 use super::world::World;
 
-const LEVEL: Duration = ms(6_000);
-const FAULTS: u32 = 4;
+const BLOCK_TIME: Duration = ms(6_000);
+const FAILURES_PER_RUN: u32 = 4;
 
-/// More levels than it signs. They are those before the first one of the bakers.
-pub(super) const LEVELS: u32 = 50;
+#[derive(Clone, Copy, Debug)]
+enum Failure {
+    Device(DeviceFault),
+    Host(Crash),
+}
 
-const KINDS: [Result<DeviceFault, Crash>; 8] = [
-    Ok(DeviceFault::Unplugged),
-    Ok(DeviceFault::Locked),
-    Ok(DeviceFault::Hangs),
-    Ok(DeviceFault::Refuses),
-    Ok(DeviceFault::LosesReplies),
-    Ok(DeviceFault::RepliesLate),
-    Err(Crash::Kill),
-    Err(Crash::PowerCut),
-];
+impl Failure {
+    const ALL: [Self; 8] = [
+        Self::Device(DeviceFault::Unplugged),
+        Self::Device(DeviceFault::Locked),
+        Self::Device(DeviceFault::Hangs),
+        Self::Device(DeviceFault::Refuses),
+        Self::Device(DeviceFault::LosesReplies),
+        Self::Device(DeviceFault::RepliesLate),
+        Self::Host(Crash::Kill),
+        Self::Host(Crash::PowerCut),
+    ];
 
+    const fn fails_device_checks(self) -> bool {
+        matches!(
+            self,
+            Self::Device(DeviceFault::Unplugged | DeviceFault::Locked | DeviceFault::Hangs)
+        )
+    }
+}
+
+/// Injects one failure at a time, and then leaves the devices fast and healthy for random faults.
 pub(super) async fn run(world: &Arc<World>) {
-    let set_delay = |delay| {
-        world
-            .hosts()
-            .iter()
-            .for_each(|host| host.signers.device.lock().delay = delay)
-    };
     let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 4);
-    let mut level = world
-        .plan
-        .keys
-        .first()
-        .map_or(0, |key| key.start_level)
-        .saturating_sub(LEVELS);
+    let mut level = world.plan.start_level().saturating_sub(DEVICE_DRILL_LEVELS);
+
     // A lost message would be a second fault.
-    world
-        .network
-        .set_conditions(super::network::LinkConditions {
-            lost_per_mille: 0,
-            ..world.plan.conditions
-        });
-    set_delay(ms(800));
-    sleep(LEVEL).await;
-    for _ in 0..FAULTS {
-        let machine = world
-            .leader()
-            .filter(|_| dice.chance(500))
-            .unwrap_or_else(|| Machine(dice.between(1, 2)));
-        let Some((host, kind)) = world.host(machine).zip(dice.one_of(&KINDS)) else {
+    world.network.set_conditions(LinkConditions {
+        lost_per_mille: 0,
+        ..world.plan.conditions
+    });
+    for host in world.hosts() {
+        host.signers.device.lock().delay = ms(800);
+    }
+    sleep(BLOCK_TIME).await;
+
+    for _ in 0..FAILURES_PER_RUN {
+        let machine = match world.leader() {
+            Some(leader) if dice.chance(500) => leader,
+            _ => Machine(dice.between(1, 2)),
+        };
+        let (Some(host), Some(&failure)) = (world.host(machine), dice.one_of(&Failure::ALL)) else {
             break;
         };
-        if let Err(text) = fail(world, &host, *kind, &mut level, &mut dice).await {
+
+        let result = bake_through_failure(world, &host, failure, &mut level, &mut dice).await;
+        if let Err(problem) = result {
             world.add_unexplained(format!(
-                "{text}, with {kind:?} on {machine:?}, at {} us",
+                "{problem}, with {failure:?} on {machine:?}, at {} us",
                 world.history.at_us()
             ));
             break;
         }
     }
-    set_delay(ms(5));
-    world
-        .hosts()
-        .iter()
-        .for_each(|host| host.signers.device.lock().fault = None);
+
+    for host in world.hosts() {
+        let mut device = host.signers.device.lock();
+        device.delay = ms(5);
+        device.fault = None;
+    }
     world.network.set_conditions(world.plan.conditions);
 }
 
-async fn fail(
+async fn bake_through_failure(
     world: &Arc<World>,
-    host: &Arc<Host>,
-    kind: Result<DeviceFault, Crash>,
+    host: &Host,
+    failure: Failure,
     level: &mut u32,
     dice: &mut Dice,
 ) -> ScriptResult {
-    let is_long = matches!(
-        kind,
-        Ok(DeviceFault::Unplugged | DeviceFault::Locked | DeviceFault::Hangs)
-    ) && dice.chance(300);
-    let fault = async {
+    // An idle device is checked every 30 seconds, so only a long failure is sure to be detected.
+    let is_long = failure.fails_device_checks() && dice.chance(300);
+
+    let inject = async {
         sleep(dice.millis(0, 2_500)).await;
-        match kind {
-            Ok(fault) => host.signers.device.lock().fault = Some(fault),
-            Err(crash) => drop(host.crash(crash)),
+        match failure {
+            Failure::Device(fault) => host.signers.device.lock().fault = Some(fault),
+            Failure::Host(crash) => {
+                host.crash(crash);
+            }
         }
         let fault = start_fault(world, "device fails", &[host.machine], "it was set");
-        sleep(if is_long {
+
+        let duration = if is_long {
             ms(35_000)
         } else {
             dice.millis(100, 9_000)
-        })
-        .await;
-        let is_seen = world.plan.features.devices() > 2
+        };
+        sleep(duration).await;
+        let is_status_correct = world.plan.features.devices() > 2
             || world
                 .hosts()
                 .iter()
                 .all(|host| host.fault_tolerance() == Some(0));
+
         host.signers.device.lock().fault = None;
         world.start_later(host.machine, Duration::ZERO);
         world.history.fault_ended(fault);
-        ensure(is_seen || !is_long, "a dead device still counts after 35 s")
+        ensure(
+            is_status_correct || !is_long,
+            "a dead device still counts after 35 s",
+        )
     };
-    let baker = async {
-        for _ in 0..if is_long { 8 } else { 3 } {
+    let bake = async {
+        let levels = if is_long { 8 } else { 3 };
+        for _ in 0..levels {
             *level = level.saturating_add(1);
-            bake(world, *level).await?;
+            bake_level(world, *level).await?;
         }
         Ok(())
     };
-    let (seen, baked) = tokio::join!(fault, baker);
-    seen.and(baked)?;
+    let (detected, baked) = tokio::join!(inject, bake);
+    detected.and(baked)?;
+
     ensure(
         world
             .leader()
@@ -135,21 +152,19 @@ async fn fail(
     )
 }
 
-/// Asks for both votes of a level, as octez does through a load balancer, and waits for the next level.
-async fn bake(world: &Arc<World>, level: u32) -> ScriptResult {
-    let pair = world
-        .plan
-        .keys
-        .first()
-        .and_then(|plan| pair(plan.curve, plan.set))
-        .ok_or("no key")?;
-    let (key, at, began) = (
-        pair.public().hash(),
-        level_round(level, 0).ok_or("no level")?,
-        Instant::now(),
-    );
-    // Each vote takes three round trips, and a new leader up to twelve if the voter leads first.
-    let limit = LEVEL.saturating_add(ms(world.plan.max_rtt_ms).saturating_mul(12));
+/// Requests both votes, as Octez does through a load balancer, and waits for the next level.
+async fn bake_level(world: &Arc<World>, level: u32) -> ScriptResult {
+    let key = world.plan.first_key().ok_or("no key")?;
+    let at = level_round(level, 0).ok_or("no level")?;
+    let began = Instant::now();
+    let timing = RequestTiming {
+        one_way: ms(5),
+        client_timeout: SERVER_TIMEOUT,
+    };
+    // Each vote takes three round trips. A failover takes up to twelve, if the voting-only node
+    // wins the election and has to hand over.
+    let limit = BLOCK_TIME.saturating_add(ms(world.plan.max_rtt_ms).saturating_mul(12));
+
     for kind in [Kind::Preattestation, Kind::Attestation] {
         let request = SigningRequest {
             client: 0,
@@ -157,29 +172,20 @@ async fn bake(world: &Arc<World>, level: u32) -> ScriptResult {
             bytes: consensus(key.curve(), kind, MAINNET, at, 0),
         };
         for machine in world.machines().into_iter().cycle() {
-            let answer = send(
-                world,
-                machine,
-                &request,
-                RequestTiming {
-                    one_way: ms(5),
-                    client_timeout: SERVER_TIMEOUT,
-                },
-            )
-            .await;
-            let is_lost = ![0, 200, 502].contains(&answer.status) || began.elapsed() > limit;
-            ensure(
-                !is_lost,
-                &format!(
-                    "level {level} is lost after {:?}: {answer:?}",
-                    began.elapsed()
-                ),
-            )?;
+            let answer = send(world, machine, &request, timing).await;
+            let elapsed = began.elapsed();
+            // A request is retried only after a 502 or a missing response.
+            if !matches!(answer.status, NO_RESPONSE | 200 | 502) || elapsed > limit {
+                return Err(format!(
+                    "level {level} is lost after {elapsed:?}: {answer:?}"
+                ));
+            }
             if answer.status == 200 {
                 break;
             }
         }
     }
-    sleep(LEVEL.saturating_sub(began.elapsed())).await;
+
+    sleep(BLOCK_TIME.saturating_sub(began.elapsed())).await;
     Ok(())
 }

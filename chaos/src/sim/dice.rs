@@ -1,5 +1,7 @@
-//! The random numbers of a run. Each use has its own stream, so that one more draw for the network
-//! does not change what the bakers do.
+//! Seeded random numbers.
+//!
+//! Each component has its own stream, so that an extra draw in the network, for example, doesn't
+//! change what the bakers do.
 
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
 
-/// The use of a stream of random numbers.
+/// What a stream of random numbers is used for.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum RngStream {
     /// The parameters of the schedule.
@@ -26,7 +28,7 @@ pub enum RngStream {
     Signer,
     /// What the node itself draws: election timeouts, nonces, keys.
     Product,
-    /// The attacks of a traitor.
+    /// The attacks of a Byzantine node.
     Traitor,
     /// Which nodes start on an old version, and when they are upgraded.
     Upgrade,
@@ -37,7 +39,8 @@ pub enum RngStream {
 pub struct Dice(ChaCha8Rng);
 
 impl Dice {
-    /// Creates the stream with this number for this use.
+    /// Creates a stream. `index` distinguishes streams with the same use, such as those of two
+    /// disks.
     pub fn new(seed: u64, stream: RngStream, index: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(
@@ -52,6 +55,11 @@ impl Dice {
     /// Draws a number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         self.0.random_range(low..=high.max(low))
+    }
+
+    /// Like [`Self::between`], for levels and rounds.
+    pub fn between_u32(&mut self, low: u32, high: u32) -> u32 {
+        u32::try_from(self.between(low.into(), high.into())).unwrap_or(low)
     }
 
     /// Returns true in `per_mille` of 1000 cases.
@@ -69,31 +77,29 @@ impl Dice {
         Duration::from_millis(self.between(low, high))
     }
 
-    /// Draws an item; `None` if there is none.
-    pub fn one_of<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
-        let last = u64::try_from(all.len()).ok()?.checked_sub(1)?;
-        all.get(usize::try_from(self.between(0, last)).ok()?)
+    /// Draws an item, or returns `None` if there are none.
+    pub fn one_of<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+        let last = u64::try_from(items.len()).ok()?.checked_sub(1)?;
+        items.get(usize::try_from(self.between(0, last)).ok()?)
     }
 
-    /// Draws an item by weight; `None` if all weights are zero.
-    pub fn weighted<'a, T>(&mut self, all: &'a [(u64, T)]) -> Option<&'a T> {
-        let total = all.iter().map(|(weight, _)| *weight).sum::<u64>();
-        let mut left = self.between(0, total.checked_sub(1)?);
-        for (weight, one) in all {
-            match left.checked_sub(*weight) {
-                Some(rest) => left = rest,
-                None => return Some(one),
+    /// Draws an item in proportion to its weight, or returns `None` if all weights are zero.
+    pub fn weighted<'a, T>(&mut self, items: &'a [(u64, T)]) -> Option<&'a T> {
+        let total = items.iter().map(|(weight, _)| *weight).sum::<u64>();
+        let mut remaining = self.between(0, total.checked_sub(1)?);
+        for (weight, item) in items {
+            match remaining.checked_sub(*weight) {
+                Some(rest) => remaining = rest,
+                None => return Some(item),
             }
         }
         None
     }
 
-    /// Draws bytes.
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         self.0.random()
     }
 
-    /// Returns the generator.
     pub fn rng(&mut self) -> &mut ChaCha8Rng {
         &mut self.0
     }
@@ -128,12 +134,14 @@ mod tests {
         let mut network = Dice::new(7, RngStream::Network, 12);
         let mut baker = Dice::new(7, RngStream::Baker, 1);
         let undisturbed: Vec<u64> = (0..8).map(|_| baker.between(0, 1000)).collect();
+
         let mut baker = Dice::new(7, RngStream::Baker, 1);
         let disturbed = (0..8).map(|_| {
             network.between(0, 9);
             baker.between(0, 1000)
         });
         assert_eq!(disturbed.collect::<Vec<_>>(), undisturbed);
+
         let mut other = Dice::new(7, RngStream::Baker, 2);
         let other: Vec<u64> = (0..8).map(|_| other.between(0, 1000)).collect();
         assert_ne!(other, undisturbed);

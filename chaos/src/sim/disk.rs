@@ -1,6 +1,7 @@
-//! The timing and the faults of a machine's disk.
+//! Controls the timing and failures of a machine's fsyncs.
 //!
-//! The disk itself reports what is durable, so that the checker need not trust the node.
+//! The disk itself records what is durable, so the checker doesn't have to take a node's word for
+//! it.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -67,26 +68,28 @@ impl SimDisk {
                 is_requested: false,
             }),
         });
+
         disk.set_driver(Arc::new(SyncHook(Arc::clone(&sim_disk))));
         sim_disk
     }
 
-    /// Gives the disk to a process. Returns false if another process has it.
+    /// Locks the disk for a process. Returns `false` if another process is using it.
     pub fn attach(&self, process: &Arc<ProcessRun>) -> bool {
         let mut state = self.state.lock();
-        let is_free = state.process.is_none();
-        if is_free {
-            state.process = Some(Arc::clone(process));
+        if state.process.is_some() {
+            return false;
         }
-        is_free
+
+        state.process = Some(Arc::clone(process));
+        true
     }
 
-    /// Takes the disk from its process, and returns the process.
+    /// Releases the disk, and returns the process that was using it.
     pub fn detach(&self) -> Option<Arc<ProcessRun>> {
         self.state.lock().process.take()
     }
 
-    /// Returns the process that has the disk.
+    /// Returns the process that is using the disk.
     pub fn process(&self) -> Option<Arc<ProcessRun>> {
         self.state.lock().process.clone()
     }
@@ -96,7 +99,7 @@ impl SimDisk {
         self.state.lock().fsync_us = fsync_us;
     }
 
-    /// Sets whether no fsync ends.
+    /// While the disk hangs, no fsync completes.
     pub fn set_hanging(&self, hangs: bool) {
         self.hangs.send_replace(hangs);
     }
@@ -126,21 +129,27 @@ impl SimDisk {
             if self.environment.strong_count() == 0 {
                 return;
             }
+
             let process = self.process();
             if let Some(process) = &process {
                 // If a fault ends the process here, the disk still completes its fsync.
                 process.pass(FaultPoint::BeforeFsync).ok();
             }
+
             let sync = self.disk.begin_sync();
             sleep(self.fsync_time()).await;
             self.hangs.subscribe().wait_for(|hangs| !hangs).await.ok();
-            if std::mem::take(&mut self.state.lock().fail_next) {
+
+            let fails = std::mem::take(&mut self.state.lock().fail_next);
+            if fails {
                 self.disk.fail_sync(sync);
-            } else if self.disk.finish_sync(sync)
-                && let Some(process) = &process
-            {
-                process.pass(FaultPoint::AfterFsync).ok();
+            } else {
+                let is_synced = self.disk.finish_sync(sync);
+                if is_synced && let Some(process) = &process {
+                    process.pass(FaultPoint::AfterFsync).ok();
+                }
             }
+
             let mut state = self.state.lock();
             if !state.is_requested {
                 state.is_syncing = false;
@@ -162,7 +171,7 @@ impl fmt::Debug for SimDisk {
     }
 }
 
-/// Receives the events of the disk.
+/// Starts the fsyncs that the node requests, and records their results in the history.
 #[derive(Debug)]
 struct SyncHook(Arc<SimDisk>);
 
@@ -170,7 +179,8 @@ impl Driver for SyncHook {
     fn sync_requested(&self) {
         let mut state = self.0.state.lock();
         state.is_requested = true;
-        if !std::mem::replace(&mut state.is_syncing, true) {
+        if !state.is_syncing {
+            state.is_syncing = true;
             tokio::spawn(Arc::clone(&self.0).run());
         }
     }
@@ -183,7 +193,10 @@ impl Driver for SyncHook {
         let Some(node) = environment.node_of(machine) else {
             return;
         };
-        let (history, coverage) = (&environment.history, &environment.coverage);
+
+        let Environment {
+            history, coverage, ..
+        } = &*environment;
         for synced in synced {
             match synced {
                 Synced::Vote(vote) => history.write(Event::VoteDurable {
@@ -191,7 +204,7 @@ impl Driver for SyncHook {
                     term: vote.leader_id.term,
                     candidate: vote.leader_id.voted_for,
                 }),
-                // A copy of a disk must not count in any majority.
+                // A cloned disk must not count toward a quorum.
                 Synced::Entry(_) | Synced::Truncated(_) | Synced::Purged(_)
                     if machine.is_copy() => {}
                 Synced::Entry(logged) => history.write(durable(node, logged)),

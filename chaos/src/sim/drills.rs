@@ -1,62 +1,55 @@
-//! Stories with a known end, about distance and half-dead nodes. Random faults show that nothing is signed twice. These
-//! show that the cluster is as quick and as calm as the manual says. The seed chooses the story.
+//! Scripted schedules that check failover times and leadership stability.
+//!
+//! Random faults show that the cluster never double signs, but not that failovers are fast or that
+//! elections are rare. Each drill therefore injects one known fault and expects a specific outcome.
+//! The seed selects the drill.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
-use super::fault_tolerance::try_promise;
+use super::fault_tolerance::ToleranceCheck;
 use super::faults::disks::restore_with_memory;
 use super::faults::partial_failure::PartialFailure;
-use super::healing::attest;
 use super::host::{Crash, Host};
 use super::keys::pair;
 use super::network::{Filter, LinkConditions, Machine};
 use super::operator::Operator;
+use super::probe::attest;
+use super::script::{ScriptResult, ensure};
+pub use super::theme::{DRILL_COUNT as COUNT, KEYSTORE_CHANGES};
+use super::time::ms;
 use super::world::World;
 
-/// The number of stories.
-pub const COUNT: u64 = 14;
-
-/// The story in which an automatic key changes its keystore.
-pub const KEYSTORE_CHANGES: u64 = 13;
-
-/// Why a story has another end.
-pub(super) type ScriptResult = Result<(), String>;
-
-/// A healthy cluster, and what it has signed.
+/// A cluster, with the roles that its nodes had when the drill began.
 struct Drill {
     world: Arc<World>,
     leader: Arc<Host>,
     followers: [Arc<Host>; 2],
+    /// The last level that was requested.
     level: u32,
 }
 
-/// Tells the story of the seed.
+/// Runs the drill that the seed selects.
 pub(super) async fn run(world: &Arc<World>) {
     sleep(ms(1_000)).await;
-    let ended = match Drill::new(world) {
+    let result = match Drill::new(world) {
         Some(drill) => drill.run().await,
         None => Err("there is no leader".to_owned()),
     };
-    if let Err(text) = ended {
-        world.add_unexplained(text);
+    if let Err(problem) = result {
+        world.add_unexplained(problem);
     }
-}
-
-pub(super) const fn ms(milliseconds: u64) -> Duration {
-    Duration::from_millis(milliseconds)
-}
-
-pub(super) fn ensure(holds: bool, otherwise: &str) -> ScriptResult {
-    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
 fn term(host: &Host) -> Option<u64> {
     Some(host.running()?.cluster.view().borrow().term)
+}
+
+fn applied_index(host: &Host) -> Option<u64> {
+    host.running()?.cluster.view().borrow().applied
 }
 
 impl Drill {
@@ -65,7 +58,7 @@ impl Drill {
         let followers = world
             .others(leader)
             .into_iter()
-            .filter_map(|first| world.host(first));
+            .filter_map(|machine| world.host(machine));
         Some(Self {
             world: Arc::clone(world),
             leader: world.host(leader)?,
@@ -75,36 +68,52 @@ impl Drill {
     }
 
     async fn run(mut self) -> ScriptResult {
-        let [first, second] = self.followers.each_ref().map(|host| host.machine);
-        let to_one = vec![(self.leader.machine, first), (second, first)];
-        let failure = match self.world.plan.seed % COUNT {
-            1 => return self.follower_is_cut_off().await,
-            2 => return self.leader_hangs().await,
-            3 => return self.follower_is_restored().await,
-            4 => return self.voter_restarts().await,
-            5 => return self.requests_overlap().await,
-            6 => PartialFailure::Disk(first),
-            7 => PartialFailure::Links(vec![(second, first)], Filter::Requests),
-            8 => PartialFailure::Links(to_one, Filter::Raft),
-            9 => PartialFailure::Links(
-                vec![(first, second), (second, first)],
-                Filter::LargerThan(400),
-            ),
-            10 => return self.distant_leader_loses_power().await,
-            11 => return self.leadership_follows_the_baker().await,
-            12 => return self.first_entries_are_lost().await,
-            KEYSTORE_CHANGES => return self.keystore_changes().await,
-            _ => return self.disks_stall().await,
+        let leader = self.leader.machine;
+        let [first, second] = self.follower_machines();
+
+        match self.world.plan.seed % COUNT {
+            1 => self.follower_is_cut_off().await,
+            2 => self.leader_hangs().await,
+            3 => self.follower_is_restored().await,
+            4 => self.voter_restarts().await,
+            5 => self.requests_overlap().await,
+            6 => self.kill_leader_during(PartialFailure::Disk(first)).await,
+            7 => {
+                let failure = PartialFailure::Links(vec![(second, first)], Filter::Requests);
+                self.kill_leader_during(failure).await
+            }
+            8 => {
+                let links = vec![(leader, first), (second, first)];
+                self.kill_leader_during(PartialFailure::Links(links, Filter::Raft))
+                    .await
+            }
+            9 => {
+                let links = vec![(first, second), (second, first)];
+                self.kill_leader_during(PartialFailure::Links(links, Filter::LargerThan(400)))
+                    .await
+            }
+            10 => self.distant_leader_loses_power().await,
+            11 => self.leadership_follows_the_baker().await,
+            12 => self.first_entries_are_lost().await,
+            KEYSTORE_CHANGES => self.keystore_changes().await,
+            _ => self.disks_stall().await,
+        }
+    }
+
+    fn follower_machines(&self) -> [Machine; 2] {
+        self.followers.each_ref().map(|host| host.machine)
+    }
+
+    /// The status must not claim that the leader can fail while a follower is unable to take over.
+    async fn kill_leader_during(&self, failure: PartialFailure) -> ScriptResult {
+        let check = ToleranceCheck {
+            partial_failure: Some(failure),
+            victim: self.leader.machine,
+            crash: Crash::Kill,
         };
-        let stopped = (self.leader.machine, Crash::Kill);
-        try_promise(
-            &self.world,
-            &self.world.machines(),
-            Some(failure),
-            stopped,
-            self.level,
-        )
-        .await;
+        check
+            .run(&self.world, &self.world.machines(), self.level)
+            .await;
         Ok(())
     }
 
@@ -114,6 +123,7 @@ impl Drill {
         attest(&self.world, machine, self.level, ms(within_ms)).await
     }
 
+    /// Sets the latency between all nodes, and gives them time to measure it.
     async fn set_latency(&self, round_trip_ms: u64) {
         for machine in self.world.machines() {
             self.world.network.set_distance(machine, round_trip_ms);
@@ -121,13 +131,14 @@ impl Drill {
         sleep(ms(3_000)).await;
     }
 
-    /// Waits, and checks that there is no election and no alarm.
+    /// Checks that the leader stays in place and fault tolerance remains at one for `time_ms`.
     async fn ensure_stable(&self, time_ms: u64) -> ScriptResult {
-        let (began, first) = (Instant::now(), term(&self.leader));
+        let began = Instant::now();
+        let initial_term = term(&self.leader);
         while began.elapsed() < ms(time_ms) {
             sleep(ms(50)).await;
             ensure(
-                term(&self.leader) == first && self.leader.is_leader(),
+                term(&self.leader) == initial_term && self.leader.is_leader(),
                 "a healthy leader was replaced",
             )?;
             let mut hosts = self.world.hosts().into_iter();
@@ -139,7 +150,7 @@ impl Drill {
         Ok(())
     }
 
-    /// First one follower misses the leader for a moment, then the other.
+    /// A follower that briefly stops receiving heartbeats must not depose the leader.
     async fn follower_is_cut_off(&self) -> ScriptResult {
         let network = &self.world.network;
         for follower in &self.followers {
@@ -151,13 +162,17 @@ impl Drill {
         Ok(())
     }
 
+    /// A leader whose disk hangs must keep signing through its followers' disks, and then step
+    /// down.
     async fn leader_hangs(&mut self) -> ScriptResult {
-        let (leader, began) = (self.leader.machine, Instant::now());
+        let leader = self.leader.machine;
+        let began = Instant::now();
         PartialFailure::Disk(leader).start(&self.world);
         ensure(
             self.sign_next_level(leader, 100).await,
             "the followers need the disk of the leader",
         )?;
+
         while !self.followers.iter().any(|host| host.is_leader()) {
             ensure(
                 began.elapsed() < ms(1_500),
@@ -165,18 +180,22 @@ impl Drill {
             )?;
             sleep(ms(1)).await;
         }
+
         ensure(
             self.sign_next_level(leader, 200).await,
             "a request does not follow the new leader",
         )
     }
 
+    /// A follower that is restored from a VM snapshot must exit without disturbing the leader.
     async fn follower_is_restored(&self) -> ScriptResult {
-        let ([restored, _], first) = (&self.followers, term(&self.leader));
+        let [restored, _] = &self.followers;
+        let initial_term = term(&self.leader);
         let mut dice = Dice::new(self.world.plan.seed, RngStream::Nemesis, 0);
         restore_with_memory(&self.world, restored, &mut dice).await;
+
         ensure(
-            term(&self.leader) == first,
+            term(&self.leader) == initial_term,
             "a restored follower has ended the leader",
         )?;
         ensure(
@@ -185,22 +204,26 @@ impl Drill {
         )
     }
 
-    /// The third node could be far away, and know that the restarted one was restored.
+    /// A restarted node must wait before it votes. The unreachable node might just be far away, and
+    /// know that the restarted node's disk was rolled back.
     async fn voter_restarts(&self) -> ScriptResult {
-        let ([restarted, _], first) = (&self.followers, term(&self.leader));
+        let [restarted, _] = &self.followers;
+        let initial_term = term(&self.leader);
+
         restarted.crash(Crash::Kill);
         self.leader.crash(Crash::PowerCut);
         sleep(ms(50)).await;
         restarted.start();
         sleep(ms(1_900)).await;
+
         ensure(
-            term(restarted) == first,
+            term(restarted) == initial_term,
             "a node has voted before a far one could tell it anything",
         )
     }
 
-    /// Each request takes one round trip, although those before it are still on their way. Closer together, their
-    /// messages overtake each other.
+    /// A request must take one round trip even while earlier ones are in flight. The limit is
+    /// looser for the shorter gap, at which the Raft messages overtake each other.
     async fn requests_overlap(&mut self) -> ScriptResult {
         self.set_latency(200).await;
         for (gap_ms, within_ms) in [(60_u64, 240), (2, 2_000)] {
@@ -209,6 +232,7 @@ impl Drill {
                 sleep(ms(gap_ms.saturating_mul(number))).await;
                 attest(&self.world, self.leader.machine, self.level, ms(within_ms)).await
             };
+
             let signed = join_all((0..12).map(request)).await;
             ensure(
                 !signed.contains(&false),
@@ -218,10 +242,14 @@ impl Drill {
         Ok(())
     }
 
+    /// With a long log and high latency, both the failover and the old leader's catch-up must take
+    /// a bounded number of round trips.
     async fn distant_leader_loses_power(&mut self) -> ScriptResult {
         Operator::new(&self.world).add_entries(2_000).await;
         self.set_latency(300).await;
-        let (network, usual) = (&self.world.network, self.world.plan.conditions);
+
+        let network = &self.world.network;
+        let usual = self.world.plan.conditions;
         network.set_conditions(LinkConditions {
             lost_per_mille: 20,
             ..usual
@@ -229,50 +257,58 @@ impl Drill {
         self.ensure_stable(10_000).await?;
         network.set_conditions(usual);
         sleep(ms(2_000)).await;
+
         self.leader.crash(Crash::PowerCut);
-        let [_, asked] = &self.followers.clone();
+        let [_, follower] = &self.followers.clone();
         ensure(
-            self.sign_next_level(asked.machine, 600 + 8 * 300).await,
+            self.sign_next_level(follower.machine, 600 + 8 * 300).await,
             "a failover takes more than 0.6 s and eight round trips",
         )?;
-        let next = term(asked);
+        let new_term = term(follower);
+
         sleep(ms(3_000)).await;
-        let applied = |host: &Host| host.running()?.cluster.view().borrow().applied;
-        let missed = applied(asked);
+        let missed = applied_index(follower);
         self.leader.start();
         sleep(ms(9 * 300)).await;
         ensure(
-            applied(&self.leader) >= missed,
+            applied_index(&self.leader) >= missed,
             "a node that returns takes more than nine round trips to catch up",
         )?;
+
         sleep(ms(5_300)).await;
         ensure(
-            term(asked) == next,
+            term(follower) == new_term,
             "a node that returns causes an election",
         )
     }
 
-    /// The next leader of a long log must send its first entries again.
+    /// A new leader with a long log must recover quickly if its first messages are lost.
     async fn first_entries_are_lost(&mut self) -> ScriptResult {
         Operator::new(&self.world).add_entries(3_000).await;
         self.set_latency(200).await;
+
         self.leader.crash(Crash::PowerCut);
         let began = Instant::now();
         while !self.followers.iter().any(|host| host.is_leader()) {
             ensure(began.elapsed() < ms(5_000), "there is no next leader")?;
             sleep(ms(1)).await;
         }
-        let [first, second] = self.followers.each_ref().map(|host| host.machine);
+
+        let [first, second] = self.follower_machines();
         let failure = PartialFailure::Links(vec![(first, second), (second, first)], Filter::Raft);
         sleep(ms(130)).await;
-        let (fault, cut_at) = (failure.start(&self.world), Instant::now());
+        let fault = failure.start(&self.world);
+        let cut_at = Instant::now();
         sleep(ms(2_300)).await;
-        // The link ends the search of the log meanwhile, with a conflict that the follower has not sent.
+
+        // By now, the link has ended openraft's search for the matching entry with a made-up
+        // conflict response. That must not count as an acknowledgment from the follower.
         let mut running = self.followers.iter().filter_map(|host| host.running());
         ensure(
-            running.all(|it| it.cluster.view().borrow().quorum_ack_at < Some(cut_at)),
+            running.all(|node| node.cluster.view().borrow().quorum_ack_at < Some(cut_at)),
             "a leader is confirmed by a follower that it cannot reach",
         )?;
+
         failure.end(&self.world);
         self.world.history.fault_ended(fault);
         ensure(
@@ -281,9 +317,12 @@ impl Drill {
         )
     }
 
+    /// Leadership must move to a distant follower that receives all requests, without flapping.
     async fn leadership_follows_the_baker(&mut self) -> ScriptResult {
         self.set_latency(100).await;
-        let [first, second] = self.followers.each_ref().map(|host| host.machine);
+        let [first, second] = self.follower_machines();
+
+        // Requests that alternate between nodes are no reason to move.
         for machine in [first, second, first] {
             ensure(
                 self.sign_next_level(machine, 500).await,
@@ -291,6 +330,7 @@ impl Drill {
             )?;
             self.ensure_stable(5_800).await?;
         }
+
         for _ in 0..2 {
             ensure(
                 self.sign_next_level(first, 500).await,
@@ -302,7 +342,9 @@ impl Drill {
             self.world.leader() == Some(first),
             "the leader has not moved to the baker",
         )?;
-        // Each of the other two may try that node once, although its disk stalls again and again.
+
+        // The disk of that node now stalls repeatedly. Each of the other two nodes may hand
+        // leadership back to it once, and must then back off.
         for stall in 0..3 {
             let failure = PartialFailure::Disk(first);
             let fault = failure.start(&self.world);
@@ -310,6 +352,7 @@ impl Drill {
             sleep(ms(1_400)).await;
             failure.end(&self.world);
             self.world.history.fault_ended(fault);
+
             for _ in 0..3 {
                 self.sign_next_level(first, 500).await;
                 sleep(ms(5_800)).await;
@@ -320,8 +363,9 @@ impl Drill {
         Ok(())
     }
 
-    /// An automatic key moves into HSMs and back at every stage of a request, which the baker then retries. That may
-    /// cost the message in flight, and the checker makes sure that it never produces a second signature.
+    /// An automatic key moves into HSMs and back at every stage of a request, which the baker then
+    /// retries. That may cost the message in flight, and the checker makes sure that it never
+    /// produces a second signature.
     async fn keystore_changes(&mut self) -> ScriptResult {
         let world = Arc::clone(&self.world);
         let key = world
@@ -342,7 +386,8 @@ impl Drill {
                 };
                 tokio::join!(self.sign_next_level(machine, 500), move_key);
 
-                // The first retry comes before the nodes have reported their new keystores, and the second one after.
+                // The first retry comes before the nodes have reported their new keystores, and the
+                // second one after.
                 attest(&world, machine, self.level, ms(500)).await;
                 sleep(ms(1_000)).await;
                 attest(&world, machine, self.level, ms(500)).await;
@@ -355,7 +400,7 @@ impl Drill {
         Ok(())
     }
 
-    /// An SD card takes a second now and then.
+    /// An fsync that takes a second, as on an SD card, must cause neither a delay nor an election.
     async fn disks_stall(&mut self) -> ScriptResult {
         for machine in self.world.machines() {
             let failure = PartialFailure::Disk(machine);

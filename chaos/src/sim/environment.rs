@@ -1,45 +1,41 @@
-//! What the machines of one simulated run share: the plan, the clock, the network and the history.
+//! The state that all machines of a run share, such as the network, the wall clock and the history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use node::request::SignRequest;
 use parking_lot::Mutex;
+use raft_store::hello::Boot;
 use tokio::time::Instant;
 
 use super::coverage::Coverage;
+use super::fault_point::ProcessRun;
 use super::history::History;
 use super::mempool::SimMempool;
 use super::network::{Machine, Network};
 use super::plan::Plan;
-use super::trust::Boots;
 
-/// The environment of all machines of a run.
 #[derive(Debug)]
 pub struct Environment {
-    /// The parameters of the run.
     pub plan: Plan,
-    /// The events so far.
     pub history: History,
-    /// Which situations occurred.
     pub coverage: Coverage,
-    /// The network between the machines.
     pub network: Network,
-    /// The preattestations that were released.
     pub mempool: SimMempool,
-    /// The processes of all machines.
     pub boots: Boots,
-    /// The signed requests for shared keys, all of which a traitor knows.
+    /// Every authenticated request for a threshold key. A Byzantine node can replay any of them.
     pub overheard: Mutex<Vec<SignRequest>>,
     /// The machines whose next process looks like an old version.
     pub old_machines: Mutex<BTreeSet<Machine>>,
-    /// The node of each machine that has one.
+    /// The node ID of each machine that has joined a cluster.
     nodes: Mutex<BTreeMap<Machine, u64>>,
+    /// The distinct signatures that were made for each hex-encoded message.
     signed: Mutex<BTreeMap<String, BTreeSet<String>>>,
     unexplained: Mutex<Vec<String>>,
     began: Instant,
+    /// The Unix time that corresponds to `began`. Clock jumps change it.
     clock_s: AtomicU64,
 }
 
@@ -88,17 +84,16 @@ impl Environment {
         self.clock_s.store(then, Ordering::Relaxed);
     }
 
-    /// Remembers which node a machine has.
     pub fn set_node(&self, machine: Machine, node: u64) {
         self.nodes.lock().insert(machine, node);
     }
 
-    /// Forgets which node a machine has, because its cluster is lost.
+    /// Forgets a machine's node ID, so that a recovered cluster can reuse it in the history.
     pub fn forget_node(&self, machine: Machine) {
         self.nodes.lock().remove(&machine);
     }
 
-    /// Returns the node whose disk, or a copy of it, a machine has; `None` before it has joined.
+    /// Returns a machine's node ID, or `None` before it has joined. A clone has the original's ID.
     #[must_use]
     pub fn node_of(&self, machine: Machine) -> Option<u64> {
         self.nodes.lock().get(&machine).copied()
@@ -106,9 +101,11 @@ impl Environment {
 
     /// Remembers a signature that a signer made.
     pub fn add_signature(&self, bytes: &str, signature: &str) {
-        let mut signed = self.signed.lock();
-        let made = signed.entry(bytes.to_owned()).or_default();
-        made.insert(signature.to_owned());
+        self.signed
+            .lock()
+            .entry(bytes.to_owned())
+            .or_default()
+            .insert(signature.to_owned());
     }
 
     /// Returns how many different signatures of a message were made.
@@ -117,7 +114,7 @@ impl Environment {
         self.signed.lock().get(bytes).map_or(0, BTreeSet::len)
     }
 
-    /// Records an event that no fault explains.
+    /// Records an event that no injected fault explains, which fails the run.
     pub fn add_unexplained(&self, text: String) {
         self.unexplained.lock().push(text);
     }
@@ -125,5 +122,20 @@ impl Environment {
     /// Returns the events that no fault explains.
     pub fn unexplained(&self) -> Vec<String> {
         self.unexplained.lock().clone()
+    }
+}
+
+/// Maps each boot nonce to the process that drew it.
+#[derive(Debug, Default)]
+pub struct Boots(Mutex<BTreeMap<[u8; 16], Weak<ProcessRun>>>);
+
+impl Boots {
+    pub fn add(&self, boot: Boot, process: &Arc<ProcessRun>) {
+        self.0.lock().insert(boot.nonce, Arc::downgrade(process));
+    }
+
+    pub(super) fn is_running(&self, boot: Boot) -> bool {
+        let process = self.0.lock().get(&boot.nonce).and_then(Weak::upgrade);
+        process.is_some_and(|process| process.is_alive())
     }
 }

@@ -1,7 +1,8 @@
-//! One run of a node's process, and the points at which a fault can hit it.
+//! A simulated process, and the points at which a fault can interrupt it.
 //!
-//! These points are all steps that another process can observe. At each of them, a process can be
-//! killed, paused or lose power.
+//! A crash at a random time would rarely fall between two specific steps, such as signing and
+//! replying. A fault can therefore be armed at any step that is observable from outside the
+//! process.
 
 use std::fmt;
 use std::future::{Future, pending};
@@ -12,37 +13,29 @@ use parking_lot::Mutex;
 use raft_store::runtime::Process;
 use tokio::sync::Notify;
 
-/// A step of a process that others can observe.
+/// A step at which a process can be killed, paused or lose power.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum FaultPoint {
-    /// It starts an fsync.
     BeforeFsync,
-    /// An fsync has succeeded.
+    /// Reached only if the fsync succeeded.
     AfterFsync,
-    /// It sends a message to a peer.
     SendingMessage,
-    /// It receives a message from a peer.
     ReceivingMessage,
-    /// It answers a peer.
+    /// Responding to a peer.
     SendingResponse,
-    /// It sends a vote for another node.
+    /// Voting for another node.
     SendingVote,
-    /// It asks its signer for a signature.
     BeforeSigning,
-    /// Its signer has made a signature.
     AfterSigning,
-    /// It releases a signature.
     ReleasingSignature,
-    /// It answers a baker.
     ReplyingToBaker,
 }
 
-/// The process has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the process has ended")]
 pub struct ProcessEnded;
 
-/// One run of a node's process.
+/// A node's process, from its start until it exits or crashes.
 pub struct ProcessRun {
     is_alive: AtomicBool,
     tasks: Process,
@@ -50,15 +43,14 @@ pub struct ProcessRun {
     armed: Mutex<Option<ArmedFault>>,
 }
 
-/// A fault that hits at a fault point.
 struct ArmedFault {
     fault_point: FaultPoint,
+    /// How many more times the process must reach the point.
     passes: u64,
     fault: Box<dyn FnOnce() + Send>,
 }
 
 impl ProcessRun {
-    /// Creates a running process.
     pub fn new() -> Self {
         Self {
             is_alive: AtomicBool::new(true),
@@ -73,7 +65,6 @@ impl ProcessRun {
         &self.tasks
     }
 
-    /// Returns whether the process has not ended.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.is_alive.load(Ordering::Relaxed)
@@ -88,13 +79,24 @@ impl ProcessRun {
         was_alive
     }
 
-    /// Waits for `work` that runs inside the process. Call it from outside.
+    /// Spawns `work` in the process and waits for it. Returns `None` if the process ends first.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let task = self.tasks.spawn(work);
+        self.unless_ended(task).await.ok()?.ok()
+    }
+
+    /// Waits for `work`, unless the process ends first. The caller must run outside the process, or
+    /// it would be stopped along with it.
     pub async fn unless_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, ProcessEnded> {
         let mut ended = pin!(self.ended.notified());
         ended.as_mut().enable();
         if !self.is_alive() {
             return Err(ProcessEnded);
         }
+
         tokio::select! {
             biased;
             () = ended => Err(ProcessEnded),
@@ -113,20 +115,26 @@ impl ProcessRun {
         *self.armed.lock() = Some(armed);
     }
 
-    /// Removes the fault that waits.
+    /// Cancels the armed fault, if any.
     pub fn disarm(&self) {
         *self.armed.lock() = None;
     }
 
-    /// Runs the fault that waits at this point, if any.
+    /// Reports that the process has reached a fault point, and triggers the armed fault if it's
+    /// due.
     pub fn pass(&self, fault_point: FaultPoint) -> Result<(), ProcessEnded> {
         if !self.is_alive() {
             return Err(ProcessEnded);
         }
+
         if let Some(fault) = self.take_fault(fault_point) {
             fault();
         }
-        self.is_alive().then_some(()).ok_or(ProcessEnded)
+        if self.is_alive() {
+            Ok(())
+        } else {
+            Err(ProcessEnded)
+        }
     }
 
     /// Like [`Self::pass`], from inside the process. Never returns if the process has ended.
@@ -136,7 +144,8 @@ impl ProcessRun {
         }
     }
 
-    /// Returns the fault instead of running it: it may need the lock.
+    /// The caller runs the fault after the lock is released, because a crash calls
+    /// [`Self::disarm`].
     fn take_fault(&self, fault_point: FaultPoint) -> Option<Box<dyn FnOnce() + Send>> {
         let mut armed = self.armed.lock();
         let waiting = armed
@@ -165,7 +174,6 @@ impl fmt::Debug for ProcessRun {
 }
 
 impl FaultPoint {
-    /// All fault points.
     pub const ALL: [Self; 10] = [
         Self::BeforeFsync,
         Self::AfterFsync,
@@ -179,7 +187,7 @@ impl FaultPoint {
         Self::ReplyingToBaker,
     ];
 
-    /// Returns its name in the coverage counts.
+    /// Returns the coverage key.
     pub const fn name(self) -> &'static str {
         match self {
             Self::BeforeFsync => "fault point: before fsync",

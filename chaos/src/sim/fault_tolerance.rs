@@ -1,7 +1,10 @@
-//! Checks that the green of the status is true.
+//! Checks that the fault tolerance in a node's status is real.
 //!
-//! **The promise:** if a node has said for five seconds that one node may fail, then any one node can be stopped, and the
-//! baker gets signatures. The bakers are silent meanwhile, because an idle cluster shows least.
+//! **Invariant:** if a node has reported a fault tolerance of one for five seconds, the cluster
+//! keeps signing when any one node is stopped.
+//!
+//! The bakers send nothing during those seconds, because problems are hardest to detect in an idle
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,149 +12,224 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use node::cluster::Cluster;
 use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
 use super::faults::partial_failure::PartialFailure;
 use super::faults::start_fault;
-use super::healing::{SIGNING_DEADLINE, attest, sign_level};
 use super::host::Crash;
 use super::network::{Filter, Machine};
+use super::probe::{SIGNING_DEADLINE, attest, sign_level};
 use super::request::SERVER_TIMEOUT;
 use super::world::World;
 
-/// For how long the status must say that a node may fail.
+/// How long a node must report fault tolerance before the claim is tested.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The status rightly reports no fault tolerance while leadership is changing hands. Some schedules rotate it more
-/// often than [`STABLE_PERIOD`], so for them a gap this short doesn't restart the wait.
+/// The status rightly reports no fault tolerance while leadership is changing hands. Some schedules
+/// rotate it more often than [`STABLE_PERIOD`], so for them a gap this short doesn't restart the
+/// wait.
 const TRANSFER_GAP: Duration = Duration::from_millis(300);
 
-/// How many requests come at once, so that a message has several entries.
+/// The number of concurrent requests, which make Raft send large messages with several entries.
 const BURST: u32 = 12;
 
-/// How many levels one try signs.
-pub(super) const LEVELS: u32 = BURST + 2;
-
-/// Tries the promise with any node to stop, in half of the runs beside a half-dead one. Signs [`LEVELS`] from `level` on.
-pub(super) async fn try_any(world: &Arc<World>, machines: &[Machine], level: u32) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 3);
-    let mut any = || *dice.one_of(machines).unwrap_or(&Machine(1));
-    let (harmed, stopped) = (any(), any());
-    let failure = dice
-        .chance(500)
-        .then(|| PartialFailure::draw(world, harmed, &mut dice));
-    let crash = if dice.chance(500) {
-        Crash::Kill
-    } else {
-        Crash::PowerCut
-    };
-    try_promise(world, machines, failure, (stopped, crash), level).await;
+pub(super) struct ToleranceCheck {
+    /// A problem that the status must take into account. It is cleared if every node detects it.
+    pub(super) partial_failure: Option<PartialFailure>,
+    /// The machine to stop once the status says that this is safe.
+    pub(super) victim: Machine,
+    pub(super) crash: Crash,
 }
 
-/// Harms the cluster until every status has noticed that. As soon as one has been green for long enough, stops a machine.
-pub(super) async fn try_promise(
-    world: &Arc<World>,
-    machines: &[Machine],
-    failure: Option<PartialFailure>,
-    (stopped, crash): (Machine, Crash),
-    level: u32,
-) {
-    let mut failure = failure.map(|failure| (failure.start(world), failure));
-    let end = |failure: Option<(u64, PartialFailure)>| {
-        if let Some((fault, failure)) = failure {
-            failure.end(world);
-            world.history.fault_ended(fault);
+impl ToleranceCheck {
+    /// How many levels a check uses.
+    pub(super) const LEVELS: u32 = BURST + 2;
+
+    /// Draws a random victim and, in half of the runs, a partial failure.
+    pub(super) fn draw(world: &World, machines: &[Machine]) -> Self {
+        let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 3);
+        let impaired = *dice.one_of(machines).unwrap_or(&Machine(1));
+        let victim = *dice.one_of(machines).unwrap_or(&Machine(1));
+        let partial_failure = if dice.chance(500) {
+            Some(PartialFailure::draw(world, impaired, &mut dice))
+        } else {
+            None
+        };
+        let crash = if dice.chance(500) {
+            Crash::Kill
+        } else {
+            Crash::PowerCut
+        };
+
+        Self {
+            partial_failure,
+            victim,
+            crash,
         }
-    };
+    }
+
+    /// Runs the check, requesting [`Self::LEVELS`] levels starting at `level`.
+    pub(super) async fn run(self, world: &Arc<World>, machines: &[Machine], level: u32) {
+        let Self {
+            partial_failure,
+            victim,
+            crash,
+        } = self;
+        let mut active = partial_failure.map(|failure| ActiveFailure {
+            fault: failure.start(world),
+            failure,
+        });
+
+        let is_claimed = wait_for_stable_claim(world, machines, &mut active).await;
+        if !is_claimed {
+            clear(world, &mut active);
+            report_missing_tolerance(world);
+            return;
+        }
+
+        if let Some(host) = world.host(victim) {
+            host.crash(crash);
+        }
+        let fault = start_fault(
+            world,
+            "spare node stopped",
+            &[victim],
+            "the process has ended",
+        );
+
+        let mut survivors = machines.to_vec();
+        survivors.retain(|machine| *machine != victim);
+        let is_signing = sign_burst(world, &survivors, level).await;
+        if !is_signing {
+            let failure = active.as_ref().map(|active| &active.failure);
+            world.add_unexplained(format!(
+                "the status said that a node may fail, but nothing is signed without {victim:?}, \
+                 beside {failure:?}"
+            ));
+        }
+
+        clear(world, &mut active);
+        world.history.fault_ended(fault);
+    }
+}
+
+struct ActiveFailure {
+    failure: PartialFailure,
+    /// The fault's ID in the history.
+    fault: u64,
+}
+
+impl ActiveFailure {
+    /// Returns whether the failure has no effect under this leader. Nobody sends entries to a
+    /// leader, so their loss becomes detectable only once that node has stepped down.
+    fn is_dormant(&self, leader: Option<Machine>) -> bool {
+        let PartialFailure::Links(links, Filter::Raft) = &self.failure else {
+            return false;
+        };
+        links.iter().all(|(_, to)| Some(*to) == leader)
+    }
+}
+
+fn clear(world: &World, active: &mut Option<ActiveFailure>) {
+    if let Some(ActiveFailure { failure, fault }) = active.take() {
+        failure.end(world);
+        world.history.fault_ended(fault);
+    }
+}
+
+/// Waits until some node has reported fault tolerance for [`STABLE_PERIOD`], or returns `false` if
+/// none ever does. Clears the partial failure once every node has detected it.
+async fn wait_for_stable_claim(
+    world: &World,
+    machines: &[Machine],
+    active: &mut Option<ActiveFailure>,
+) -> bool {
     let began = Instant::now();
-    let gap_max = if world.plan.features.turn_ms.is_some() {
+    let rotates = world.plan.features.turn_ms.is_some();
+    let gap_max = if rotates {
         TRANSFER_GAP
     } else {
         Duration::ZERO
     };
-    let mut green = BTreeMap::<Machine, Range<Instant>>::new();
+    let mut claims = BTreeMap::<Machine, Range<Instant>>::new();
     let mut leader = world.leader();
-    while green
+
+    while claims
         .values()
         .all(|period| period.end.duration_since(period.start) < STABLE_PERIOD)
     {
         let now = Instant::now();
         let previous = std::mem::replace(&mut leader, world.leader());
-        let has_rotated = previous != leader && world.plan.features.turn_ms.is_some();
+        let has_rotated = rotates && previous != leader;
         if has_rotated
-            && failure
+            && active
                 .as_ref()
-                .is_some_and(|(_, failure)| is_dormant(failure, previous))
+                .is_some_and(|active| active.is_dormant(previous))
         {
-            green.values_mut().for_each(|period| *period = now..now);
+            // The failure has only now become detectable, so the nodes get the full period again.
+            for period in claims.values_mut() {
+                *period = now..now;
+            }
         }
 
         for machine in machines {
             if world.host(*machine).and_then(|host| host.fault_tolerance()) > Some(0) {
-                green.entry(*machine).or_insert(now..now).end = now;
+                claims.entry(*machine).or_insert(now..now).end = now;
             }
         }
-        green.retain(|_, period| now.duration_since(period.end) <= gap_max);
-        if green.is_empty() && failure.is_some() && began.elapsed() > Duration::from_secs(1) {
+        claims.retain(|_, period| now.duration_since(period.end) <= gap_max);
+
+        if claims.is_empty() && active.is_some() && began.elapsed() > Duration::from_secs(1) {
             world.coverage.count("status: detected a partial failure");
-            end(failure.take());
+            clear(world, active);
         }
         if began.elapsed() > SIGNING_DEADLINE.saturating_mul(3) {
-            end(failure.take());
-            return explain(world);
+            return false;
         }
         sleep(Duration::from_millis(100)).await;
     }
-    world.host(stopped).inspect(|host| {
-        host.crash(crash);
-    });
-    let fault = start_fault(
-        world,
-        "spare node stopped",
-        &[stopped],
-        "the process has ended",
-    );
-    let others: Vec<_> = machines
-        .iter()
-        .copied()
-        .filter(|one| *one != stopped)
-        .collect();
+    true
+}
+
+/// Requests one level, a burst, and one more level. Returns whether the first and last were signed
+/// in time. Requests within the burst can overtake each other, so they may be refused.
+async fn sign_burst(world: &Arc<World>, machines: &[Machine], level: u32) -> bool {
     let began = Instant::now();
-    let mut signs = sign_level(world, &others, level).await;
-    let last = level.saturating_add(LEVELS - 1);
-    let burst = others.iter().cycle().zip(level.saturating_add(1)..last);
+    let signed_first = sign_level(world, machines, level).await;
+
+    let last = level.saturating_add(ToleranceCheck::LEVELS - 1);
+    let burst = machines.iter().cycle().zip(level.saturating_add(1)..last);
     join_all(burst.map(|(machine, level)| attest(world, *machine, level, SERVER_TIMEOUT))).await;
-    signs &= sign_level(world, &others, last).await;
-    if !signs || began.elapsed() > SIGNING_DEADLINE {
-        let beside = failure.as_ref().map(|(_, failure)| failure);
-        world.add_unexplained(format!(
-            "the status said that a node may fail, but nothing is signed without {stopped:?}, beside {beside:?}"
-        ));
-    }
-    end(failure);
-    world.history.fault_ended(fault);
+
+    let signed_last = sign_level(world, machines, last).await;
+    signed_first && signed_last && began.elapsed() <= SIGNING_DEADLINE
 }
 
-/// Returns whether `harm` has no effect under this leader. Nobody sends entries to a leader, so the status gets its five
-/// seconds to notice their loss only once that node has stepped down.
-fn is_dormant(failure: &PartialFailure, leader: Option<Machine>) -> bool {
-    matches!(failure, PartialFailure::Links(links, Filter::Raft) if links.iter().all(|(_, to)| Some(*to) == leader))
-}
-
-/// Reports that no status stays green. That is right only if the operator has left a key that no node can sign with.
-fn explain(world: &World) {
-    let running = world.hosts().into_iter().filter_map(|host| host.running());
-    let nodes: Vec<_> = running.map(|running| running.cluster).collect();
-    let lacks_key = |node: &Cluster| node.capabilities().can_sign.values().any(|can| !can);
-    if !nodes.iter().all(lacks_key) {
-        let views = nodes.iter().map(|node| node.view().borrow().clone());
-        let seen: Vec<_> = views
-            .map(|view| (view.me, view.leader, view.stuck, view.unreachable))
-            .collect();
-        world.add_unexplained(format!(
-            "no status says for long that a node may fail: {seen:?}"
-        ));
+/// Fails the run, unless the status is right because the operator left every node with a key that
+/// it can't use.
+fn report_missing_tolerance(world: &World) {
+    let nodes: Vec<_> = world
+        .hosts()
+        .iter()
+        .filter_map(|host| host.cluster())
+        .collect();
+    let every_node_lacks_a_key = nodes.iter().all(|node| {
+        node.capabilities()
+            .can_sign
+            .values()
+            .any(|can_sign| !can_sign)
+    });
+    if every_node_lacks_a_key {
+        return;
     }
+
+    let views: Vec<_> = nodes
+        .iter()
+        .map(|node| node.view().borrow().clone())
+        .map(|view| (view.me, view.leader, view.stuck, view.unreachable))
+        .collect();
+    world.add_unexplained(format!(
+        "no status says for long that a node may fail: {views:?}"
+    ));
 }

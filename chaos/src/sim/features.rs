@@ -1,10 +1,9 @@
 //! The product features that a simulated cluster uses.
 
 use rules::state::SignatureMode;
-use tezos::Curve;
 
 use super::dice::Dice;
-use super::plan::{KeyPlan, Theme};
+use super::theme::Theme;
 
 /// Where the nodes keep their keys.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -23,10 +22,9 @@ pub enum Keystore {
     Threshold,
 }
 
-/// The features of one schedule.
+/// The features of one schedule. The `Debug` output is part of the history.
 #[derive(Clone, Copy, Debug)]
 pub struct Features {
-    /// Where the keys are.
     pub keystore: Keystore,
     /// The signature mode of the simulated keys.
     pub signatures: SignatureMode,
@@ -70,7 +68,8 @@ impl Features {
         }
     }
 
-    /// Draws each feature independently. If leadership rotates, it does so at one of the intervals in `turns_ms`.
+    /// Draws each feature independently. If leadership rotates, it does so at one of the intervals
+    /// in `turns_ms`.
     pub(super) fn draw(dice: &mut Dice, turns_ms: &[u64]) -> Self {
         // Threshold keys are rare because BLS takes a lot of CPU time.
         let keystores = [
@@ -81,15 +80,22 @@ impl Features {
             (8, Keystore::Threshold),
         ];
         let defaults = Self::with(*dice.weighted(&keystores).unwrap_or(&Keystore::Files));
+
         let is_deterministic =
             dice.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
+        let signatures = if is_deterministic {
+            SignatureMode::Deterministic
+        } else {
+            SignatureMode::Recorded
+        };
+        let turn_ms = match dice.one_of(turns_ms) {
+            Some(&turn_ms) if dice.chance(300) => Some(turn_ms),
+            _ => None,
+        };
+
         Self {
-            signatures: if is_deterministic {
-                SignatureMode::Deterministic
-            } else {
-                SignatureMode::Recorded
-            },
-            turn_ms: dice.one_of(turns_ms).copied().filter(|_| dice.chance(300)),
+            signatures,
+            turn_ms,
             redundant_bakers: dice.chance(350),
             membership_changes: dice.chance(300),
             ..defaults
@@ -102,28 +108,6 @@ impl Features {
             Keystore::Files | Keystore::Hsm | Keystore::Threshold => 0,
             Keystore::TwoDevices | Keystore::DevicePerKey => 2,
             Keystore::ThreeDevices => 3,
-        }
-    }
-
-    /// Returns a key without bakers, on the fastest curve that suits the keystore.
-    pub(super) fn key(&self, set: usize) -> KeyPlan {
-        let is_threshold = self.keystore == Keystore::Threshold;
-        KeyPlan {
-            curve: if is_threshold {
-                Curve::Bls12_381
-            } else {
-                Curve::Ed25519
-            },
-            set,
-            signatures: self.signatures,
-            start_level: 1_000,
-            first_level: 998,
-            import: None,
-            enrolled_later: false,
-            bakers: 0,
-            conflicting: false,
-            is_threshold,
-            redundant_bakers: 0,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The history of a run, and a hash that shows whether two histories are the same.
+//! The chronological record of a run, which the checker reads afterward.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tezos::Digest;
 use tokio::time::Instant;
 
-/// The events so far. The time is virtual and starts with the run.
+/// The events so far, with timestamps in virtual time since the start of the run.
 #[derive(Debug)]
 pub struct History {
     began: Instant,
@@ -31,7 +31,7 @@ impl History {
         }
     }
 
-    /// Adds an event that happens now.
+    /// Appends an event with the current time.
     pub fn write(&self, event: Event) {
         let at_us = self.at_us();
         self.state.lock().lines.push(Line { at_us, event });
@@ -47,24 +47,24 @@ impl History {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the virtual time in `time` from now, in microseconds.
+    /// Returns the timestamp that lies `time` in the future.
     #[must_use]
     pub fn at_us_after(&self, time: Duration) -> u64 {
         let time = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.at_us().saturating_add(time)
     }
 
-    /// Returns the number for a new request.
+    /// Allocates an ID for a signing request.
     pub fn next_request(&self) -> u64 {
         next(&mut self.state.lock().requests)
     }
 
-    /// Returns the number for a new command.
+    /// Allocates an ID for an operator command.
     pub fn next_command(&self) -> u64 {
         next(&mut self.state.lock().commands)
     }
 
-    /// Adds the start of a fault, and returns its number.
+    /// Records the start of a fault, and returns its ID. `proof` describes the fault's effect.
     pub fn fault(&self, name: &str, nodes: Vec<u64>, proof: String) -> u64 {
         let fault = next(&mut self.state.lock().faults);
         let name = name.to_owned();
@@ -77,7 +77,6 @@ impl History {
         fault
     }
 
-    /// Adds the end of a fault.
     pub fn fault_ended(&self, fault: u64) {
         self.write(Event::FaultEnded { fault });
     }
@@ -114,7 +113,7 @@ pub fn json_lines(lines: &[Line]) -> Result<Vec<u8>, serde_json::Error> {
     Ok(bytes)
 }
 
-/// Returns the hash of an encoded history.
+/// Hashes an encoded history, so that two runs can be compared.
 #[must_use]
 pub fn trace(json_lines: &[u8]) -> String {
     hex::encode(Digest::of(json_lines).as_bytes())

@@ -1,6 +1,7 @@
 //! Models how a node supervises its PKCS#11 module (`hsm/src/parent/supervisor.rs`).
 //!
-//! If a signature or a health check exceeds `sign_timeout`, the keys are unavailable until the token has been reopened.
+//! If a signature or a health check exceeds `sign_timeout`, the keys are unavailable until the
+//! token has been reopened.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! The keys of all simulations. They are fixed, because generating keys takes time, and they are
-//! public: never bake with them.
+//! The fixed test keys, which save generating keys for every run.
+//!
+//! These secret keys are public. Never bake with them.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,10 +9,10 @@ use tezos::{Curve, Digest, PublicKey, SecretKey, Signature};
 
 use super::dice::Dice;
 
-/// A key pair, as it is in a key file and in an HSM.
+/// A key that can sign either like a key file or like an HSM.
 pub struct KeyPair {
     secret: SecretKey,
-    in_hsm: Option<RandomizedKey>,
+    randomized: Option<RandomizedKey>,
 }
 
 /// A secret key that signs differently each time, as most HSMs do with ECDSA.
@@ -21,12 +22,10 @@ enum RandomizedKey {
 }
 
 impl KeyPair {
-    /// Returns the public key.
     pub const fn public(&self) -> &PublicKey {
         self.secret.public_key()
     }
 
-    /// Returns the secret key.
     pub const fn secret(&self) -> &SecretKey {
         &self.secret
     }
@@ -34,10 +33,10 @@ impl KeyPair {
     /// Returns whether an HSM signs the same message differently each time.
     #[must_use]
     pub const fn signs_randomly_in_hsm(&self) -> bool {
-        self.in_hsm.is_some()
+        self.randomized.is_some()
     }
 
-    /// Signs as with a key file: always the same bytes.
+    /// Signs deterministically, as a key file does.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> Signature {
         self.secret.sign(message)
@@ -46,22 +45,30 @@ impl KeyPair {
     /// Signs as an HSM does: with a random nonce, if the curve has one.
     #[must_use]
     pub fn sign_in_hsm(&self, message: &[u8], dice: &mut Dice) -> Signature {
+        self.randomized
+            .as_ref()
+            .and_then(|key| key.sign(message, dice))
+            .unwrap_or_else(|| self.secret.sign(message))
+    }
+}
+
+impl RandomizedKey {
+    fn sign(&self, message: &[u8], dice: &mut Dice) -> Option<Signature> {
         let digest = Digest::of(message);
-        let made = match &self.in_hsm {
-            None => None,
-            Some(RandomizedKey::Secp256k1(key)) => {
-                let made = key.sign_prehash_with_rng(dice.rng(), digest.as_bytes());
-                let made: Option<k256::ecdsa::Signature> = made.ok();
-                made.map(|made| (Curve::Secp256k1, made.to_bytes().to_vec()))
+        match self {
+            Self::Secp256k1(key) => {
+                let signature: k256::ecdsa::Signature = key
+                    .sign_prehash_with_rng(dice.rng(), digest.as_bytes())
+                    .ok()?;
+                Signature::from_raw(Curve::Secp256k1, &signature.to_bytes()).ok()
             }
-            Some(RandomizedKey::P256(key)) => {
-                let made = key.sign_prehash_with_rng(dice.rng(), digest.as_bytes());
-                let made: Option<p256::ecdsa::Signature> = made.ok();
-                made.map(|made| (Curve::P256, made.to_bytes().to_vec()))
+            Self::P256(key) => {
+                let signature: p256::ecdsa::Signature = key
+                    .sign_prehash_with_rng(dice.rng(), digest.as_bytes())
+                    .ok()?;
+                Signature::from_raw(Curve::P256, &signature.to_bytes()).ok()
             }
-        };
-        let made = made.and_then(|(curve, bytes)| Signature::from_raw(curve, &bytes).ok());
-        made.unwrap_or_else(|| self.secret.sign(message))
+        }
     }
 }
 
@@ -71,30 +78,36 @@ impl std::fmt::Debug for KeyPair {
     }
 }
 
-/// The key of a curve; there are three sets of them.
+/// Returns a test key. Each of the sets 0 to 2 contains one key per curve.
 #[must_use]
 pub fn pair(curve: Curve, set: usize) -> Option<Arc<KeyPair>> {
-    let mut of_curve = KEYS.iter().filter(|pair| pair.public().curve() == curve);
-    of_curve.nth(set).cloned()
+    KEYS.iter()
+        .filter(|pair| pair.public().curve() == curve)
+        .nth(set)
+        .cloned()
 }
 
-/// Returns the request key of one of the bakers 1 to 3 that keep their locks.
+/// Returns the key with which redundant baker 1, 2 or 3 authenticates its requests.
 #[must_use]
 pub fn authorized_key(client: u64) -> Option<Arc<KeyPair>> {
     pair(Curve::Ed25519, client.checked_sub(1)?.try_into().ok()?)
 }
 
 static KEYS: LazyLock<Vec<Arc<KeyPair>>> = LazyLock::new(|| {
-    let pairs = ENCODED_KEYS.iter().filter_map(|text| read(text));
-    pairs.map(Arc::new).collect()
+    ENCODED_KEYS
+        .iter()
+        .filter_map(|text| parse_key(text))
+        .map(Arc::new)
+        .collect()
 });
 
-fn read(text: &str) -> Option<KeyPair> {
+fn parse_key(text: &str) -> Option<KeyPair> {
     let secret = SecretKey::parse(text).ok()?;
     let decoded = bs58::decode(text).into_vec().ok()?;
-    // Prefix of 4 bytes, the scalar, checksum of 4 bytes, which `parse` has looked at.
+    // The scalar lies between a 4-byte prefix and the checksum, which `parse` has verified.
     let scalar = decoded.get(4..36)?;
-    let in_hsm = match secret.public_key().curve() {
+
+    let randomized = match secret.public_key().curve() {
         Curve::Ed25519 | Curve::Bls12_381 => None,
         Curve::Secp256k1 => Some(RandomizedKey::Secp256k1(
             k256::ecdsa::SigningKey::from_slice(scalar).ok()?,
@@ -103,7 +116,7 @@ fn read(text: &str) -> Option<KeyPair> {
             p256::ecdsa::SigningKey::from_slice(scalar).ok()?,
         )),
     };
-    Some(KeyPair { secret, in_hsm })
+    Some(KeyPair { secret, randomized })
 }
 
 /// SHA-256 of "quorate simulation <prefix> <set>", in base58check.
@@ -138,9 +151,11 @@ mod tests {
         ] {
             for set in 0..3 {
                 let pair = pair(curve, set).unwrap();
-                let [one, two] = [(); 2].map(|()| pair.sign_in_hsm(b"\x13message", &mut dice));
-                assert_eq!(one != two, pair.signs_randomly_in_hsm(), "{curve}");
-                for signature in [one, two, pair.sign(b"\x13message")] {
+                let first = pair.sign_in_hsm(b"\x13message", &mut dice);
+                let second = pair.sign_in_hsm(b"\x13message", &mut dice);
+                assert_eq!(first != second, pair.signs_randomly_in_hsm(), "{curve}");
+
+                for signature in [first, second, pair.sign(b"\x13message")] {
                     let signature = signature.normalized();
                     pair.public().verify(b"\x13message", &signature).unwrap();
                 }

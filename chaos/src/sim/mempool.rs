@@ -1,5 +1,7 @@
-//! The mempool of the simulated network. It has every preattestation from the moment of its release, and no
-//! other signer exists. So each finding of a node is a mistake.
+//! The mempool that the nodes' chain monitors poll.
+//!
+//! Every preattestation appears here as soon as it is released. There is no other signer, so a node
+//! that reports one has mistaken its own cluster's signature (I21).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,13 +16,12 @@ use tokio::time::sleep;
 
 use super::plan::MAINNET;
 
-/// How often a leader looks. Much more often than a real one, because a schedule takes only seconds.
+/// The polling interval. It's much shorter than in production because a run lasts only seconds.
 pub const INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long an answer takes. The cluster signs, and changes its leader, meanwhile.
+/// Long enough for the cluster to sign or change leaders while a poll is in flight.
 const RESPONSE_TIME: Duration = Duration::from_millis(20);
 
-/// How many preattestations of a key stay.
 const RETAINED_PER_KEY: usize = 4;
 
 /// The last preattestations of each key. Cheap to clone.
@@ -34,9 +35,12 @@ impl SimMempool {
         if let Ok(SignableMessage::Consensus(message)) = decoded
             && (message.chain(), message.kind()) == (MAINNET, Kind::Preattestation)
         {
-            let mut all = self.0.lock();
-            let (pending, signature) = (all.entry(key).or_default(), signature.clone());
-            pending.push_front(Pending { message, signature });
+            let mut by_key = self.0.lock();
+            let pending = by_key.entry(key).or_default();
+            pending.push_front(Pending {
+                message,
+                signature: signature.clone(),
+            });
             pending.truncate(RETAINED_PER_KEY);
         }
     }
@@ -51,7 +55,7 @@ impl Mempool for SimMempool {
         Some(Level::ZERO)
     }
 
-    /// It lies, so that the head protects nothing.
+    /// Always reports level 0, so that checks against the chain head can't hide a bug.
     async fn head(&self) -> Result<(Level, Duration), String> {
         Ok((Level::ZERO, Duration::ZERO))
     }

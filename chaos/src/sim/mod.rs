@@ -1,14 +1,21 @@
-//! Simulates whole clusters in one thread, with virtual time.
+//! A deterministic simulator that runs whole clusters on one thread, in virtual time.
 //!
-//! The nodes run the product's own code and the real openraft, from the HTTP request to the
-//! response. Only their environment is simulated: disks, network, signers, clocks and processes.
+//! The nodes run the production code, including openraft, from the HTTP request to the response.
+//! Only their environment is simulated: disks, network, signers, clocks and processes.
 //!
 //! ```text
 //! seed ─► plan ─► machines, bakers, operator ─► faults ─► healing ─► history ─► checker
 //! ```
 //!
-//! **Invariant:** a run depends on its seed only. Nothing here may read a real clock, the system's
-//! random numbers or the order of a hash map.
+//! Start reading at [`schedule`], which drives one run through these stages. Checks that can't be
+//! made from the history alone run inside the simulator, and report *unexplained* events. For the
+//! themes and the numbered invariants, see `docs/dev/chaos.md`.
+//!
+//! **Invariant:** a run depends only on its seed. Nothing in a run may read a real clock, use the
+//! system's random numbers or iterate over a hash map.
+//!
+//! Adding, removing or reordering a random draw, a sleep or a spawn changes what existing seeds do,
+//! so the [saved seeds](saved_seed) may no longer reach the bugs that they once found.
 
 pub mod baker;
 pub mod command;
@@ -27,12 +34,17 @@ pub mod healing;
 pub mod history;
 pub mod host;
 mod hsm_module;
+pub mod key_plan;
+mod keyring;
 pub mod keys;
 pub mod mempool;
 pub mod nemesis;
 pub mod network;
+mod node_state;
+mod old_transport;
 pub mod operator;
 pub mod plan;
+mod probe;
 pub mod range;
 pub mod recorder;
 mod recovery;
@@ -40,10 +52,14 @@ pub mod request;
 pub mod rivals;
 pub mod saved_seed;
 pub mod schedule;
+mod script;
+mod setup;
 pub mod shares;
 pub mod signer;
 mod slow;
 mod tenderbake;
+mod theme;
+mod time;
 mod traitor;
 pub mod transport;
 pub mod trust;

@@ -1,4 +1,4 @@
-//! Draws which fault comes next, and which machine it hits.
+//! Injects random faults, weighted according to the theme.
 //!
 //! Each fault draws from its own stream of random numbers, so that a long fault does not change the
 //! later ones.
@@ -12,12 +12,12 @@ use super::fault_point::FaultPoint;
 use super::faults::{crashes, disks, elections, network, partial_failure, restarts, signers};
 use super::host::Crash;
 use super::network::Machine;
-use super::operator::Operator;
-use super::plan::Theme;
-use super::traitor;
+use super::operator::{MembershipChanger, Operator};
+use super::theme::Theme;
 use super::world::World;
+use super::{traitor, upgrade};
 
-/// A fault, or a command of the operator.
+/// A fault or an operator command. [`Nemesis::start`] leads to the description of each.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Fault {
     Kill,
@@ -48,20 +48,21 @@ enum Fault {
     OperatorCommand,
 }
 
-/// Causes faults until their time is over.
+/// Injects faults for the plan's span.
 pub async fn run(world: Arc<World>, operator: Operator) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
     let weights = weights(world.plan.theme);
     let now = Instant::now();
     let end = now.checked_add(world.plan.span).unwrap_or(now);
+
     if world.plan.theme == Theme::Operators {
         tokio::spawn(run_operator(Operator::second(&world)));
     }
     if world.plan.features.membership_changes {
-        tokio::spawn(Operator::second(&world).change_nodes());
+        tokio::spawn(MembershipChanger::new(Operator::second(&world)).run());
     }
-    if let Some(upgrade) = world.plan.upgrade.clone() {
-        tokio::spawn(upgrade.run(Arc::clone(&world)));
+    if let Some(plan) = world.plan.upgrade.clone() {
+        tokio::spawn(upgrade::run(Arc::clone(&world), plan));
     }
     if world.plan.theme == Theme::Traitor {
         tokio::spawn(traitor::run(Arc::clone(&world)));
@@ -81,18 +82,20 @@ pub async fn run(world: Arc<World>, operator: Operator) {
             break;
         }
         sleep(gap).await;
+
         count = count.saturating_add(1);
         let Some(fault) = dice.weighted(weights).copied() else {
             break;
         };
         let machine = draw_machine(&world, &mut dice);
-        let own = Dice::new(world.plan.seed, RngStream::Nemesis, count);
-        nemesis.start(fault, machine, own).await;
+        let fault_dice = Dice::new(world.plan.seed, RngStream::Nemesis, count);
+        nemesis.start(fault, machine, fault_dice).await;
     }
+
     sleep(end.saturating_duration_since(Instant::now())).await;
 }
 
-/// Runs a second operator until the time of faults is over.
+/// Sends commands concurrently with the first operator until healing starts.
 async fn run_operator(mut operator: Operator) {
     while !operator.is_over() {
         operator.act().await;
@@ -106,14 +109,16 @@ fn draw_machine(world: &World, dice: &mut Dice) -> Machine {
     if !dice.chance(500) {
         return drawn;
     }
-    let leader = world.leader().filter(|leader| !leader.is_copy());
-    leader.unwrap_or(drawn)
+    world
+        .leader()
+        .filter(|leader| !leader.is_copy())
+        .unwrap_or(drawn)
 }
 
 struct Nemesis {
     world: Arc<World>,
     operator: Operator,
-    /// A disk is replaced once in a run.
+    /// At most one disk is replaced per run.
     disk_replaced: bool,
 }
 
@@ -131,8 +136,9 @@ impl Nemesis {
             Fault::SlowThenPowerCut => restarts::slow_then_cut(world, machine, dice),
             Fault::RestartOnPageCache => restarts::restart_on_page_cache(world, dice).await,
             Fault::AtFaultPoint => {
-                let point = dice.one_of(&FaultPoint::ALL);
-                let point = *point.unwrap_or(&FaultPoint::AfterFsync);
+                let point = *dice
+                    .one_of(&FaultPoint::ALL)
+                    .unwrap_or(&FaultPoint::AfterFsync);
                 restarts::at_fault_point(world, machine, point, dice);
             }
             Fault::VoterLosesPower => elections::voter_loses_power(world, dice),
@@ -149,7 +155,8 @@ impl Nemesis {
             Fault::PartialFailure => partial_failure::inject(world, machine, &mut dice),
             Fault::FailingFsync => disks::failing_fsync(world, machine, &mut dice),
             Fault::ReplaceDisk => {
-                if !std::mem::replace(&mut self.disk_replaced, true) {
+                if !self.disk_replaced {
+                    self.disk_replaced = true;
                     disks::replace(world, machine, dice).await;
                 }
             }

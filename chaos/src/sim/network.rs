@@ -1,8 +1,7 @@
-//! The network between the nodes. It can delay, lose, repeat and reorder messages. Each direction between two
-//! machines can be cut, or lose one kind of message.
+//! The simulated network, which delays, drops, duplicates and reorders messages.
 //!
-//! The messages and the router are the node's own. TLS is left out, except that each side checks
-//! the other's key.
+//! Links are directional: each `(from, to)` pair of machines can be cut or filtered separately.
+//! This module only decides the fate of a message, and [`transport`](super::transport) delivers it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +15,11 @@ use rules::member::Fingerprint;
 use super::dice::{Dice, RngStream};
 use super::fault_point::ProcessRun;
 
-/// A machine on the network. A machine with a copy of another one's disk has its own number.
+/// Identifies a machine. Unlike a node ID, it distinguishes a clone from the original.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Machine(pub u64);
 
-/// The number of a machine with a copied disk is that of the original plus this.
+/// The difference between a clone's machine number and the original's.
 const COPY_OFFSET: u64 = 100;
 
 impl Machine {
@@ -41,31 +40,30 @@ impl Machine {
 pub struct LinkConditions {
     /// The minimum and maximum delay of one direction, in microseconds.
     pub delay_us: (u64, u64),
-    /// How many of 1000 messages are lost.
     pub lost_per_mille: u64,
-    /// How many of 1000 requests arrive twice.
+    /// Applies only to requests.
     pub duplicated_per_mille: u64,
 }
 
-/// What a link sees of a message.
+/// The properties of a message that a [`Filter`] can match.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Packet {
-    /// Its kind, unless it is a response.
+    /// `None` for a response.
     pub request: Option<RequestKind>,
-    /// The length of its body.
+    /// The length of the body.
     pub bytes: usize,
 }
 
-/// The messages that one direction of a link always loses.
+/// Selects the messages that a link always drops.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Filter {
     /// Requests, but no responses: a firewall has closed the port, or the address has changed.
     Requests,
-    /// Those that need a packet of more bytes than this.
+    /// Messages that need a packet larger than this many bytes, as with a wrong MTU.
     LargerThan(usize),
-    /// Those of Raft. It stands for any reason why hellos pass and entries do not.
+    /// Raft messages. This stands for any problem that blocks replication but not status messages.
     Raft,
-    /// Cards, so that an order to stop comes late.
+    /// Cluster announcements, which delays a fencing order.
     Announcements,
 }
 
@@ -73,7 +71,7 @@ impl Filter {
     fn drops(self, Packet { request, bytes }: Packet) -> bool {
         match self {
             Self::Requests => request.is_some(),
-            Self::LargerThan(most) => bytes.min(PACKET_MAX.into()) > most,
+            Self::LargerThan(limit) => bytes.min(PACKET_MAX.into()) > limit,
             Self::Announcements => request == Some(RequestKind::Card),
             Self::Raft => matches!(request, Some(RequestKind::Raft | RequestKind::Snapshot)),
         }
@@ -83,26 +81,22 @@ impl Filter {
 /// When a message arrives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Delivery {
-    /// How long it takes.
     pub delay: Duration,
-    /// When it arrives a second time, counted from the first.
+    /// If the message is duplicated, the time between the two arrivals.
     pub repeat_after: Option<Duration>,
 }
 
 /// A process that listens for its peers.
 #[derive(Clone, Debug)]
 pub struct ListeningProcess {
-    /// Its key.
     pub key: Fingerprint,
-    /// The process.
     pub process: Arc<ProcessRun>,
     /// The keys that it accepts.
     pub pins: PinSet,
-    /// Handles its requests.
     pub service: Arc<dyn PeerService>,
 }
 
-/// The network.
+/// The links between all machines, and the processes that listen on them.
 #[derive(Debug)]
 pub struct Network(Mutex<State>);
 
@@ -110,18 +104,19 @@ pub struct Network(Mutex<State>);
 struct State {
     seed: u64,
     conditions: LinkConditions,
-    /// Conditions of single directions.
+    /// Overrides `conditions` for individual links.
     link_conditions: BTreeMap<(Machine, Machine), LinkConditions>,
     /// The added delay of congested directions.
     congestion: BTreeMap<(Machine, Machine), Duration>,
     cut: BTreeSet<(Machine, Machine)>,
     filters: BTreeMap<(Machine, Machine), Filter>,
-    /// The machines without power. They refuse nothing, and close no connection.
+    /// These machines drop everything, without refusing or closing connections.
     powered_off: BTreeSet<Machine>,
-    /// How long a message takes between each far machine and the middle of the network, in microseconds.
+    /// The one-way latency between each machine and the center of the network.
     distances_us: BTreeMap<Machine, u64>,
     dice: BTreeMap<(Machine, Machine), Dice>,
     addresses: BTreeMap<Machine, String>,
+    /// The listener at each address, with the ticket that identifies it.
     listeners: BTreeMap<String, (u64, ListeningProcess)>,
     last_ticket: u64,
 }
@@ -145,65 +140,61 @@ impl Network {
         }))
     }
 
-    /// Draws when a message arrives; `None` if it is lost. Draws the same numbers if the link is
-    /// cut, so that a cut does not change later messages.
+    /// Draws when a message arrives, or returns `None` if it is lost.
     pub fn delivery(&self, from: Machine, to: Machine, packet: Packet) -> Option<Delivery> {
         let mut state = self.0.lock();
-        let conditions = state.link_conditions.get(&(from, to));
-        let conditions = *conditions.unwrap_or(&state.conditions);
-        let is_cut = state.cut.contains(&(from, to))
-            || state
-                .filters
-                .get(&(from, to))
-                .is_some_and(|filter| filter.drops(packet))
-            || [from, to].iter().any(|end| state.powered_off.contains(end));
-        let far_us: u64 = [from, to]
+        let link = (from, to);
+        let conditions = *state
+            .link_conditions
+            .get(&link)
+            .unwrap_or(&state.conditions);
+
+        let distance_us: u64 = [from, to]
             .iter()
             .filter_map(|end| state.distances_us.get(end))
             .sum();
-        let index = from.0.saturating_mul(1000).saturating_add(to.0);
-        let seed = state.seed;
-        let dice = state
-            .dice
-            .entry((from, to))
-            .or_insert_with(|| Dice::new(seed, RngStream::Network, index));
+        let jitter_us = distance_us / 10;
         let (min, max) = conditions.delay_us;
-        let jitter_us = far_us / 10;
-        let min = min.saturating_add(far_us).saturating_sub(jitter_us);
-        let max = max.saturating_add(far_us).saturating_add(jitter_us);
-        let (delay, repeat_after) = (dice.micros(min, max), dice.micros(min, max));
-        let (is_lost, is_repeated) = (
-            dice.chance(conditions.lost_per_mille),
-            dice.chance(conditions.duplicated_per_mille),
-        );
-        let delay = delay.saturating_add(
-            state
-                .congestion
-                .get(&(from, to))
-                .copied()
-                .unwrap_or_default(),
-        );
-        (!is_cut && !is_lost).then_some(Delivery {
-            delay,
-            repeat_after: is_repeated.then_some(repeat_after),
+        let min = min.saturating_add(distance_us).saturating_sub(jitter_us);
+        let max = max.saturating_add(distance_us).saturating_add(jitter_us);
+
+        // Make every draw even if the link is blocked, so that a cut doesn't affect later messages.
+        let dice = state.link_dice(from, to);
+        let delay = dice.micros(min, max);
+        let repeat_after = dice.micros(min, max);
+        let is_lost = dice.chance(conditions.lost_per_mille);
+        let is_duplicated = dice.chance(conditions.duplicated_per_mille);
+        if is_lost || state.blocks(from, to, packet) {
+            return None;
+        }
+
+        let congestion = state.congestion.get(&link).copied().unwrap_or_default();
+        Some(Delivery {
+            delay: delay.saturating_add(congestion),
+            repeat_after: is_duplicated.then_some(repeat_after),
         })
     }
 
-    /// Lets one direction lose a kind of message, or ends that.
+    /// Sets or clears the filter of one link.
     pub fn set_filter(&self, from: Machine, to: Machine, filter: Option<Filter>) {
         let filters = &mut self.0.lock().filters;
-        filters.remove(&(from, to));
-        filters.extend(filter.map(|filter| ((from, to), filter)));
+        match filter {
+            Some(filter) => filters.insert((from, to), filter),
+            None => filters.remove(&(from, to)),
+        };
     }
 
-    /// Sets whether a machine has power.
     pub fn set_power(&self, machine: Machine, has_power: bool) {
         let powered_off = &mut self.0.lock().powered_off;
-        powered_off.remove(&machine);
-        powered_off.extend((!has_power).then_some(machine));
+        if has_power {
+            powered_off.remove(&machine);
+        } else {
+            powered_off.insert(machine);
+        }
     }
 
-    /// Moves a machine away. Two machines with the same `round_trip_ms` are that far apart, give or take a tenth.
+    /// Sets a machine's latency. Between two machines with the same setting, a round trip takes
+    /// `round_trip_ms`, give or take 10%.
     pub fn set_distance(&self, machine: Machine, round_trip_ms: u64) {
         let quarter_us = round_trip_ms.saturating_mul(250);
         self.0.lock().distances_us.insert(machine, quarter_us);
@@ -260,12 +251,12 @@ impl Network {
         }
     }
 
-    /// Sets the conditions of all links that have no own ones.
+    /// Sets the conditions of all links that don't override them.
     pub fn set_conditions(&self, conditions: LinkConditions) {
         self.0.lock().conditions = conditions;
     }
 
-    /// Ends all cuts and filters, and removes the conditions of single directions.
+    /// Clears all cuts, filters and per-link conditions.
     pub fn heal(&self) {
         let mut state = self.0.lock();
         state.cut.clear();
@@ -273,19 +264,21 @@ impl Network {
         state.link_conditions.clear();
     }
 
-    /// Remembers the address of a machine.
+    /// Registers a machine, or updates its address.
     pub fn add_machine(&self, machine: Machine, address: &str) {
         let mut state = self.0.lock();
         state.addresses.insert(machine, address.to_owned());
     }
 
-    /// Returns the machine with an address; machine 0 if there is none.
+    /// Returns the machine at `address`, or the unused machine 0 if there is none.
     #[must_use]
     pub fn machine_at(&self, address: &str) -> Machine {
-        let state = self.0.lock();
-        let mut machines = state.addresses.iter();
-        let found = machines.find(|(_, own)| *own == address);
-        found.map_or(Machine(0), |(machine, _)| *machine)
+        self.0
+            .lock()
+            .addresses
+            .iter()
+            .find(|(_, registered)| *registered == address)
+            .map_or(Machine(0), |(machine, _)| *machine)
     }
 
     /// Lets a process listen at `address`. Returns the ticket for [`Self::stop_listening`].
@@ -318,10 +311,30 @@ impl Network {
 }
 
 impl State {
+    fn blocks(&self, from: Machine, to: Machine, packet: Packet) -> bool {
+        let link = (from, to);
+        self.cut.contains(&link)
+            || self
+                .filters
+                .get(&link)
+                .is_some_and(|filter| filter.drops(packet))
+            || self.powered_off.contains(&from)
+            || self.powered_off.contains(&to)
+    }
+
+    fn link_dice(&mut self, from: Machine, to: Machine) -> &mut Dice {
+        let index = from.0.saturating_mul(1000).saturating_add(to.0);
+        self.dice
+            .entry((from, to))
+            .or_insert_with(|| Dice::new(self.seed, RngStream::Network, index))
+    }
+
     /// Returns all other machines, except those with a copied disk.
     fn others(&self, machine: Machine) -> Vec<Machine> {
-        let all = self.addresses.keys().copied();
-        all.filter(|other| *other != machine && !other.is_copy())
+        self.addresses
+            .keys()
+            .copied()
+            .filter(|other| *other != machine && !other.is_copy())
             .collect()
     }
 }
@@ -339,18 +352,21 @@ mod tests {
     const TWO: Machine = Machine(2);
 
     fn deliveries(network: &Network, count: usize) -> Vec<Option<Delivery>> {
-        let deliveries = (0..count).map(|_| network.delivery(ONE, TWO, Packet::default()));
-        deliveries.collect()
+        (0..count)
+            .map(|_| network.delivery(ONE, TWO, Packet::default()))
+            .collect()
     }
 
     #[test]
     fn a_cut_link_draws_the_same_numbers() {
         let uncut = deliveries(&Network::new(3, CONDITIONS), 8);
         assert!(uncut.iter().all(Option::is_some));
+
         let network = Network::new(3, CONDITIONS);
         network.cut(ONE, TWO);
         assert_eq!(network.delivery(ONE, TWO, Packet::default()), None);
         assert!(network.delivery(TWO, ONE, Packet::default()).is_some());
+
         network.heal();
         assert_eq!(deliveries(&network, 7), uncut[1..]);
     }
@@ -361,10 +377,19 @@ mod tests {
             lost_per_mille: 300,
             ..CONDITIONS
         };
-        let all = deliveries(&Network::new(3, conditions), 1000);
-        let arrived: Vec<Delivery> = all.into_iter().flatten().collect();
+        let network = Network::new(3, conditions);
+        let arrived: Vec<Delivery> = deliveries(&network, 1000).into_iter().flatten().collect();
+
         assert!((600..800).contains(&arrived.len()), "{}", arrived.len());
-        assert!(arrived.iter().any(|machine| machine.repeat_after.is_some()));
-        assert!(arrived.iter().any(|machine| machine.repeat_after.is_none()));
+        assert!(
+            arrived
+                .iter()
+                .any(|delivery| delivery.repeat_after.is_some())
+        );
+        assert!(
+            arrived
+                .iter()
+                .any(|delivery| delivery.repeat_after.is_none())
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Runs many seeds.
+//! Runs consecutive seeds in parallel, and combines their outcomes into a report.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -6,16 +6,13 @@ use std::time::{Duration, Instant};
 use tezos::Digest;
 
 use super::coverage::Counts;
-use super::plan::Theme;
 use super::schedule::{Outcome, Schedule};
+use super::theme::Theme;
 use crate::results;
 
-/// A range of seeds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Range {
-    /// The first seed.
     pub first: u64,
-    /// The number of seeds.
     pub count: u64,
     /// How long faults occur in each schedule.
     pub span: Duration,
@@ -25,16 +22,13 @@ pub struct Range {
     pub threads: u64,
 }
 
-/// The result of a range.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The range.
     pub range: Range,
-    /// How long it took.
+    /// The wall-clock time.
     pub duration: Duration,
     /// The hash of all history hashes.
     pub trace: String,
-    /// Which situations occurred.
     pub counts: Counts,
     /// The seeds that failed.
     pub failing: Vec<(u64, Outcome)>,
@@ -48,6 +42,7 @@ impl Range {
         let mut counts = Counts::default();
         let mut failing = Vec::new();
         let mut traces = Vec::new();
+
         let end = self.first.saturating_add(self.count);
         let mut next = self.first;
         while next < end {
@@ -62,6 +57,7 @@ impl Range {
             }
             next = batch_end;
         }
+
         Report {
             range: *self,
             duration: began.elapsed(),
@@ -81,15 +77,18 @@ impl Range {
         if batch_end.saturating_sub(first) == 1 {
             return vec![schedule(first).run()];
         }
+
         thread::scope(|scope| {
             let running: Vec<_> = (first..batch_end)
                 .map(|seed| scope.spawn(move || schedule(seed).run()))
                 .collect();
-            let done = running.into_iter().map(|one| match one.join() {
-                Ok(outcome) => outcome,
-                Err(panic) => std::panic::resume_unwind(panic),
-            });
-            done.collect()
+            running
+                .into_iter()
+                .map(|thread| match thread.join() {
+                    Ok(outcome) => outcome,
+                    Err(panic) => std::panic::resume_unwind(panic),
+                })
+                .collect()
         })
     }
 }
@@ -110,25 +109,15 @@ impl Report {
         let Range {
             first, count, span, ..
         } = self.range;
-        let failing = self.failing.iter().map(|(seed, outcome)| {
-            let broken = |violation: &checker::Violation| results::Broken {
-                invariant: format!("{:?}", violation.invariant),
-                at_ms: violation.at_us / 1000,
-                text: violation.text.clone(),
-            };
-            let unexplained = |text: &String| results::Broken {
-                invariant: "unexplained".to_owned(),
-                at_ms: 0,
-                text: text.clone(),
-            };
-            let violations = outcome.result.violations.iter().map(broken);
-            let unexplained = outcome.unexplained.iter().map(unexplained);
-            results::FailingSeed {
+        let failing = self
+            .failing
+            .iter()
+            .map(|(seed, outcome)| results::FailingSeed {
                 seed: *seed,
-                violations: violations.chain(unexplained).collect(),
+                violations: violations(outcome),
                 reproduce: reproduce(*seed, 1, span, self.range.theme),
-            }
-        });
+            });
+
         results::Simulation {
             first_seed: first,
             seeds: count,
@@ -143,10 +132,32 @@ impl Report {
     }
 }
 
+/// Lists the checker's violations, followed by the simulator's own.
+fn violations(outcome: &Outcome) -> Vec<results::Broken> {
+    let checked = outcome
+        .result
+        .violations
+        .iter()
+        .map(|violation| results::Broken {
+            invariant: format!("{:?}", violation.invariant),
+            at_ms: violation.at_us / 1000,
+            text: violation.text.clone(),
+        });
+    let unexplained = outcome.unexplained.iter().map(|text| results::Broken {
+        invariant: "unexplained".to_owned(),
+        at_ms: 0,
+        text: text.clone(),
+    });
+    checked.chain(unexplained).collect()
+}
+
 /// Returns the command that runs these seeds again.
 #[must_use]
 pub fn reproduce(first: u64, count: u64, span: Duration, theme: Option<Theme>) -> String {
-    let theme = theme.map_or_else(String::new, |theme| format!(" --theme {}", theme.name()));
+    let theme = match theme {
+        Some(theme) => format!(" --theme {}", theme.name()),
+        None => String::new(),
+    };
     format!(
         "quorate-chaos sim --seed {first} --count {count} --seconds {}{theme}",
         span.as_secs()

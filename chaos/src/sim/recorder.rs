@@ -1,4 +1,4 @@
-//! Writes what a node does to the history.
+//! Translates a node's audit events into the checker's history format.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 
 use checker::history::{Entry, Event, HighWatermark};
 use raft_store::audit::{AuditEvent, AuditSink, AuditedWatermark};
-use raft_store::types::{self, EntryId};
+use raft_store::types;
+use raft_store::types::EntryId;
 use tezos::{ChainId, PublicKeyHash};
 
 use super::environment::Environment;
@@ -23,7 +24,6 @@ pub struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
-    /// Creates the recorder of a process.
     pub fn new(
         environment: &Arc<Environment>,
         machine: Machine,
@@ -39,11 +39,18 @@ impl HistoryRecorder {
 
 impl AuditSink for HistoryRecorder {
     fn emit(&self, node: u64, event: AuditEvent<'_>) {
-        let environment = self.environment.upgrade();
-        let Some(environment) = environment.filter(|_| self.process.is_alive()) else {
+        let Some(environment) = self.environment.upgrade() else {
             return;
         };
-        let (history, coverage) = (&environment.history, &environment.coverage);
+        // A task that crashes at a fault point keeps running until its next await. A real process
+        // would be gone, so whatever it does in between didn't happen.
+        if !self.process.is_alive() {
+            return;
+        }
+
+        let Environment {
+            history, coverage, ..
+        } = &*environment;
         match event {
             AuditEvent::Boot { counter } => {
                 environment.set_node(self.machine, node);
@@ -66,7 +73,7 @@ impl AuditSink for HistoryRecorder {
             }
             AuditEvent::Applied {
                 entry: id,
-                watermark: now,
+                watermark: raised,
                 ..
             } => {
                 // A copied disk may be older, so its watermarks would seem to go down.
@@ -74,11 +81,12 @@ impl AuditSink for HistoryRecorder {
                     history.write(Event::Applied {
                         node,
                         entry: entry(id),
-                        watermark: watermark(now),
+                        watermark: watermark(raised),
                     });
                 }
             }
-            // No baker asks for the order that stops a lost cluster.
+            // The cluster signs fencing orders on its own, so they have no request to be checked
+            // against.
             AuditEvent::Released { bytes, .. } if bytes.starts_with(b"Quorate: ") => {}
             AuditEvent::Released {
                 entry: id,
@@ -135,7 +143,8 @@ impl AuditSink for HistoryRecorder {
                     bytes: hex::encode(bytes),
                 });
             }
-            // No simulated signer has made the sum of the parts.
+            // A threshold signature is combined by the node, so no simulated signer has recorded
+            // it.
             AuditEvent::Signed {
                 key,
                 bytes,
@@ -159,13 +168,12 @@ impl AuditSink for HistoryRecorder {
                 ..
             } => {
                 coverage.count(&format!("refused: {reason}"));
-                let (key, bytes, reason) = (key_text(key), hex::encode(bytes), reason.to_owned());
                 history.write(Event::Refused {
                     node,
                     entry: id.map(entry),
-                    key,
-                    bytes,
-                    reason,
+                    key: key_text(key),
+                    bytes: hex::encode(bytes),
+                    reason: reason.to_owned(),
                 });
             }
         }
@@ -188,7 +196,7 @@ pub fn durable(node: u64, logged: &types::Entry) -> Event {
     }
 }
 
-/// Converts the ID of an entry.
+/// Converts an entry ID to the checker's type.
 #[must_use]
 pub const fn entry(id: EntryId) -> Entry {
     Entry {
@@ -197,7 +205,7 @@ pub const fn entry(id: EntryId) -> Entry {
     }
 }
 
-/// Converts a high watermark.
+/// Converts a high watermark to the checker's type.
 #[must_use]
 pub fn watermark(watermark: AuditedWatermark) -> HighWatermark {
     HighWatermark {
@@ -210,26 +218,25 @@ pub fn watermark(watermark: AuditedWatermark) -> HighWatermark {
     }
 }
 
+// Base58 encoding takes longer than writing the rest of a history line, so cache the results.
 thread_local! {
-    /// Encoded keys and chains. Encoding them takes longer than writing the rest of a line.
-    static TEXTS: RefCell<(BTreeMap<PublicKeyHash, String>, BTreeMap<ChainId, String>)> =
-        const { RefCell::new((BTreeMap::new(), BTreeMap::new())) };
+    static KEY_TEXTS: RefCell<BTreeMap<PublicKeyHash, String>> =
+        const { RefCell::new(BTreeMap::new()) };
+    static CHAIN_TEXTS: RefCell<BTreeMap<ChainId, String>> =
+        const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Returns the text of a key hash.
+/// A cached `key.to_string()`.
 #[must_use]
 pub fn key_text(key: PublicKeyHash) -> String {
-    TEXTS.with_borrow_mut(|(keys, _)| {
-        let text = keys.entry(key).or_insert_with(|| key.to_string());
-        text.clone()
-    })
+    KEY_TEXTS.with_borrow_mut(|texts| texts.entry(key).or_insert_with(|| key.to_string()).clone())
 }
 
-/// Returns the text of a chain ID.
-#[must_use]
-pub fn chain_text(chain: ChainId) -> String {
-    TEXTS.with_borrow_mut(|(_, chains)| {
-        let text = chains.entry(chain).or_insert_with(|| chain.to_string());
-        text.clone()
+fn chain_text(chain: ChainId) -> String {
+    CHAIN_TEXTS.with_borrow_mut(|texts| {
+        texts
+            .entry(chain)
+            .or_insert_with(|| chain.to_string())
+            .clone()
     })
 }

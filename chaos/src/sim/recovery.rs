@@ -1,8 +1,8 @@
-//! Loses the whole cluster after it was healed, and recovers its keys on new machines.
+//! Disaster recovery: loses the entire healed cluster and recovers its keys on new machines.
 //!
-//! The old cluster signs some levels after its last backup. The new one gets requests for other
-//! messages there, and must refuse them. Later the old machines get their power back. They get
-//! requests too, and must stop without an answer.
+//! The old cluster signs a few levels after its last backup, and the new cluster must refuse
+//! conflicting messages at those levels. The old machines then regain power and receive requests
+//! too. They must be fenced before they sign anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -21,56 +21,54 @@ use tokio::time::sleep;
 
 use super::dice::{Dice, RngStream};
 use super::healing::must_sign;
-use super::host::{Host, Membership};
-use super::keys::pair;
+use super::host::Membership;
 use super::network::Machine;
 use super::operator::{Operator, enrolled_key};
-use super::plan::{KeyPlan, MAINNET, level_round};
+use super::plan::{MAINNET, level_round};
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::setup::{ELECTION_LIMIT, NODES};
 use super::world::World;
 
-/// The new nodes.
-const NODES: [u64; 3] = [1, 2, 3];
 /// How many levels the old cluster signs after the backup.
-const LEVELS: u32 = 3;
-/// How long the new nodes may take to elect a leader.
-const STARTUP_LIMIT: Duration = Duration::from_secs(20);
+const LEVELS_AFTER_BACKUP: u32 = 3;
 
 /// How long the old nodes may take to stop after they start.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
-/// Recovers the keys in some of the runs.
+/// Runs the recovery in 40% of the schedules.
 pub(super) async fn run(world: &Arc<World>) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 2);
-    if dice.chance(400)
-        && let Err(error) = recover(world, &mut dice).await
-    {
+    if !dice.chance(400) {
+        return;
+    }
+
+    if let Err(error) = recover(world, &mut dice).await {
         world.add_unexplained(format!("the keys were not recovered: {error}"));
     }
 }
 
 async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Error + Send + Sync>> {
     let old = world.machines();
-    let clusters = old
+    let backup = old
         .iter()
-        .filter_map(|machine| world.host(*machine)?.running());
-    let backup =
-        clusters.filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false));
-    let backup = backup.max_by_key(|backup| backup.applied);
-    let backup = backup.ok_or("no node runs")?;
-    let key = world.plan.keys.first().ok_or("no key")?;
-    let hash = pair(key.curve, key.set).ok_or("no key")?.public().hash();
-    let highest = highest_level(&backup, hash).ok_or("nothing was signed")?;
-    let later = highest.saturating_add(1);
-    let later = later..enrolled_later.saturating_add(LEVELS);
-    for level in later.clone() {
+        .filter_map(|machine| world.running(*machine))
+        .filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false))
+        .max_by_key(|backup| backup.applied)
+        .ok_or("no node runs")?;
+
+    let key = world.plan.first_key().ok_or("no key")?;
+    let highest = highest_level(&backup, key).ok_or("nothing was signed")?;
+    let next_level = highest.saturating_add(1);
+    let after_backup = next_level..next_level.saturating_add(LEVELS_AFTER_BACKUP);
+    for level in after_backup.clone() {
         request(world, key, &old, level, 1).await;
     }
 
     let without_keys = nodes_without_keys(world);
     let mut exports = vec![backup];
     exports.extend(lose_cluster(world, dice, &old)?);
-    let head = Level::new(later.end.saturating_sub(1)).ok_or("no such level")?;
+
+    let head = Level::new(after_backup.end.saturating_sub(1)).ok_or("no such level")?;
     let lost = OldCluster::new(exports)?;
     let enrollments = lost.enrollments(FirstLevels {
         heads: BTreeMap::from([(MAINNET, head)]),
@@ -82,9 +80,11 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         world.coverage.count("operator: no level left");
         return Ok(());
     };
-    let recovered = enrollments.iter().find(|one| one.public_key.hash() == hash);
-    let first_level = recovered.and_then(|one| one.policy.chains.first_level(MAINNET));
-    let first_level = first_level.ok_or("the key is missing")?;
+    let first_level = enrollments
+        .iter()
+        .find(|enrollment| enrollment.public_key.hash() == key)
+        .and_then(|enrollment| enrollment.policy.chains.first_level(MAINNET))
+        .ok_or("the key is missing")?;
 
     world.history.write(Event::Run {
         scenario: format!("recovered after {}", world.plan.description()),
@@ -94,6 +94,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     });
     let new = create_new_cluster(world).await?;
     let operator = Operator::new(world);
+
     let must_stop = lost
         .lost
         .values()
@@ -102,28 +103,29 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         .map(|node| node.member.address.clone())
         .collect();
     for (id, nodes) in lost.lost {
-        let add = Box::new(nodes);
-        operator
-            .commit_with_retry(OperatorCommand::LostCluster {
-                id,
-                add,
-                signed: Vec::new(),
-            })
-            .await?;
+        let command = OperatorCommand::LostCluster {
+            id,
+            add: Box::new(nodes),
+            signed: Vec::new(),
+        };
+        operator.commit_with_retry(command).await?;
     }
     operator.enroll_all(enrollments).await?;
-    for level in later {
+
+    for level in after_backup {
         request(world, key, &new, level, 2).await;
     }
-    // Not earlier: the old nodes are asked for the first level, which must be new when the cluster is healed.
+
+    // The old nodes receive requests for the first level. They can't start any earlier, because
+    // that level must still be new when the cluster is declared healed.
     let returning = tokio::spawn(restart_old_cluster(
         Arc::clone(world),
         old,
         must_stop,
         first_level,
-        dice.between(0, 5_000),
+        dice.millis(0, 5_000),
     ));
-    must_sign(world, new, first_level.get()).await;
+    must_sign(world, &new, first_level.get()).await;
     returning.await?;
     world.coverage.count("operator: keys recovered");
     Ok(())
@@ -149,14 +151,16 @@ fn nodes_without_keys(world: &World) -> BTreeSet<Address> {
 
 /// Returns the highest level that a key has signed on Mainnet, according to a backup.
 fn highest_level(backup: &WatermarkExport, key: PublicKeyHash) -> Option<u32> {
-    let reports = backup.keys.iter();
-    let reports = reports.filter(|report| report.public_key_hash == key);
-    let levels = reports.flat_map(|report| &report.enrolled.watermarks);
-    let levels = levels.filter(|watermark| watermark.chain == MAINNET);
-    levels.map(|watermark| watermark.level.get()).max()
+    backup
+        .keys
+        .iter()
+        .filter(|report| report.public_key_hash == key)
+        .flat_map(|report| &report.enrolled.watermarks)
+        .filter(|watermark| watermark.chain == MAINNET)
+        .map(|watermark| watermark.level.get())
+        .max()
 }
 
-/// Creates the new cluster.
 async fn create_new_cluster(
     world: &Arc<World>,
 ) -> Result<Vec<Machine>, Box<dyn Error + Send + Sync>> {
@@ -167,14 +171,15 @@ async fn create_new_cluster(
         host.start();
         hosts.push(host);
     }
+
     Operator::new(world).bootstrap(&hosts).await?;
-    match world.wait_for_leader(STARTUP_LIMIT).await {
-        true => Ok(hosts.iter().map(|host| host.machine).collect()),
-        false => Err("no leader".into()),
+    if !world.wait_for_leader(ELECTION_LIMIT).await {
+        return Err("no leader".into());
     }
+    Ok(hosts.iter().map(|host| host.machine).collect())
 }
 
-/// Switches off all machines of the old cluster. Sometimes a disk survives, and is exported.
+/// Powers off the old cluster. Half of the time, one disk survives and its export is returned.
 fn lose_cluster(
     world: &Arc<World>,
     dice: &mut Dice,
@@ -185,68 +190,80 @@ fn lose_cluster(
         host.set_membership(Membership::Lost);
         world.forget_node(host.machine);
     }
-    let survivor = dice.one_of(old).and_then(|machine| world.host(*machine));
-    let Some(survivor) = survivor.filter(|_| dice.chance(500)) else {
+
+    let Some(survivor) = dice.one_of(old).and_then(|machine| world.host(*machine)) else {
         return Ok(None);
     };
+    if !dice.chance(500) {
+        return Ok(None);
+    }
+
     let data_dir = survivor.disk.open_node(dice.bytes())?;
     world.coverage.count("operator: disk survived");
     Ok(Some(export_disk(&data_dir)?))
 }
 
-/// Gives the old machines their power back one after the other, up to `pause` milliseconds apart, and
-/// requests a message from them that the new cluster signs otherwise. Those with the addresses `must_stop`
-/// must stop.
+/// Powers on the old machines, `pause` apart, and asks them for a message that conflicts with the
+/// new cluster's until every node in `must_stop` has exited.
 async fn restart_old_cluster(
     world: Arc<World>,
     old: Vec<Machine>,
     must_stop: BTreeSet<Address>,
     level: Level,
-    pause: u64,
+    pause: Duration,
 ) {
-    let Some(key) = world.plan.keys.first().cloned() else {
+    let Some(key) = world.plan.first_key() else {
         return;
     };
-    let hosts: Vec<_> = old.iter().filter_map(|one| world.host(*one)).collect();
+
+    let hosts: Vec<_> = old
+        .iter()
+        .filter_map(|machine| world.host(*machine))
+        .collect();
     for host in &hosts {
-        sleep(Duration::from_millis(pause)).await;
+        sleep(pause).await;
         host.set_off(false);
         host.start();
     }
+
     let end_us = world.history.at_us_after(STOP_LIMIT);
-    let runs = |host: &Arc<Host>| must_stop.contains(&host.address()) && host.process().is_some();
-    while hosts.iter().any(runs) {
+    while hosts
+        .iter()
+        .any(|host| must_stop.contains(&host.address()) && host.process().is_some())
+    {
         if world.history.at_us() > end_us {
-            let text = "the nodes of the lost cluster still run".to_owned();
-            return world.add_unexplained(text);
+            world.add_unexplained("the nodes of the lost cluster still run".to_owned());
+            return;
         }
-        request(&world, &key, &old, level.get(), 3).await;
+        request(&world, key, &old, level.get(), 3).await;
         sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Requests a message with this content from one machine after the other, until it is signed.
+/// Tries each machine once until one signs. Attestations with different `content` conflict.
 async fn request(
     world: &Arc<World>,
-    key: &KeyPlan,
+    key: PublicKeyHash,
     machines: &[Machine],
     level: u32,
     content: u64,
 ) {
-    let (Some(pair), Some(at)) = (pair(key.curve, key.set), level_round(level, 0)) else {
+    let Some(at) = level_round(level, 0) else {
         return;
     };
     let request = SigningRequest {
         client: content,
-        key: pair.public().hash(),
-        bytes: consensus(key.curve, Kind::Attestation, MAINNET, at, content),
+        key,
+        bytes: consensus(key.curve(), Kind::Attestation, MAINNET, at, content),
     };
     let timing = RequestTiming {
         one_way: Duration::from_millis(1),
         client_timeout: SERVER_TIMEOUT,
     };
+
     for machine in machines {
-        if send(world, *machine, &request, timing).await.status == 200 {
+        let answer = send(world, *machine, &request, timing).await;
+        if answer.status == 200 {
             return;
         }
     }

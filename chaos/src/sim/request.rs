@@ -1,4 +1,4 @@
-//! Sends one signing request over HTTP, as octez does, and records the answer.
+//! Sends a signing request to a node's HTTP service, and records the exchange in the history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,32 +21,37 @@ use super::recorder::key_text;
 use super::shares;
 use super::world::World;
 
-/// A signing request.
 #[derive(Clone, Debug)]
 pub struct SigningRequest {
-    /// The number of the baker.
+    /// Identifies the baker.
     pub client: u64,
-    /// The key.
     pub key: PublicKeyHash,
-    /// The message.
     pub bytes: Vec<u8>,
 }
 
-/// The answer to a signing request.
+/// What the baker receives.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Answer {
-    /// The HTTP status; 0 without a response.
+    /// The HTTP status, or [`NO_RESPONSE`].
     pub status: u16,
-    /// The signature.
     pub signature: Option<String>,
     /// The error message.
     pub text: String,
 }
 
-/// The delays of a request.
+impl Answer {
+    /// Returns whether the node signed or refused, so that there is no point in retrying.
+    pub const fn is_decision(&self) -> bool {
+        !matches!(self.status, NO_RESPONSE | 500 | 502 | 503)
+    }
+}
+
+/// The status of a request whose connection was refused, reset or timed out.
+pub const NO_RESPONSE: u16 = 0;
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RequestTiming {
-    /// How long the network needs in each direction.
+    /// The network latency in each direction.
     pub one_way: Duration,
     /// When the client closes the connection.
     pub client_timeout: Duration,
@@ -55,7 +60,7 @@ pub struct RequestTiming {
 /// The timeout of a load balancer in front of the nodes.
 pub const SERVER_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// Sends a request to a machine and records request and answer.
+/// Sends a request to one machine, without retrying.
 pub async fn send(
     world: &Arc<World>,
     machine: Machine,
@@ -70,9 +75,10 @@ pub async fn send(
         key: key_text(signing.key),
         bytes: hex::encode(&signing.bytes),
     });
+
     let posted = http_request(signing, authenticate(world, signing));
     sleep(timing.one_way).await;
-    let running = world.host(machine).and_then(|host| host.running());
+    let running = world.running(machine);
     let answer = match running.filter(|running| running.process.is_alive()) {
         None => no_response("connection refused"),
         Some(running) => match timeout(timing.client_timeout, post(&running, posted)).await {
@@ -81,6 +87,7 @@ pub async fn send(
         },
     };
     sleep(timing.one_way).await;
+
     if answer.status == 200 && answer.signature.is_some() {
         world.coverage.count("answer: signed");
     } else if answer.text.starts_with("no leader") {
@@ -100,8 +107,8 @@ pub async fn send(
 /// Signs a request with the client's authorized key, if the key requires that.
 fn authenticate(world: &World, signing: &SigningRequest) -> Option<String> {
     if world.plan.has_redundant_bakers(signing.key) {
-        let own = authorized_key(signing.client)?;
-        return shares::signed_request(Some(&own), signing.key, signing.bytes.clone())
+        let baker_key = authorized_key(signing.client)?;
+        return shares::signed_request(Some(&baker_key), signing.key, signing.bytes.clone())
             .authentication;
     }
     if !world.plan.is_threshold(signing.key) {
@@ -117,12 +124,14 @@ fn authenticate(world: &World, signing: &SigningRequest) -> Option<String> {
     signed.authentication
 }
 
-/// Drops the request when the client closes the connection or the process ends.
+/// Runs the handler in the node's process. Dropping the future cancels it, like a disconnect.
 async fn post(running: &Running, request: Request) -> Answer {
     let is_stopping = *running.drain.stop_signing().borrow();
-    let Some(signer) = running.signer.get().filter(|_| !is_stopping) else {
-        return no_response("connection refused");
+    let signer = match running.signer.get() {
+        Some(signer) if !is_stopping => signer,
+        _ => return no_response("connection refused"),
     };
+
     let service = Arc::clone(signer);
     let serving = running
         .process
@@ -132,6 +141,7 @@ async fn post(running: &Running, request: Request) -> Answer {
     let Ok(Ok(response)) = running.process.unless_ended(serving).await else {
         return no_response("connection reset");
     };
+
     if running.process.pass(FaultPoint::ReplyingToBaker).is_err() {
         return no_response("connection reset");
     }
@@ -142,10 +152,12 @@ fn http_request(signing: &SigningRequest, authentication: Option<String>) -> Req
     let body = format!("\"{}\"", hex::encode(&signing.bytes));
     let mut request = Request::new(Body::from(body));
     *request.method_mut() = Method::POST;
+
     let query = authentication.map(|signature| format!("?authentication={signature}"));
     if let Ok(uri) = format!("/keys/{}{}", signing.key, query.unwrap_or_default()).parse() {
         *request.uri_mut() = uri;
     }
+
     let json = axum::http::HeaderValue::from_static("application/json");
     request.headers_mut().insert(CONTENT_TYPE, json);
     request
@@ -159,6 +171,7 @@ where
     let Ok(body) = response.into_body().collect().await else {
         return no_response("connection reset");
     };
+
     let body = body.to_bytes();
     let json: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
     let string = |value: &Value| value.as_str().map(str::to_owned);
@@ -171,7 +184,7 @@ where
 
 fn no_response(reason: &str) -> Answer {
     Answer {
-        status: 0,
+        status: NO_RESPONSE,
         signature: None,
         text: reason.to_owned(),
     }

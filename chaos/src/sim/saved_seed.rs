@@ -1,20 +1,18 @@
-//! Seeds that once found a bug. The tests run them again.
+//! Regression tests in the form of seeds that once found a bug.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::Theme;
 use super::schedule::Schedule;
+use super::theme::Theme;
 
-/// A saved seed.
+/// The contents of a file in `chaos/seeds`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedSeed {
-    /// The seed.
     pub seed: u64,
     /// How long faults occur, in seconds of virtual time.
     pub seconds: u64,
@@ -28,32 +26,21 @@ pub struct SavedSeed {
     pub description: String,
 }
 
-/// The version of the schedules. Increase it when seeds produce other schedules than before.
+/// The schedule generator's version. Increase it when existing seeds produce different schedules.
 pub const VERSION: u32 = 2;
 
-/// A saved seed cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SavedSeedError {
-    /// The file cannot be read or written.
     #[error("{path}: {error}")]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The error of the system.
-        error: io::Error,
-    },
-    /// The content is wrong.
+    File { path: PathBuf, error: io::Error },
     #[error("{path} is not a saved seed: {error}")]
     Content {
-        /// The file.
         path: PathBuf,
-        /// The error.
         error: serde_json::Error,
     },
 }
 
 impl SavedSeed {
-    /// Returns the schedule of the seed.
     pub const fn schedule(&self) -> Schedule {
         Schedule {
             seed: self.seed,
@@ -68,34 +55,38 @@ impl SavedSeed {
             path: path.to_owned(),
             error,
         };
-        let mut all = Vec::new();
+
+        let mut seeds = Vec::new();
         let entries = fs::read_dir(directory).map_err(|error| failed(directory, error))?;
         for entry in entries {
             let path = entry.map_err(|error| failed(directory, error))?.path();
             if path.extension().is_none_or(|extension| extension != "json") {
                 continue;
             }
+
             let text = fs::read(&path).map_err(|error| failed(&path, error))?;
             let saved = serde_json::from_slice(&text).map_err(|error| SavedSeedError::Content {
                 path: path.clone(),
                 error,
             })?;
             let name = path.file_stem().unwrap_or_default();
-            all.push((name.to_string_lossy().into_owned(), saved));
+            seeds.push((name.to_string_lossy().into_owned(), saved));
         }
-        all.sort_by(|(one, _), (other, _)| one.cmp(other));
-        Ok(all)
+
+        seeds.sort_by(|(left, _), (right, _)| left.cmp(right));
+        Ok(seeds)
     }
 
     /// Writes the seed to a directory.
     pub fn save(&self, directory: &Path, name: &str) -> Result<PathBuf, SavedSeedError> {
         let path = directory.join(format!("{name}.json"));
-        let content = |error| SavedSeedError::Content {
-            path: path.clone(),
-            error,
-        };
-        let mut text = serde_json::to_vec_pretty(self).map_err(content)?;
+        let mut text =
+            serde_json::to_vec_pretty(self).map_err(|error| SavedSeedError::Content {
+                path: path.clone(),
+                error,
+            })?;
         text.push(b'\n');
+
         raft_store::disk::write_atomically(&path, &[&text]).map_err(|error| {
             SavedSeedError::File {
                 path: path.clone(),

@@ -1,4 +1,4 @@
-//! The shared keys of all simulations, and the key with which the baker signs its requests for them.
+//! The threshold test keys, and authenticated requests for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -10,18 +10,17 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing};
 
 use super::keys::{KeyPair, pair};
 
-/// A key that is split for three nodes.
+/// A key that is split among three nodes.
 #[derive(Debug)]
 pub struct Split {
-    /// How it is split.
     pub sharing: Sharing,
-    /// The shares, as the nodes have them.
+    /// Each node's share, by node ID.
     pub shares: BTreeMap<u64, Arc<Share>>,
-    /// The same secrets for a traitor, which signs anything with its own.
+    /// The secrets inside the shares, with which a Byzantine node can sign without a grant.
     pub secrets: BTreeMap<u64, SecretKey>,
 }
 
-/// The consensus key and the companion key. The third tz4 key stands for their random coefficient.
+/// The consensus key and the companion key. The third tz4 key serves as their random coefficient.
 static SPLITS: LazyLock<Vec<Split>> = LazyLock::new(|| {
     (0..2)
         .filter_map(|set| split(set, 2, &BTreeSet::from([1, 2, 3])))
@@ -37,21 +36,25 @@ fn split(set: usize, coefficient: usize, holders: &BTreeSet<u64>) -> Option<Spli
     let key = pair(Curve::Bls12_381, set)?;
     let random = pair(Curve::Bls12_381, coefficient)?;
     let random = std::slice::from_ref(random.secret());
-    let split = || Sharing::split_with(key.secret(), random, holders).ok();
-    let ((sharing, secrets), (_, same)) = (split()?, split()?);
     let proof = key.secret().prove_possession(key.public().as_raw())?;
-    let shares = same.into_iter().map(|(holder, secret)| {
+
+    // Secret keys can't be cloned, so split twice to obtain a second copy of each.
+    let (sharing, secrets) = Sharing::split_with(key.secret(), random, holders).ok()?;
+    let (_, copies) = Sharing::split_with(key.secret(), random, holders).ok()?;
+
+    let mut shares = BTreeMap::new();
+    for (holder, secret) in copies {
         let share = Share::new(sharing.clone(), holder, proof.clone(), secret).ok()?;
-        Some((holder, Arc::new(share)))
-    });
+        shares.insert(holder, Arc::new(share));
+    }
     Some(Split {
-        shares: shares.collect::<Option<_>>()?,
         sharing,
+        shares,
         secrets,
     })
 }
 
-/// Returns how a key is split in the plans that share it.
+/// Returns the initial split of a key, for plans that use it as a threshold key.
 #[must_use]
 pub fn split_of(key: PublicKeyHash) -> Option<&'static Split> {
     SPLITS
@@ -65,12 +68,12 @@ pub fn baker_key() -> Option<Arc<KeyPair>> {
     pair(Curve::Ed25519, 2)
 }
 
-/// Returns the setting `bakers` of every node.
+/// Returns the `bakers` setting of every node.
 pub fn authorized_keys() -> Vec<PublicKey> {
     Vec::from_iter(baker_key().map(|baker| baker.public().clone()))
 }
 
-/// Returns a request that `client` has signed.
+/// Builds a request, which is authenticated if `client` is given.
 pub fn signed_request(client: Option<&KeyPair>, key: PublicKeyHash, bytes: Vec<u8>) -> SignRequest {
     let signature = client.map(|client| client.sign(&authentication_message(&key, &bytes)));
     SignRequest {
@@ -85,8 +88,21 @@ pub fn signed_request(client: Option<&KeyPair>, key: PublicKeyHash, bytes: Vec<u
 /// Returns the operation with which a consensus key takes the spendable balance of its baker.
 #[must_use]
 pub fn drain_operation(key: PublicKeyHash) -> Vec<u8> {
-    let (magic, branch, tag, key) = ([0x03], [0xb5; 32], [9], key.to_bytes());
-    [magic.as_slice(), &branch, &tag, &key, &[0; 21], &[0; 21]].concat()
+    let magic_byte = [0x03];
+    let branch = [0xb5; 32];
+    let tag = [9];
+    let consensus_key = key.to_bytes();
+    let delegate = [0; 21];
+    let destination = [0; 21];
+    [
+        magic_byte.as_slice(),
+        &branch,
+        &tag,
+        &consensus_key,
+        &delegate,
+        &destination,
+    ]
+    .concat()
 }
 
 #[cfg(test)]

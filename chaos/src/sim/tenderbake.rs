@@ -1,10 +1,13 @@
-//! Bakers that keep Tenderbake's lock as octez does. They use one key, and each has a separate request key.
+//! Redundant bakers that follow Tenderbake's locking rules, as Octez does.
 //!
-//! A baker asks for both votes when it sees a proposal that its lock allows. It locks when it sees the prequorum, whatever
-//! the signer has answered. It may miss either, a proposer may show it another payload, and its requests may come late or never.
+//! The bakers use the same consensus key but separate authorized keys. A baker requests both votes
+//! when it sees a proposal that its lock allows, and locks when it sees a prequorum, regardless of
+//! the signer's response. It can miss either event or see a different payload than the others, and
+//! its requests can arrive late or not at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
@@ -12,68 +15,74 @@ use rules::command::BAKERS_FORMAT;
 use tezos::{Kind, LevelRound, PublicKeyHash};
 use tokio::time::sleep;
 
-use super::baker::is_decision;
 use super::dice::{Dice, RngStream};
-use super::healing::request_until_decided;
+use super::key_plan::KeyPlan;
 use super::network::Machine;
 use super::operator::Operator;
-use super::plan::{KeyPlan, MAINNET, level_round};
+use super::plan::{MAINNET, level_round};
+use super::probe::request_until_decided;
 use super::recorder::key_text;
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::world::World;
 
-/// The rest of the network, and the bakers in it.
+/// The consensus state of the current level.
 struct Chain {
     world: Arc<World>,
     key: PublicKeyHash,
     dice: Dice,
-    /// How many of a thousand requests for a preattestation never arrive.
-    lost: u64,
-    /// The baker whose octez-node is slow at this level, or 0.
-    slow: u64,
+    preattestations_lost_per_mille: u64,
+    /// The baker whose octez-node is slow at this level.
+    slow_baker: Option<u64>,
     /// The log format at the start of this level.
     format: u16,
     /// The last round of this level with a prequorum for each payload.
     prequorums: BTreeMap<u64, LevelRound>,
-    /// The round and the payload on which each baker is locked.
-    locks: BTreeMap<u64, (LevelRound, u64)>,
+    locks: BTreeMap<u64, Lock>,
 }
 
-/// Plays rounds until the time of faults is over.
+/// The last prequorum that a baker has seen.
+struct Lock {
+    since: LevelRound,
+    payload: u64,
+}
+
+/// Plays rounds until healing starts.
 pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
     world.history.write(Event::Bakers { key: key_text(key) });
     let mut dice = Dice::new(world.plan.seed, RngStream::Baker, 0);
-    let lost = if dice.chance(500) { 400 } else { 0 };
+    let preattestations_lost_per_mille = if dice.chance(500) { 400 } else { 0 };
     let format = world.plan.common_format();
     let mut chain = Chain {
         world,
         key,
         dice,
-        lost,
-        slow: 0,
+        preattestations_lost_per_mille,
+        slow_baker: None,
         format,
         prequorums: BTreeMap::new(),
         locks: BTreeMap::new(),
     };
-    let (mut level, mut round) = (plan.start_level, 0);
-    while let Some(at) = level_round(level, round).filter(|_| !chain.world.is_healing()) {
+
+    let mut level = plan.start_level;
+    let mut round = 0;
+    while !chain.world.is_healing()
+        && let Some(at) = level_round(level, round)
+    {
         chain.play_round(at, plan.redundant_bakers);
         sleep(chain.world.plan.block_time).await;
-        round = round.saturating_add(1);
+
         if chain.dice.chance(450) || !chain.tells_bakers_apart() {
-            chain.update_format();
-            (level, round) = (level.saturating_add(1), 0);
-            (chain.prequorums, chain.locks) = Default::default();
-            chain.slow = if chain.dice.chance(400) {
-                chain.dice.between(1, 2)
-            } else {
-                0
-            };
+            chain.start_level();
+            level = level.saturating_add(1);
+            round = 0;
+        } else {
+            round = round.saturating_add(1);
         }
     }
 }
 
-/// Checks that a healed cluster signs for bakers that agree: all of them vote in round 0 of `level`, and then in round 1.
+/// Checks that a healed cluster signs for bakers that agree: all of them vote in round 0 of
+/// `level`, and then in round 1.
 pub(super) async fn must_sign(
     world: &Arc<World>,
     machines: &[Machine],
@@ -114,17 +123,28 @@ pub(super) async fn must_sign(
 }
 
 impl Chain {
-    /// I25 and I26 aren't guaranteed for a level that starts on an older log format. Such a level has only one round and
-    /// one proposer, so that the checker needs no exception for it.
+    /// I25 and I26 aren't guaranteed for a level that starts on an older log format. Such a level
+    /// has only one round and one proposer, so that the checker needs no exception for it.
     fn tells_bakers_apart(&self) -> bool {
         self.format >= BAKERS_FORMAT
+    }
+
+    fn start_level(&mut self) {
+        self.update_format();
+        self.prequorums.clear();
+        self.locks.clear();
+        self.slow_baker = if self.dice.chance(400) {
+            Some(self.dice.between(1, 2))
+        } else {
+            None
+        };
     }
 
     fn update_format(&mut self) {
         let hosts = self.world.hosts();
         let formats = hosts
             .iter()
-            .filter_map(|host| Some(host.running()?.cluster.replica()?.state().format));
+            .filter_map(|host| Some(host.replica()?.state().format));
         if let Some(format) = formats.max().filter(|format| *format > self.format) {
             self.world.coverage.count(&format!(
                 "upgrade: log format {} to {format} with redundant bakers",
@@ -135,81 +155,104 @@ impl Chain {
     }
 
     fn play_round(&mut self, at: LevelRound, bakers: u64) {
-        let (proposed, has_prequorum, is_our_turn) = (
-            self.dice.between(0, 1),
-            self.dice.chance(500),
-            self.dice.chance(200),
-        );
+        let proposed = self.dice.between(0, 1);
+        let has_prequorum = self.dice.chance(500);
+        let has_baking_rights = self.dice.chance(200);
+
         for baker in 1..=bakers {
-            if self.dice.chance(200) {
+            let misses_round = self.dice.chance(200);
+            if misses_round {
                 continue;
             }
-            // A threshold key reports competing blocks as a conflict even between two bakers, which I26 forbids.
-            let may_propose = baker == 1
-                || (self.tells_bakers_apart() && !self.world.plan.is_threshold(self.key));
-            if is_our_turn && may_propose {
-                // Each has other operations, and after a restart it builds a new block.
-                let blocks = [(Kind::Block, baker), (Kind::Block, !baker)];
-                let count = if self.dice.chance(300) { 2 } else { 1 };
-                self.ask(baker, at, blocks.into_iter().take(count));
+            if has_baking_rights {
+                self.propose(baker, at);
             }
+
+            // There are two payloads, 0 and 1. Sometimes the proposer shows this baker the other
+            // one.
             let payload = proposed ^ u64::from(self.dice.chance(200));
-            let lock = self.locks.get(&baker);
-            let may_vote = lock.is_none_or(|(since, on)| {
-                *on == payload || self.prequorums.get(&payload) > Some(since)
-            });
-            let locks = has_prequorum && payload == proposed && self.dice.chance(700);
-            if locks {
-                self.locks.insert(baker, (at, payload));
-            }
-            if !may_vote {
-                self.world.coverage.count("baker: kept its lock");
-            }
-            let arrives = may_vote && !self.dice.chance(self.lost);
-            let votes = [
-                arrives.then_some(Kind::Preattestation),
-                (may_vote || locks).then_some(Kind::Attestation),
-            ];
-            self.ask(
-                baker,
-                at,
-                votes.into_iter().flatten().map(|kind| (kind, payload)),
-            );
+            let sees_prequorum = has_prequorum && payload == proposed && self.dice.chance(700);
+            self.vote(baker, at, payload, sees_prequorum);
         }
+
         if has_prequorum {
             self.prequorums.insert(proposed, at);
         }
     }
 
-    /// Sends one request after the other, in the background. After a failure, it tries another node.
-    fn ask(&mut self, client: u64, at: LevelRound, messages: impl Iterator<Item = (Kind, u64)>) {
-        let (world, key) = (Arc::clone(&self.world), self.key);
-        let messages = Vec::from_iter(
-            messages.map(|(kind, content)| consensus(key.curve(), kind, MAINNET, at, content)),
-        );
+    fn propose(&mut self, baker: u64, at: LevelRound) {
+        // A threshold key reports competing blocks as a conflict even between two bakers, which I26
+        // forbids.
+        let may_propose =
+            baker == 1 || (self.tells_bakers_apart() && !self.world.plan.is_threshold(self.key));
+        if !may_propose {
+            return;
+        }
+
+        // Each baker includes different operations, and builds another block if it restarts.
+        let mut blocks = vec![self.message(Kind::Block, at, baker)];
+        if self.dice.chance(300) {
+            blocks.push(self.message(Kind::Block, at, !baker));
+        }
+        self.spawn_requests(baker, blocks);
+    }
+
+    fn vote(&mut self, baker: u64, at: LevelRound, payload: u64, sees_prequorum: bool) {
+        // A locked baker votes for another payload only if that has a more recent prequorum.
+        let may_vote = self.locks.get(&baker).is_none_or(|lock| {
+            lock.payload == payload || self.prequorums.get(&payload) > Some(&lock.since)
+        });
+        if sees_prequorum {
+            self.locks.insert(baker, Lock { since: at, payload });
+        }
+        if !may_vote {
+            self.world.coverage.count("baker: kept its lock");
+        }
+
+        let mut votes = Vec::new();
+        if may_vote && !self.dice.chance(self.preattestations_lost_per_mille) {
+            votes.push(self.message(Kind::Preattestation, at, payload));
+        }
+        if may_vote || sees_prequorum {
+            votes.push(self.message(Kind::Attestation, at, payload));
+        }
+        self.spawn_requests(baker, votes);
+    }
+
+    fn message(&self, kind: Kind, at: LevelRound, content: u64) -> Vec<u8> {
+        consensus(self.key.curve(), kind, MAINNET, at, content)
+    }
+
+    /// Requests the messages in order, in the background, and retries each failure once.
+    fn spawn_requests(&mut self, client: u64, messages: Vec<Vec<u8>>) {
+        let world = Arc::clone(&self.world);
+        let key = self.key;
         let mut dice = Dice::new(self.dice.between(0, u64::MAX), RngStream::Baker, client);
-        let lag = dice
-            .millis(300, 600)
-            .saturating_mul((self.slow == client).into());
+        let lag_if_slow = dice.millis(300, 600);
+        let lag = if self.slow_baker == Some(client) {
+            lag_if_slow
+        } else {
+            Duration::ZERO
+        };
+
         tokio::spawn(async move {
             sleep(lag).await;
-            for request in messages
-                .into_iter()
-                .map(|bytes| SigningRequest { client, key, bytes })
-            {
+            for bytes in messages {
+                let request = SigningRequest { client, key, bytes };
                 for _attempt in 0..2 {
                     let longest_ms = if dice.chance(100) { 900 } else { 40 };
                     sleep(dice.millis(0, longest_ms)).await;
                     if world.is_healing() || world.are_bakers_paused() {
                         return;
                     }
+
                     let timing = RequestTiming {
                         one_way: dice.micros(100, 2_000),
                         client_timeout: SERVER_TIMEOUT,
                     };
-                    if is_decision(
-                        &send(&world, world.draw_machine(&mut dice), &request, timing).await,
-                    ) {
+                    let machine = world.draw_machine(&mut dice);
+                    let answer = send(&world, machine, &request, timing).await;
+                    if answer.is_decision() {
                         break;
                     }
                 }

@@ -1,4 +1,7 @@
-//! Connects a node to the simulated network.
+//! Carries peer messages over the simulated network.
+//!
+//! The messages and their handlers are the production ones. TCP is reduced to retransmission, and
+//! TLS to each side checking the other's key.
 
 use std::future::pending;
 use std::sync::{Arc, Weak};
@@ -19,19 +22,16 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
 use super::network::{Delivery, ListeningProcess, Machine, Network, Packet};
-use super::plan::Theme;
+use super::theme::Theme;
+use super::time::deadline_after;
 
 /// The connection of one process to the network.
 pub struct SimTransport {
-    /// The environment, until the run is over.
     pub environment: Weak<Environment>,
-    /// The machine of the process.
     pub machine: Machine,
-    /// The address at which it listens.
+    /// The address that the process listens on.
     pub address: Address,
-    /// Its key.
     pub key: Fingerprint,
-    /// The process.
     pub process: Arc<ProcessRun>,
 }
 
@@ -54,6 +54,7 @@ impl Transport for SimTransport {
             pins,
             service,
         };
+
         let guard = ListenGuard {
             ticket: environment.network.listen(&self.address, listener),
             environment: Arc::downgrade(&environment),
@@ -80,6 +81,7 @@ impl Transport for SimTransport {
             let Some(environment) = self.environment.upgrade() else {
                 return Err(CallError::NotHandled("the run is over".to_owned()));
             };
+
             let route = Route {
                 from: self.machine,
                 process: Arc::clone(&self.process),
@@ -87,7 +89,7 @@ impl Transport for SimTransport {
                 member,
                 time,
             };
-            // A message arrives even if its sender has ended meanwhile.
+            // Spawn outside the process, so that a message in flight survives its sender's crash.
             tokio::spawn(route.carry(environment, request, answer));
             match timeout(time, answered).await {
                 Ok(Ok(answer)) => answer,
@@ -105,25 +107,35 @@ impl Transport for SimTransport {
         time: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, CallResult)>> {
         async move {
-            let (fingerprint, address) = (self.found_at(address).await??, address.parse().ok()?);
+            let PortState::Listening(fingerprint) = self.probe_port(address).await? else {
+                return None;
+            };
             let member = Member {
-                address,
+                address: address.parse().ok()?,
                 fingerprint,
             };
-            Some((fingerprint, self.call(0, &member, request, time).await))
+            Some((
+                fingerprint,
+                self.call(STRANGER, &member, request, time).await,
+            ))
         }
         .boxed()
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
-        async { self.found_at(&member.address).await == Some(None) }.boxed()
+        async { self.probe_port(&member.address).await == Some(PortState::Closed) }.boxed()
     }
 }
 
+#[derive(PartialEq)]
+enum PortState {
+    Closed,
+    Listening(Fingerprint),
+}
+
 impl SimTransport {
-    /// Returns the key of the process that listens at an address, or that nothing listens there;
-    /// `None` if the machine does not answer.
-    async fn found_at(&self, address: &str) -> Option<Option<Fingerprint>> {
+    /// Tries to connect to `address`. Returns `None` if the machine is unreachable.
+    async fn probe_port(&self, address: &str) -> Option<PortState> {
         let environment = self.environment.upgrade()?;
         let to = environment.network.machine_at(address);
         let deadline = deadline_after(CONNECT_TIMEOUT);
@@ -131,16 +143,15 @@ impl SimTransport {
             request: Some(RequestKind::Watch),
             bytes: 0,
         };
-        transmit(&environment, (self.machine, to), connecting, deadline).await?;
+
+        transmit(&environment, self.machine, to, connecting, deadline).await?;
         let listener = environment.network.listener(address);
-        transmit(
-            &environment,
-            (to, self.machine),
-            Packet::default(),
-            deadline,
-        )
-        .await?;
-        Some(listener.map(|listener| listener.key))
+        transmit(&environment, to, self.machine, Packet::default(), deadline).await?;
+
+        match listener {
+            Some(listener) => Some(PortState::Listening(listener.key)),
+            None => Some(PortState::Closed),
+        }
     }
 }
 
@@ -188,28 +199,21 @@ impl Route {
             request: Some(kind),
             bytes: request.message.body.len(),
         };
-        let Some(delivery) = transmit(&environment, (self.from, to), packet, deadline).await else {
-            return drop(answered);
+        let Some(delivery) = transmit(&environment, self.from, to, packet, deadline).await else {
+            drop(answered);
+            return;
         };
-        if let Some(after) = delivery.repeat_after {
-            environment.coverage.count("network: delivered twice");
-            let (environment, request) = (Arc::clone(&environment), request.clone());
-            let (member, key) = (self.member.clone(), self.key);
-            tokio::spawn(async move {
-                sleep(after).await;
-                if let Ok(listener) = connect(&environment.network, &member, key, kind) {
-                    deliver(&listener, request, pending()).await;
-                }
-            });
+        if let Some(delay) = delivery.repeat_after {
+            self.spawn_duplicate(Arc::clone(&environment), request.clone(), delay);
         }
-        let listener = match connect(&environment.network, &self.member, self.key, kind) {
-            Ok(listener) => listener,
+
+        let connection = match connect(&environment.network, &self.member, self.key, kind) {
+            Ok(connection) => connection,
             Err(refused) => {
                 answered.send(Err(refused)).ok();
                 return;
             }
         };
-        let is_snapshot = kind == RequestKind::Snapshot;
         let closed = async {
             self.connection_closed(&environment, to, kind, &mut answered)
                 .await;
@@ -217,34 +221,54 @@ impl Route {
                 .coverage
                 .count(&format!("network: {kind:?} handler canceled"));
         };
-        let answer = deliver(&listener, request, closed).await;
-        let body = answer
-            .iter()
-            .flatten()
-            .map(|answer| answer.body.len())
-            .next();
-        if is_snapshot && body.is_some() {
-            environment.coverage.count("event: snapshot installed");
+        let answer = deliver(&connection, request, closed).await;
+
+        let mut packet = Packet::default();
+        if let Some(Ok(response)) = &answer {
+            packet.bytes = response.body.len();
+            if kind == RequestKind::Snapshot {
+                environment.coverage.count("event: snapshot installed");
+            }
         }
-        let packet = Packet {
-            request: None,
-            bytes: body.unwrap_or_default(),
-        };
-        let arrived = transmit(&environment, (to, self.from), packet, deadline).await;
-        // Without an answer, the connection has broken with the process. That must arrive too.
-        let Some(answer) = arrived.and(answer) else {
-            return drop(answered);
-        };
-        let fits = |answer: &PeerMessage| answer.body.len() <= MAX_FRAME;
-        let too_long = || CallError::Unknown("the answer is too long".to_owned());
-        let answer = answer.and_then(|answer| fits(&answer).then_some(answer).ok_or_else(too_long));
-        answered.send(answer).ok();
+
+        // If the receiver crashed, the connection reset has to cross the network like a response.
+        let arrived = transmit(&environment, to, self.from, packet, deadline).await;
+        match arrived.and(answer) {
+            None => drop(answered),
+            Some(Ok(response)) if response.body.len() > MAX_FRAME => {
+                let error = CallError::Unknown("the answer is too long".to_owned());
+                answered.send(Err(error)).ok();
+            }
+            Some(answer) => {
+                answered.send(answer).ok();
+            }
+        }
+    }
+
+    /// Delivers a request a second time after `delay`, and discards the response.
+    fn spawn_duplicate(
+        &self,
+        environment: Arc<Environment>,
+        request: PeerRequest,
+        delay: Duration,
+    ) {
+        environment.coverage.count("network: delivered twice");
+        let member = self.member.clone();
+        let key = self.key;
+
+        tokio::spawn(async move {
+            sleep(delay).await;
+            if let Ok(connection) = connect(&environment.network, &member, key, request.kind) {
+                deliver(&connection, request, pending()).await;
+            }
+        });
     }
 
     /// Waits until the receiver notices that the connection of a request is closed.
     ///
-    /// As in `TlsTransport`, some requests have their own connection, which closes when the caller gives up. The others
-    /// share one that survives a timeout, and closes when the caller's process exits.
+    /// As in `TlsTransport`, some requests have their own connection, which closes when the caller
+    /// gives up. The others share one that survives a timeout, and closes when the caller's process
+    /// exits.
     async fn connection_closed(
         &self,
         environment: &Environment,
@@ -275,7 +299,8 @@ impl Route {
         // Either the FIN arrives, or the receiver's keepalive expires.
         transmit(
             environment,
-            (self.from, to),
+            self.from,
+            to,
             Packet::default(),
             deadline_after(DEAD_AFTER),
         )
@@ -283,10 +308,11 @@ impl Route {
     }
 }
 
-/// Waits until a message has arrived. Sends a lost message again, as TCP does, until `deadline`.
+/// Waits until a packet arrives, retransmitting it as TCP does. Returns `None` at the deadline.
 async fn transmit(
     environment: &Environment,
-    (from, to): (Machine, Machine),
+    from: Machine,
+    to: Machine,
     packet: Packet,
     deadline: Instant,
 ) -> Option<Delivery> {
@@ -296,6 +322,7 @@ async fn transmit(
             sleep(delivery.delay).await;
             return Some(delivery);
         }
+
         environment.coverage.count("network: lost");
         let next = Instant::now().checked_add(pause)?;
         if next >= deadline {
@@ -305,11 +332,6 @@ async fn transmit(
         sleep_until(next).await;
         pause = pause.saturating_mul(2).min(RETRANSMIT_MAX);
     }
-}
-
-fn deadline_after(time: Duration) -> Instant {
-    let now = Instant::now();
-    now.checked_add(time).unwrap_or(now)
 }
 
 /// How long a node tries to connect.
@@ -323,14 +345,23 @@ const DEAD_AFTER: Duration = Duration::from_secs(4);
 const RETRANSMIT_MIN: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
-/// Opens a connection if each side has the key that the other expects. Nodes of any cluster may send
-/// [`RequestKind::Card`].
+/// The peer ID of a caller that doesn't have to be a member of the receiver's cluster.
+const STRANGER: u64 = 0;
+
+struct Connection {
+    listener: ListeningProcess,
+    /// The caller, as the listener sees it.
+    peer: Peer,
+}
+
+/// Opens a connection if each side has the key that the other expects. Anyone may send
+/// announcements and fencing orders.
 fn connect(
     network: &Network,
     member: &Member,
     key: Fingerprint,
     kind: RequestKind,
-) -> Result<(ListeningProcess, Peer), CallError> {
+) -> Result<Connection, CallError> {
     let refused = |text: &str| CallError::NotHandled(text.to_owned());
     let listener = network
         .listener(&member.address)
@@ -338,25 +369,34 @@ fn connect(
     if listener.key != member.fingerprint {
         return Err(refused("the peer has another key"));
     }
-    let id = match matches!(kind, RequestKind::Card | RequestKind::Stop) {
-        true => Some(0),
-        false => listener.pins.node(&key),
+
+    let id = if matches!(kind, RequestKind::Card | RequestKind::Stop) {
+        STRANGER
+    } else {
+        listener
+            .pins
+            .node(&key)
+            .ok_or_else(|| refused("the peer does not know this key"))?
     };
-    let id = id.ok_or_else(|| refused("the peer does not know this key"))?;
-    Ok((listener, Peer { id, key }))
+    Ok(Connection {
+        listener,
+        peer: Peer { id, key },
+    })
 }
 
-/// Returns the answer of a process; `None` if it exits first, or if `closed` completes and cancels the handler.
+/// Runs the receiver's handler. Returns `None` if its process exits first, or if `closed` completes
+/// and cancels the handler.
 async fn deliver(
-    (listener, peer): &(ListeningProcess, Peer),
+    Connection { listener, peer }: &Connection,
     request: PeerRequest,
     closed: impl Future<Output = ()>,
 ) -> Option<CallResult> {
     listener.process.pass(FaultPoint::ReceivingMessage).ok()?;
     let handling = match peer.id {
-        0 => listener.service.meet((peer.key, None), request),
+        STRANGER => listener.service.meet((peer.key, None), request),
         _ => listener.service.handle(*peer, request),
     };
+
     let answering = listener.process.tasks().spawn(handling);
     let handler = answering.abort_handle();
     let answer = tokio::select! {
@@ -367,6 +407,7 @@ async fn deliver(
             return None;
         }
     };
+
     listener.process.pass(FaultPoint::SendingResponse).ok()?;
     Some(answer)
 }

@@ -1,60 +1,56 @@
-//! Checks that a node does not trust a new boot of a peer while it still hears the one before (R11).
+//! Checks that no node trusts a peer's new process while it still hears from the old one (R11).
 //!
-//! The history cannot show this, because a node and its copy have the same name there.
+//! The checker can't verify this, because a node and its clone have the same ID in the history.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use node::cluster::Cluster;
-use parking_lot::Mutex;
 use raft_store::hello::Boot;
 use tokio::time::Instant;
 
 use super::environment::Environment;
-use super::fault_point::ProcessRun;
 
-/// How long a boot that may still run must have been silent.
+/// How long a process that may still be running must be silent before its successor is trusted.
 const REQUIRED_SILENCE: Duration = Duration::from_secs(1);
 
-/// The process of each boot, by its nonce.
-#[derive(Debug, Default)]
-pub struct Boots(Mutex<BTreeMap<[u8; 16], Weak<ProcessRun>>>);
-
-impl Boots {
-    /// Adds a process that has started.
-    pub fn add(&self, boot: Boot, process: &Arc<ProcessRun>) {
-        self.0.lock().insert(boot.nonce, Arc::downgrade(process));
-    }
-
-    fn runs(&self, boot: Boot) -> bool {
-        let process = self.0.lock().get(&boot.nonce).and_then(Weak::upgrade);
-        process.is_some_and(|process| process.is_alive())
-    }
+struct TrustedProcess {
+    boot: Boot,
+    /// When its last status message arrived, unless that message announced a shutdown.
+    heard_at: Option<Instant>,
 }
 
-/// Follows which boots a node trusts, until its process ends.
+/// Watches which processes a node trusts, for as long as the node runs.
 pub(super) async fn check(cluster: Cluster, environment: Arc<Environment>) {
     let mut view = cluster.view();
-    // The last trusted boot of each peer, and when it last said that it stays.
-    let mut last = BTreeMap::<u64, (Boot, Option<Instant>)>::new();
+    let mut trusted = BTreeMap::new();
+
     while view.changed().await.is_ok() {
         let view = view.borrow_and_update();
         for (id, peer) in &view.peers {
             let Some(hello) = peer.trusted_hello() else {
                 continue;
             };
-            let now = (hello.boot, peer.hello_at.filter(|_| !hello.draining));
-            if let Some((before, Some(heard_at))) = last.insert(*id, now)
-                && before != hello.boot
-                && heard_at.elapsed() < REQUIRED_SILENCE
-                && environment.boots.runs(before)
+            let current = TrustedProcess {
+                boot: hello.boot,
+                heard_at: if hello.draining { None } else { peer.hello_at },
+            };
+            let Some(previous) = trusted.insert(*id, current) else {
+                continue;
+            };
+
+            if previous.boot != hello.boot
+                && previous
+                    .heard_at
+                    .is_some_and(|heard_at| heard_at.elapsed() < REQUIRED_SILENCE)
+                && environment.boots.is_running(previous.boot)
             {
                 environment.add_unexplained(format!(
                     "node {} trusts boot {} of node {id}, but boot {} still runs",
                     view.me.unwrap_or_default(),
                     hello.boot.counter,
-                    before.counter
+                    previous.boot.counter
                 ));
             }
         }

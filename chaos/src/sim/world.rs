@@ -1,4 +1,4 @@
-//! The machines of one simulated run.
+//! The registry of a run's machines, through which bakers, operators and faults reach the nodes.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raft_store::data_dir::DataDirError;
 use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::MemoryDisk;
+use raft_store::replica::Replica;
 use rules::state::SignatureMode;
 use tokio::time::sleep;
 
@@ -17,19 +18,18 @@ use super::dice::{Dice, RngStream};
 use super::environment::Environment;
 use super::fault_point::ProcessRun;
 use super::features::Keystore;
-use super::host::Host;
+use super::host::{Host, Running};
 use super::keys::pair;
 use super::network::Machine;
 use super::plan::Plan;
 
-/// All machines of a run and their environment.
+/// All machines of a run. Dereferences to the [`Environment`] that they share.
 #[derive(Debug)]
 pub struct World {
-    /// What the machines share.
     pub environment: Arc<Environment>,
     hosts: Mutex<BTreeMap<Machine, Arc<Host>>>,
     healing: AtomicBool,
-    /// Until when the bakers send nothing, in microseconds of the history.
+    /// The history timestamp until which the bakers send nothing.
     paused_until_us: AtomicU64,
 }
 
@@ -44,7 +44,7 @@ impl World {
         })
     }
 
-    /// Installs a node with all keys on the next machine.
+    /// Adds a new machine with a data directory and the plan's keys, without starting its node.
     pub fn install(&self, cluster: ClusterState) -> Result<Arc<Host>, DataDirError> {
         let last = self.hosts().iter().map(|host| host.machine.0).max();
         let machine = Machine(last.unwrap_or_default().saturating_add(1));
@@ -54,6 +54,7 @@ impl World {
         let disk = MemoryDisk::new();
         disk.create_node(key.clone(), cluster)?;
         let host = Host::new(&self.environment, machine, None, key, disk);
+
         for plan in self.plan.keys.iter().filter(|plan| !plan.is_threshold) {
             let belongs_here = u64::try_from(plan.set).ok() == machine.0.checked_sub(1);
             if self.plan.features.keystore == Keystore::DevicePerKey && !belongs_here {
@@ -64,11 +65,11 @@ impl World {
                 host.signers.store(&pair, in_hsm);
             }
         }
+
         self.add(Arc::clone(&host));
         Ok(host)
     }
 
-    /// Adds a machine.
     pub fn add(&self, host: Arc<Host>) {
         self.network.add_machine(host.machine, &host.address());
         self.network
@@ -76,13 +77,12 @@ impl World {
         self.hosts.lock().insert(host.machine, host);
     }
 
-    /// Returns a machine.
     #[must_use]
     pub fn host(&self, machine: Machine) -> Option<Arc<Host>> {
         self.hosts.lock().get(&machine).cloned()
     }
 
-    /// Returns all machines.
+    /// Returns all machines, including clones and removed nodes.
     pub fn hosts(&self) -> Vec<Arc<Host>> {
         self.hosts.lock().values().cloned().collect()
     }
@@ -93,11 +93,23 @@ impl World {
         self.host(machine)?.process()
     }
 
+    /// See [`Host::running`].
+    pub fn running(&self, machine: Machine) -> Option<Running> {
+        self.host(machine)?.running()
+    }
+
+    /// See [`Host::replica`].
+    pub fn replica(&self, machine: Machine) -> Option<Replica> {
+        self.host(machine)?.replica()
+    }
+
     /// Returns the machines whose nodes belong to the cluster, as far as the operator knows.
     pub fn machines(&self) -> Vec<Machine> {
-        let hosts = self.hosts();
-        let members = hosts.iter().filter(|host| host.is_member());
-        members.map(|host| host.machine).collect()
+        self.hosts()
+            .iter()
+            .filter(|host| host.is_member())
+            .map(|host| host.machine)
+            .collect()
     }
 
     /// Returns the other machines of the cluster.
@@ -113,29 +125,37 @@ impl World {
         *dice.one_of(&self.machines()).unwrap_or(&Machine(1))
     }
 
-    /// Returns the machine whose node is the leader, as far as that node knows.
+    /// Returns a machine whose node considers itself the leader. During a partition there can be
+    /// several, in which case the one with the highest number is returned.
     pub fn leader(&self) -> Option<Machine> {
-        let leads = |host: &Arc<Host>| host.is_leader().then_some(host.machine);
-        self.hosts().iter().filter_map(leads).next_back()
+        self.hosts()
+            .iter()
+            .rfind(|host| host.is_leader())
+            .map(|host| host.machine)
     }
 
     /// Waits until there is a leader and the other nodes know it. Returns false after `limit`.
     pub async fn wait_for_leader(&self, limit: Duration) -> bool {
         let end_us = self.history.at_us_after(limit);
         while self.history.at_us() < end_us {
-            if let Some(leader) = self.leader() {
-                let node = self.node_of(leader);
-                let knows = |machine: &Machine| {
-                    let running = self.host(*machine).and_then(|host| host.running());
-                    running.is_some_and(|running| running.cluster.view().borrow().leader == node)
-                };
-                if self.others(leader).iter().all(knows) {
-                    return true;
-                }
+            if self.agrees_on_leader() {
+                return true;
             }
             sleep(Duration::from_millis(10)).await;
         }
         false
+    }
+
+    fn agrees_on_leader(&self) -> bool {
+        let Some(leader) = self.leader() else {
+            return false;
+        };
+
+        let leader_id = self.node_of(leader);
+        self.others(leader).into_iter().all(|machine| {
+            self.running(machine)
+                .is_some_and(|running| running.cluster.view().borrow().leader == leader_id)
+        })
     }
 
     /// Returns whether all of these machines report a fault tolerance of at least one.
@@ -153,12 +173,12 @@ impl World {
         }
     }
 
-    /// Ends the time of faults.
+    /// Tells the bakers, the operators and any pending faults to stop.
     pub fn start_healing(&self) {
         self.healing.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the time of faults is over.
+    /// Returns whether fault injection has ended.
     #[must_use]
     pub fn is_healing(&self) -> bool {
         self.healing.load(Ordering::Relaxed)
@@ -170,7 +190,6 @@ impl World {
         self.paused_until_us.fetch_max(until, Ordering::Relaxed);
     }
 
-    /// Returns whether the bakers are paused.
     #[must_use]
     pub fn are_bakers_paused(&self) -> bool {
         self.history.at_us() < self.paused_until_us.load(Ordering::Relaxed) && !self.is_healing()

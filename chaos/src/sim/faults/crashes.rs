@@ -1,4 +1,4 @@
-//! Pauses, kills and power cuts. The machine returns after a while.
+//! Pauses, kills and power cuts, after which the machine comes back on its own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,6 @@ pub fn pause_for(world: &Arc<World>, machine: Machine, time: Duration) {
     end_fault_after(world, fault, time, move |_world| process.tasks().resume());
 }
 
-/// Crashes one machine.
 pub fn crash_one(world: &Arc<World>, machine: Machine, crash: Crash, dice: &mut Dice) {
     crash_and_restart(world, machine, crash, draw_downtime(dice));
 }
@@ -70,7 +69,9 @@ pub fn crash_and_restart(world: &Arc<World>, machine: Machine, crash: Crash, dow
     let Some(host) = world.host(machine) else {
         return;
     };
-    if host.crash(crash) {
+
+    let was_running = host.crash(crash);
+    if was_running {
         let name = match crash {
             Crash::Kill => "kill",
             Crash::PowerCut => "power cut",
@@ -84,7 +85,7 @@ pub fn crash_and_restart(world: &Arc<World>, machine: Machine, crash: Crash, dow
     }
 }
 
-/// Crashes a machine just after it has sent a vote.
+/// Crashes a machine a millisecond from now, so that the vote that it has just cast is still sent.
 pub fn crash_after_vote(world: &Arc<World>, machine: Machine, crash: Crash, downtime: Duration) {
     let world = Arc::clone(world);
     tokio::spawn(async move {
@@ -95,7 +96,7 @@ pub fn crash_after_vote(world: &Arc<World>, machine: Machine, crash: Crash, down
     });
 }
 
-/// Draws how long a machine is down. Mostly short, so that its old messages are still on their way.
+/// Favors short downtimes, so that the old process's messages are still in flight at the restart.
 pub fn draw_downtime(dice: &mut Dice) -> Duration {
     match dice.between(0, 3) {
         0 | 1 => dice.millis(1, 150),

@@ -1,15 +1,16 @@
-//! Faults around elections.
+//! Faults that target votes and leader changes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::crashes::{crash_after_vote, crash_and_restart, draw_downtime, pause_for};
 use super::{end_slow_disk, start_slow_disk};
 use crate::sim::dice::Dice;
 use crate::sim::fault_point::FaultPoint;
 use crate::sim::host::Crash;
+use crate::sim::time::deadline_after;
 use crate::sim::world::World;
 
 /// Stops the leader, and cuts the power of each node that votes for the next one. The voters return
@@ -18,6 +19,7 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: Dice) {
     let Some(leader) = world.leader() else {
         return;
     };
+
     for machine in world.others(leader) {
         let Some(process) = world.process(machine) else {
             continue;
@@ -31,6 +33,7 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: Dice) {
             }
         });
     }
+
     let downtime = draw_downtime(&mut dice);
     if dice.chance(500) {
         crash_and_restart(world, leader, Crash::Kill, downtime);
@@ -49,21 +52,29 @@ pub fn leader_loses_tail(world: &Arc<World>, mut dice: Dice) {
     let Some(slow) = start_slow_disk(world, leader, (slow_us, slow_us)) else {
         return;
     };
-    let (cut, downtime) = (dice.millis(30, 400), dice.millis(1, 60));
-    let kill_other = dice.chance(300).then(|| dice.millis(1, 50));
+    let cut_after = dice.millis(30, 400);
+    let downtime = dice.millis(1, 60);
+    let kill_other = if dice.chance(300) {
+        Some(dice.millis(1, 50))
+    } else {
+        None
+    };
+
     let world = Arc::clone(world);
     tokio::spawn(async move {
-        sleep(cut).await;
+        sleep(cut_after).await;
         end_slow_disk(&world, leader, slow);
         if world.is_healing() {
             return;
         }
         crash_and_restart(&world, leader, Crash::PowerCut, downtime);
+
         // Sometimes kill one of the nodes that have the entries too.
         if let Some(after) = kill_other {
             sleep(after).await;
-            let other = world.others(leader).first().copied();
-            if let Some(other) = other.filter(|_| !world.is_healing()) {
+            if !world.is_healing()
+                && let Some(&other) = world.others(leader).first()
+            {
                 crash_and_restart(&world, other, Crash::Kill, downtime);
             }
         }
@@ -72,13 +83,13 @@ pub fn leader_loses_tail(world: &Arc<World>, mut dice: Dice) {
 
 /// Transfers the leadership, as an operator can.
 pub fn transfer(world: &Arc<World>) {
-    let leader = world.leader().and_then(|leader| world.host(leader));
-    let Some(running) = leader.and_then(|host| host.running()) else {
+    let Some(running) = world.leader().and_then(|leader| world.running(leader)) else {
         return;
     };
-    let (world, cluster) = (Arc::clone(world), running.cluster.clone());
-    let now = Instant::now();
-    let deadline = now.checked_add(Duration::from_secs(2)).unwrap_or(now);
+
+    let world = Arc::clone(world);
+    let cluster = running.cluster.clone();
+    let deadline = deadline_after(Duration::from_secs(2));
     let transfer = running
         .process
         .tasks()

@@ -1,4 +1,4 @@
-//! The faults of the simulation.
+//! The faults that the [nemesis](super::nemesis) injects, and the helpers that they share.
 
 pub mod crashes;
 pub mod disks;
@@ -12,23 +12,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cli::dev::message::consensus;
-use tezos::{Kind, LevelRound};
+use tezos::{Kind, LevelRound, PublicKeyHash};
 use tokio::time::sleep;
 
-use super::keys::pair;
 use super::network::Machine;
 use super::plan::{MAINNET, level_round};
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::world::World;
 
-/// Counts a fault and writes it to the history. Returns its number.
+/// Records a fault in the coverage counts and the history, and returns its ID.
 pub fn start_fault(world: &World, name: &str, machines: &[Machine], proof: &str) -> u64 {
     world.coverage.count(&format!("fault: {name}"));
-    let nodes = machines.iter().filter_map(|one| world.node_of(*one));
+    let nodes = machines
+        .iter()
+        .filter_map(|machine| world.node_of(*machine));
     world.history.fault(name, nodes.collect(), proof.to_owned())
 }
 
-/// Ends a fault after a while, unless healing has ended it before.
+/// Calls `undo` after `time`, unless healing has cleared the fault by then.
 pub fn end_fault_after(
     world: &Arc<World>,
     fault: u64,
@@ -45,14 +46,13 @@ pub fn end_fault_after(
     });
 }
 
-/// Makes a disk slow. Returns the number of the fault.
+/// Slows down a disk until [`end_slow_disk`] is called, and returns the fault ID.
 pub fn start_slow_disk(world: &World, machine: Machine, fsync_us: (u64, u64)) -> Option<u64> {
     world.host(machine)?.sim_disk.set_fsync_time(fsync_us);
     let proof = "its fsyncs take longer";
     Some(start_fault(world, "slow disk", &[machine], proof))
 }
 
-/// Ends a fault of [`start_slow_disk`].
 pub fn end_slow_disk(world: &World, machine: Machine, fault: u64) {
     if let Some(host) = world.host(machine) {
         host.sim_disk.set_fsync_time(world.plan.fsync_us);
@@ -60,31 +60,19 @@ pub fn end_slow_disk(world: &World, machine: Machine, fault: u64) {
     world.history.fault_ended(fault);
 }
 
-/// Requests an attestation with the first key, one round above its high watermark.
+/// Makes the cluster write a new entry, by requesting an attestation in the background.
 pub fn request_next_round(world: &Arc<World>, machine: Machine) {
-    let plan = world.plan.keys.first();
-    let Some(pair) = plan.and_then(|plan| pair(plan.curve, plan.set)) else {
+    let Some(key) = world.plan.first_key() else {
         return;
     };
-    let key = pair.public().hash();
-    let running = world.host(machine).and_then(|host| host.running());
-    let Some(replica) = running.and_then(|running| running.cluster.replica().cloned()) else {
+    let Some(next) = next_attestation_round(world, machine, key) else {
         return;
     };
-    let kind = Kind::Attestation;
-    let watermark = {
-        let state = replica.state();
-        let watermarks = state.keys.get(&key).map(|key| &key.watermarks);
-        watermarks.and_then(|watermarks| Some(watermarks.get(&(MAINNET, kind))?.level_round))
-    };
-    let next = |at: LevelRound| level_round(at.level.get(), at.round.get().saturating_add(1));
-    let Some(next) = watermark.and_then(next) else {
-        return;
-    };
+
     let request = SigningRequest {
         client: CLIENT,
         key,
-        bytes: consensus(pair.public().curve(), kind, MAINNET, next, CLIENT),
+        bytes: consensus(key.curve(), Kind::Attestation, MAINNET, next, CLIENT),
     };
     let timing = RequestTiming {
         one_way: Duration::from_micros(100),
@@ -94,6 +82,19 @@ pub fn request_next_round(world: &Arc<World>, machine: Machine) {
     tokio::spawn(async move {
         send(&world, machine, &request, timing).await;
     });
+}
+
+/// Returns the round just above a key's attestation watermark on one machine.
+fn next_attestation_round(
+    world: &World,
+    machine: Machine,
+    key: PublicKeyHash,
+) -> Option<LevelRound> {
+    let replica = world.replica(machine)?;
+    let state = replica.state();
+    let watermarks = &state.keys.get(&key)?.watermarks;
+    let highest = watermarks.get(&(MAINNET, Kind::Attestation))?.level_round;
+    level_round(highest.level.get(), highest.round.get().saturating_add(1))
 }
 
 /// The client number of requests that faults send.

@@ -1,4 +1,4 @@
-//! Faults of the network.
+//! Partitions, packet loss and network delays.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +16,14 @@ pub fn one_way(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     } else {
         (other, machine)
     };
+
     let cut_both = dice.chance(300);
     world.network.cut(from, to);
     let third = world.others(from).into_iter().find(|third| *third != to);
-    if let Some(third) = third.filter(|_| cut_both) {
+    if cut_both && let Some(third) = third {
         world.network.cut(from, third);
     }
+
     let fault = start_fault(world, "one-way cut", &[from, to], "messages are lost");
     end_fault_after(world, fault, draw_duration(dice), move |world| {
         world.network.reconnect_from(from);
@@ -33,7 +35,7 @@ pub fn isolate(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     isolate_for(world, machine, draw_duration(dice));
 }
 
-/// Isolates a machine until the others have purged entries that it lacks. It needs a snapshot.
+/// Isolates a machine for long enough that, with a short log, it needs a snapshot to catch up.
 pub fn isolate_until_purged(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     isolate_for(world, machine, dice.millis(1_200, 2_500));
 }
@@ -47,7 +49,7 @@ pub fn isolate_for(world: &Arc<World>, machine: Machine, time: Duration) {
     });
 }
 
-/// Loses and repeats many messages.
+/// Makes all links drop and duplicate many messages.
 pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
     let usual = world.plan.conditions;
     world.network.set_conditions(LinkConditions {
@@ -55,6 +57,7 @@ pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
         duplicated_per_mille: dice.between(20, 200),
         ..usual
     });
+
     let fault = start_fault(
         world,
         "lossy network",
@@ -72,8 +75,8 @@ pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
         delay_us: (1_000, dice.between(20_000, 120_000)),
         ..world.plan.conditions
     };
-    let network = &world.network;
-    network.set_conditions_from(machine, Some(conditions));
+    world.network.set_conditions_from(machine, Some(conditions));
+
     let fault = start_fault(world, "slow network", &[machine], "messages take longer");
     end_fault_after(world, fault, draw_duration(dice), move |world| {
         world.network.set_conditions_from(machine, None);

@@ -1,4 +1,4 @@
-//! Nodes that run and send messages, but would not help if another one failed.
+//! Partial failures, in which a node looks alive but couldn't take over if another node failed.
 
 use std::sync::Arc;
 
@@ -9,50 +9,55 @@ use crate::sim::dice::Dice;
 use crate::sim::network::{Filter, Machine};
 use crate::sim::world::World;
 
-/// What is wrong with a machine.
 #[derive(Clone, Debug)]
 pub enum PartialFailure {
-    /// No fsync of its disk ends.
+    /// The machine's fsyncs hang.
     Disk(Machine),
-    /// These directions lose a kind of message.
+    /// These `(from, to)` links drop the messages that match the filter.
     Links(Vec<(Machine, Machine)>, Filter),
 }
 
 impl PartialFailure {
-    /// Draws a harm for a machine: its disk, or one or all of its links in one direction.
+    /// Draws a failure of a machine's disk, or of one or all of its links in one direction.
     pub fn draw(world: &World, machine: Machine, dice: &mut Dice) -> Self {
-        let most = usize::try_from(dice.between(400, PACKET_MAX.into())).unwrap_or_default();
+        let mtu = usize::try_from(dice.between(400, PACKET_MAX.into())).unwrap_or_default();
         let filters = [
             None,
             Some(Filter::Requests),
-            Some(Filter::LargerThan(most)),
+            Some(Filter::LargerThan(mtu)),
             Some(Filter::Raft),
         ];
         let Some(filter) = dice.one_of(&filters).copied().flatten() else {
             return Self::Disk(machine);
         };
-        let mut others = world.others(machine);
-        // No hello can show that only Raft's messages are lost between two followers.
-        let (is_one, is_out) = match filter {
-            Filter::Raft | Filter::Announcements => (false, false),
-            Filter::Requests | Filter::LargerThan(_) => (dice.chance(500), dice.chance(500)),
-        };
-        if is_one {
-            others = Vec::from_iter(dice.one_of(&others).copied());
+
+        // Followers exchange no Raft messages, so no node could detect their loss on a link between
+        // two followers. Such a filter therefore always applies to all inbound links.
+        let is_detectable = matches!(filter, Filter::Requests | Filter::LargerThan(_));
+        let is_single_link = is_detectable && dice.chance(500);
+        let is_outbound = is_detectable && dice.chance(500);
+
+        let mut peers = world.others(machine);
+        if is_single_link && let Some(&peer) = dice.one_of(&peers) {
+            peers = vec![peer];
         }
-        let link = |other| {
-            if is_out {
-                (machine, other)
-            } else {
-                (other, machine)
-            }
-        };
-        Self::Links(others.into_iter().map(link).collect(), filter)
+        let links = peers
+            .into_iter()
+            .map(|peer| {
+                if is_outbound {
+                    (machine, peer)
+                } else {
+                    (peer, machine)
+                }
+            })
+            .collect();
+        Self::Links(links, filter)
     }
 
-    /// Starts it, and returns the number of the fault.
+    /// Injects the failure, and returns its fault ID.
     pub fn start(&self, world: &World) -> u64 {
         self.set(world, true);
+
         let (name, machines) = match self {
             Self::Disk(machine) => ("hanging disk", vec![*machine]),
             Self::Links(links, filter) => {
@@ -67,17 +72,17 @@ impl PartialFailure {
         start_fault(world, name, &machines, "the node runs all the same")
     }
 
-    /// Ends it.
     pub fn end(&self, world: &World) {
         self.set(world, false);
     }
 
     fn set(&self, world: &World, is_on: bool) {
         match self {
-            Self::Disk(machine) => world
-                .host(*machine)
-                .iter()
-                .for_each(|host| host.sim_disk.set_hanging(is_on)),
+            Self::Disk(machine) => {
+                if let Some(host) = world.host(*machine) {
+                    host.sim_disk.set_hanging(is_on);
+                }
+            }
             Self::Links(links, filter) => {
                 for (from, to) in links {
                     world
@@ -89,7 +94,7 @@ impl PartialFailure {
     }
 }
 
-/// Harms a machine for up to some seconds.
+/// Injects a random partial failure that lasts up to six seconds.
 pub fn inject(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let failure = PartialFailure::draw(world, machine, dice);
     let fault = failure.start(world);

@@ -1,4 +1,4 @@
-//! Restarts at moments that are hard to handle.
+//! Crashes and restarts that are timed to expose durability bugs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +19,18 @@ pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
     let Some(host) = world.host(machine) else {
         return;
     };
-    if !host.crash(Crash::Kill) {
+    let was_running = host.crash(Crash::Kill);
+    if !was_running {
         return;
     }
     let fault = start_fault(world, "kill", &[machine], "the process has ended");
     world.history.fault_ended(fault);
+
     let restart = dice.millis(1, 80);
     let cut = dice.millis(5, 2_000);
     let downtime = draw_downtime(&mut dice);
     world.start_later(machine, restart);
+
     let world = Arc::clone(world);
     tokio::spawn(async move {
         sleep(restart.saturating_add(cut)).await;
@@ -43,7 +46,9 @@ pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
     let Some(slow) = start_slow_disk(world, machine, (slow_us, slow_us)) else {
         return;
     };
-    let (cut, downtime) = (dice.millis(100, 900), draw_downtime(&mut dice));
+    let cut = dice.millis(100, 900);
+    let downtime = draw_downtime(&mut dice);
+
     let world = Arc::clone(world);
     tokio::spawn(async move {
         sleep(cut).await;
@@ -58,16 +63,20 @@ pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
 /// other follower is isolated. The killed node reads the entry after its restart, and then loses
 /// power.
 pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: Dice) {
-    let (quiet, before_kill) = (Duration::from_millis(400), dice.millis(1, 60));
-    // A node that missed the end of the old process rejects the new one for a second.
-    let (restart, downtime) = (dice.millis(1_050, 1_300), draw_downtime(&mut dice));
+    let quiet = Duration::from_millis(400);
+    let before_kill = dice.millis(1, 60);
+    // A peer that didn't see the old process exit distrusts the new one for a second.
+    let restart = dice.millis(1_050, 1_300);
+    let downtime = draw_downtime(&mut dice);
     let before_cut = restart.saturating_add(dice.millis(600, 1_000));
     let slow_us = dice.between(2_500_000, 3_000_000);
+
     if !world.wait_for_leader(Duration::from_secs(1)).await {
         return;
     }
     world.pause_bakers(quiet.saturating_mul(2).saturating_add(before_cut));
     sleep(quiet).await;
+
     let Some(leader) = world.leader() else {
         return;
     };
@@ -81,9 +90,10 @@ pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: Dice) {
     let Some(host) = world.host(killed) else {
         return;
     };
+
     world.network.isolate(isolated);
     let isolation = start_fault(world, "isolated node", &[isolated], "messages are lost");
-    // Longer than this whole fault, so that no later fsync covers the entry.
+    // An fsync outlasts this entire fault, so the entry can't become durable by accident.
     let slow = start_slow_disk(world, killed, (slow_us, slow_us));
     request_next_round(world, leader);
     for _wait in 0..30 {
@@ -92,9 +102,11 @@ pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: Dice) {
         }
         sleep(Duration::from_millis(10)).await;
     }
+
     sleep(before_kill).await;
     crash_and_restart(world, killed, Crash::Kill, restart);
     sleep(before_cut).await;
+
     if let Some(slow) = slow {
         end_slow_disk(world, killed, slow);
     }
@@ -108,6 +120,7 @@ pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, m
     let Some(process) = world.process(machine) else {
         return;
     };
+
     let passes = dice.between(1, 12);
     let crash = if dice.chance(600) {
         Crash::PowerCut
@@ -115,7 +128,12 @@ pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, m
         Crash::Kill
     };
     let downtime = draw_downtime(&mut dice);
-    let pause = dice.chance(200).then(|| dice.millis(300, 2_000));
+    let pause = if dice.chance(200) {
+        Some(dice.millis(300, 2_000))
+    } else {
+        None
+    };
+
     let world = Arc::downgrade(world);
     process.arm(point, passes, move || {
         let Some(world) = world.upgrade().filter(|world| !world.is_healing()) else {
@@ -140,9 +158,11 @@ pub fn drain(world: &Arc<World>, machine: Machine, mut dice: Dice) {
     let was_leader = host.is_leader();
     let fault = start_fault(world, "drain and restart", &[machine], "exit code 0");
     let downtime = draw_downtime(&mut dice);
+
     let world = Arc::clone(world);
     tokio::spawn(async move {
-        if host.drain().await {
+        let has_exited = host.drain().await;
+        if has_exited {
             if was_leader {
                 world.coverage.count("event: leadership transferred");
             }

@@ -1,4 +1,4 @@
-//! Faults of signers and wall clocks.
+//! Misbehaving signers and wall-clock jumps.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::sim::network::Machine;
 use crate::sim::signer::SignerBehavior;
 use crate::sim::world::World;
 
-/// Makes the signers of a machine fail, hang, sign wrongly or slowly.
+/// Makes a machine's signers fail, hang, slow down or return wrong signatures.
 pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let behaviors = [
         (3, (SignerBehavior::Fail, "signer fails")),
@@ -23,6 +23,7 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let Some(host) = world.host(machine) else {
         return;
     };
+
     host.signers.set_behavior(behavior);
     let fault = start_fault(world, name, &[machine], "its behavior was set");
     end_fault_after(world, fault, dice.millis(100, 2_000), move |_world| {

@@ -1,42 +1,49 @@
-//! One machine: its disk, its signers and its process.
+//! A simulated machine, and the life cycle of the node process that runs on it.
 
-mod ending;
 mod process;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use checker::history::Event;
 use node::api::SignerService;
-use node::cluster::{Cluster, MemberSpec};
+use node::cluster::{Cluster, MemberSpec, View};
 use node::config::Times;
 use node::ops::health::Monitor;
 use node::run::Drain;
 use parking_lot::Mutex;
 use raft_store::identity::NodeKey;
 use raft_store::memory::MemoryDisk;
+use raft_store::replica::Replica;
 use raft_store::runtime;
 use rules::names::Address;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use self::ending::EXIT_IO;
 use super::disk::SimDisk;
 use super::environment::Environment;
 use super::fault_point::ProcessRun;
+use super::keyring;
 use super::network::Machine;
 use super::signer::Signers;
+use super::theme::Theme;
+use super::transport::SimTransport;
 
-/// One machine.
+/// Longer than any drain takes.
+const DRAIN_LIMIT: Duration = Duration::from_secs(20);
+/// The exit code after a disk error.
+const EXIT_IO: u8 = 74;
+/// The exit code of a node that was removed from its cluster.
+const EXIT_FOREIGN: u8 = 66;
+
+/// A machine with its disk and signers, and at most one process.
 pub struct Host {
-    /// Its number.
     pub machine: Machine,
-    /// The key in its data directory.
+    /// The node key, which identifies the node to its peers.
     pub key: NodeKey,
-    /// Its disk.
     pub disk: MemoryDisk,
-    /// The timing and the faults of its disk.
+    /// Controls the timing and failures of `disk`.
     pub sim_disk: Arc<SimDisk>,
-    /// Its signers.
     pub signers: Arc<Signers>,
     environment: Arc<Environment>,
     state: Mutex<State>,
@@ -48,25 +55,25 @@ struct State {
     address: Address,
     boots: u64,
     running: Option<Running>,
-    /// A fault replaced the disk: the node may refuse to run, and stays down then.
+    /// After a fault has replaced the disk, the node may refuse to run, and isn't restarted.
     disk_replaced: bool,
     membership: Membership,
-    /// The machine stays off, whatever would start it.
+    /// While this is set, attempts to start the node have no effect.
     is_off: bool,
     leftovers: Leftovers,
 }
 
-/// Whether the node of a machine belongs to the cluster.
+/// A node's place in the cluster, from the operator's point of view.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Membership {
-    /// It belongs to it, or will.
+    /// The node is a member or is joining.
     #[default]
     Member,
-    /// The operator removes it.
+    /// The operator has started to remove the node.
     Leaving,
-    /// It was removed.
     Removed,
-    /// Its cluster lost its majority, and the keys were recovered in another one.
+    /// The node belongs to a cluster other than the one that the history describes, usually because
+    /// its keys were recovered elsewhere.
     Lost,
 }
 
@@ -79,19 +86,13 @@ enum Leftovers {
     LostTail,
 }
 
-/// A node in a simulated cluster.
-pub type Node = Cluster;
-
-/// A process that has joined its cluster.
+/// Handles to a node that has finished starting up.
 #[derive(Clone)]
 pub struct Running {
-    /// The process.
     pub process: Arc<ProcessRun>,
-    /// The node.
-    pub cluster: Node,
+    pub cluster: Cluster,
     /// What `/readyz` reports, in schedules that have a load balancer.
     pub monitor: Option<Monitor>,
-    /// How it shuts down.
     pub drain: Drain,
     /// The signer API, once the node is a member of a cluster.
     pub signer: Arc<OnceLock<Arc<SignerService>>>,
@@ -100,14 +101,14 @@ pub struct Running {
 /// How a process ends.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Crash {
-    /// It is killed. Its unsynced writes stay in the page cache.
+    /// Like SIGKILL. Unsynced writes stay in the page cache.
     Kill,
     /// The machine loses power, and with it some or all unsynced writes.
     PowerCut,
 }
 
 impl Host {
-    /// Creates a machine without a running process. Without `address`, it gets its own one.
+    /// Creates a machine without starting its node. The address defaults to a unique one.
     pub fn new(
         environment: &Arc<Environment>,
         machine: Machine,
@@ -160,24 +161,49 @@ impl Host {
         member.parse().expect("a valid member")
     }
 
-    /// Returns the process that runs or starts here.
+    /// Connects a process to the network under this machine's identity.
+    pub fn transport(&self, process: &Arc<ProcessRun>) -> SimTransport {
+        SimTransport {
+            environment: Arc::downgrade(&self.environment),
+            machine: self.machine,
+            address: self.address(),
+            key: self.key.fingerprint(),
+            process: Arc::clone(process),
+        }
+    }
+
+    /// Returns the current process, even if it is still starting up.
     pub fn process(&self) -> Option<Arc<ProcessRun>> {
         self.sim_disk.process()
     }
 
-    /// Returns the process, once it has joined the cluster.
+    /// Returns the node, unless it is down or still starting up.
     pub fn running(&self) -> Option<Running> {
         self.state.lock().running.clone()
+    }
+
+    pub fn cluster(&self) -> Option<Cluster> {
+        Some(self.running()?.cluster)
+    }
+
+    /// Returns the node's replica, if the node is running and has joined a cluster.
+    pub fn replica(&self) -> Option<Replica> {
+        self.cluster()?.replica().cloned()
+    }
+
+    /// Returns a copy of the running node's view of its cluster.
+    pub fn view(&self) -> Option<View> {
+        Some(self.cluster()?.view().borrow().clone())
     }
 
     /// Returns whether this node is the leader, as far as it knows.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        let running = self.running();
-        running.is_some_and(|running| running.cluster.view().borrow().is_leader)
+        self.cluster()
+            .is_some_and(|cluster| cluster.view().borrow().is_leader)
     }
 
-    /// Returns the node whose disk, or a copy of it, this machine has, once it has joined.
+    /// Returns the node ID, or `None` before the node has joined a cluster.
     pub fn node(&self) -> Option<u64> {
         self.environment.node_of(self.machine)
     }
@@ -189,12 +215,10 @@ impl Host {
         !gone && !self.machine.is_copy() && self.node().is_some()
     }
 
-    /// Returns whether the operator removes or has removed the node.
     pub fn membership(&self) -> Membership {
         self.state.lock().membership
     }
 
-    /// Records what the operator does with the node.
     pub fn set_membership(&self, membership: Membership) {
         self.state.lock().membership = membership;
     }
@@ -218,25 +242,33 @@ impl Host {
         self.state.lock().disk_replaced
     }
 
-    /// Lets the next process draw the same random boot as the last one.
+    /// Makes the next process reuse the previous one's boot nonce.
     pub fn repeat_boot(&self) {
         let mut state = self.state.lock();
         state.boots = state.boots.saturating_sub(1);
     }
 
-    /// Returns what the status of its node says about spare nodes.
+    /// Returns the fault tolerance that the node's status reports.
     pub fn fault_tolerance(&self) -> Option<usize> {
-        let cluster = self.running()?.cluster;
-        let (own, view) = (cluster.capabilities(), cluster.view());
-        view.borrow().may_fail(&own, &Times::default())
+        let cluster = self.cluster()?;
+        let capabilities = cluster.capabilities();
+        cluster
+            .view()
+            .borrow()
+            .may_fail(&capabilities, &Times::default())
     }
 
     /// Starts a process, unless one is running.
     pub fn start(self: &Arc<Self>) {
         let process = Arc::new(ProcessRun::new());
-        if self.state.lock().is_off || !self.sim_disk.attach(&process) {
+        if self.state.lock().is_off {
             return;
         }
+        let is_attached = self.sim_disk.attach(&process);
+        if !is_attached {
+            return;
+        }
+
         self.environment.network.set_power(self.machine, true);
         let boot = {
             let mut state = self.state.lock();
@@ -249,12 +281,13 @@ impl Host {
             }
             state.boots
         };
+
         let host = Arc::clone(self);
         let tasks = process.tasks().clone();
         tasks.spawn(async move {
-            match host.join_cluster(&process, boot).await {
+            match process::start_node(&host, &process, boot).await {
                 Ok(running) => host.run(running).await,
-                Err((code, reason)) => host.exited(code, &reason),
+                Err(error) => host.exited(error.exit_code, &error.reason),
             }
         });
     }
@@ -274,7 +307,12 @@ impl Host {
     async fn run(self: &Arc<Self>, running: Running) {
         let cluster = running.cluster.clone();
         self.state.lock().running = Some(running.clone());
-        let keyring = self.signers.keyring(&running.process);
+
+        let keyring = Arc::new(keyring::open(
+            &self.environment,
+            &self.signers,
+            &running.process,
+        ));
         let drain = running.drain.clone();
         runtime::spawn(process::serve_signer(
             running,
@@ -287,6 +325,7 @@ impl Host {
             self.environment.mempool.clone(),
             self.environment.plan.theme,
         ));
+
         let stop = tokio::select! {
             stop = cluster.must_stop() => stop,
             () = cluster.left() => {
@@ -295,6 +334,141 @@ impl Host {
             }
         };
         self.exited(stop.exit.code(), &stop.what);
+    }
+
+    /// Ends the process abruptly. Returns `false` if none was running.
+    pub fn crash(&self, crash: Crash) -> bool {
+        if !self.end_process() {
+            return false;
+        }
+
+        let pending = self.disk.unsynced();
+        let leftovers = match crash {
+            Crash::Kill => {
+                self.disk.crash();
+                if pending > 0 {
+                    Leftovers::UnsyncedBytes
+                } else {
+                    Leftovers::Nothing
+                }
+            }
+            Crash::PowerCut => self.cut_power(pending),
+        };
+        self.state.lock().leftovers = leftovers;
+        self.record_exit(None);
+        true
+    }
+
+    /// Drops some or all unsynced writes.
+    fn cut_power(&self, pending: usize) -> Leftovers {
+        self.environment.network.set_power(self.machine, false);
+        let survivors = self.sim_disk.survivors(pending);
+        self.disk.power_cut(survivors);
+
+        let coverage = &self.environment.coverage;
+        let is_torn = self
+            .disk
+            .tear_overwrite(|length| self.sim_disk.survivors(length));
+        if is_torn {
+            coverage.count("disk: rollback guard write interrupted");
+        }
+
+        if pending == 0 {
+            return Leftovers::Nothing;
+        }
+        coverage.count(if survivors == 0 {
+            "disk: unsynced tail lost"
+        } else {
+            "disk: part of the tail survived"
+        });
+        Leftovers::LostTail
+    }
+
+    /// Drops the unsynced writes that a killed process left in the page cache.
+    pub fn cut_power_while_down(&self) {
+        if self.process().is_none() {
+            let leftovers = self.cut_power(self.disk.unsynced());
+            self.state.lock().leftovers = leftovers;
+        }
+    }
+
+    /// Shuts the node down gracefully, as an operator would. Returns whether it exited with code 0.
+    pub async fn drain(&self) -> bool {
+        let Some(running) = self.running() else {
+            return false;
+        };
+
+        let drain = running.drain.clone();
+        let cluster = running.cluster.clone();
+        let draining = running
+            .process
+            .tasks()
+            .spawn(async move { drain.run(&cluster).await });
+        let drained = timeout(DRAIN_LIMIT, running.process.unless_ended(draining)).await;
+        if !matches!(drained, Ok(Ok(Ok(())))) {
+            return false;
+        }
+
+        let was_running = self.end_process();
+        if was_running {
+            self.disk.crash();
+            self.record_exit(Some(0));
+        }
+        was_running
+    }
+
+    /// Handles a process that exited on its own, and fails the run if nothing justifies the exit.
+    pub fn exited(self: &Arc<Self>, code: u8, reason: &str) {
+        if !self.end_process() {
+            return;
+        }
+        self.disk.crash();
+        self.record_exit(Some(code.into()));
+
+        let coverage = &self.environment.coverage;
+        match code {
+            EXIT_FOREIGN if self.membership() == Membership::Lost => {
+                coverage.count("event: old node stopped");
+                self.set_membership(Membership::Removed);
+            }
+            // As under systemd, the node is restarted after a disk error.
+            EXIT_IO => self.start_later(Duration::from_secs(1)),
+            EXIT_FOREIGN if self.membership() != Membership::Member => {
+                coverage.count("event: removed node stopped");
+                self.set_membership(Membership::Removed);
+            }
+            _ if self.environment.plan.theme == Theme::Traitor => {
+                coverage.count("byzantine node: stopped a node");
+                self.start_later(Duration::from_secs(1));
+            }
+            _ if self.disk_replaced() => coverage.count("event: untrusted peer stopped"),
+            _ => {
+                let text = format!("{self:?} exited with {code}: {reason}");
+                self.environment.add_unexplained(text);
+            }
+        }
+    }
+
+    /// Ends the process at the end of the run.
+    pub fn end(&self) {
+        self.end_process();
+        self.disk.crash();
+    }
+
+    /// Returns `false` if no process was running.
+    fn end_process(&self) -> bool {
+        let Some(process) = self.sim_disk.detach() else {
+            return false;
+        };
+        process.end();
+        self.state.lock().running = None;
+        true
+    }
+
+    fn record_exit(&self, code: Option<i32>) {
+        if let Some(node) = self.node() {
+            self.environment.history.write(Event::Ended { node, code });
+        }
     }
 }
 
@@ -310,7 +484,7 @@ impl fmt::Debug for Host {
     }
 }
 
-/// Returns an address of the range for documentation (RFC 5737).
+/// Returns an address in the range that RFC 5737 reserves for documentation.
 fn address_of(machine: Machine, port: u64) -> Address {
     format!("192.0.2.{}:{port}", machine.0)
         .parse()

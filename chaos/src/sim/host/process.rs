@@ -1,4 +1,4 @@
-//! What `quorate node` does on a simulated machine.
+//! Wires up a node as `quorate node` does, but with the simulated interfaces.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,91 +19,99 @@ use tokio::sync::watch;
 use super::{Host, Membership, Running};
 use crate::sim::dice::{Dice, RngStream};
 use crate::sim::fault_point::ProcessRun;
-use crate::sim::mempool::{self, SimMempool};
-use crate::sim::plan::Theme;
+use crate::sim::mempool::SimMempool;
+use crate::sim::old_transport::OldTransport;
 use crate::sim::recorder::HistoryRecorder;
 use crate::sim::signer::Signers;
-use crate::sim::transport::SimTransport;
-use crate::sim::trust;
-use crate::sim::upgrade::OldTransport;
+use crate::sim::theme::Theme;
+use crate::sim::{keyring, mempool, trust};
 
 /// The minimum number of entries that openraft purges at a time. Small, so that purges happen.
 const PURGE_BATCH: u64 = 1;
 
-impl Host {
-    /// Does what `quorate node` does until the node has joined its cluster.
-    pub(super) async fn join_cluster(
-        &self,
-        process: &Arc<ProcessRun>,
-        boot: u64,
-    ) -> Result<Running, (u8, String)> {
-        let environment = &self.environment;
-        let index = self.machine.0.saturating_mul(1000).saturating_add(boot);
-        let nonce = Dice::new(environment.plan.seed, RngStream::Product, index).bytes();
-        let data_dir = self
-            .disk
-            .open_node(nonce)
-            .map_err(|error| (error.exit_code(), error.to_string()))?;
-        environment.boots.add(data_dir.boot(), process);
-        let transport = SimTransport {
-            environment: Arc::downgrade(environment),
-            machine: self.machine,
-            address: self.address(),
-            key: self.key.fingerprint(),
-            process: Arc::clone(process),
-        };
-        let transport: Arc<dyn Transport> =
-            if environment.old_machines.lock().contains(&self.machine) {
-                Arc::new(OldTransport {
-                    inner: transport,
-                    format: environment.plan.common_format(),
-                })
-            } else {
-                Arc::new(transport)
-            };
-        let clock = Arc::downgrade(environment);
-        // The history has the nodes of one cluster. Of a lost one, it has only the answers.
-        let audit = (self.membership() != Membership::Lost)
-            .then(|| HistoryRecorder::new(environment, self.machine, process));
-        let setup = Setup {
-            data_dir,
-            transport,
-            times: environment.plan.times(),
-            clock: Arc::new(move || {
-                clock
-                    .upgrade()
-                    .map_or(Duration::ZERO, |clock| clock.unix_time())
-            }),
-            snapshots: Snapshots {
-                every: environment.plan.snapshot_every,
-                keep: environment.plan.snapshot_keep,
-                purge_batch: PURGE_BATCH,
-            },
-            audit: audit.map(|audit| -> Arc<dyn AuditSink> { audit }),
-            address: self.address(),
-        };
-        let cluster = Cluster::start(setup)
-            .await
-            .map_err(|error| (error.exit.code(), error.what))?;
-        runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
-        let has_balancer = environment.plan.theme == Theme::Slow;
-        Ok(Running {
-            monitor: has_balancer.then(|| {
-                Monitor::start(
-                    Facts::source(&cluster),
-                    &environment.plan.times(),
-                    cluster.ticker(),
-                )
-            }),
-            process: Arc::clone(process),
-            cluster,
-            drain: Drain::new(Times::default()),
-            signer: Arc::default(),
+pub(super) struct StartError {
+    pub(super) exit_code: u8,
+    pub(super) reason: String,
+}
+
+/// Opens the data directory and starts the cluster components. `boot` counts the host's starts.
+pub(super) async fn start_node(
+    host: &Host,
+    process: &Arc<ProcessRun>,
+    boot: u64,
+) -> Result<Running, StartError> {
+    let environment = &host.environment;
+    let index = host.machine.0.saturating_mul(1000).saturating_add(boot);
+    let nonce = Dice::new(environment.plan.seed, RngStream::Product, index).bytes();
+    let data_dir = host.disk.open_node(nonce).map_err(|error| StartError {
+        exit_code: error.exit_code(),
+        reason: error.to_string(),
+    })?;
+    environment.boots.add(data_dir.boot(), process);
+
+    // The checker expects the audit events of a single cluster, so other clusters record none.
+    let audit: Option<Arc<dyn AuditSink>> = if host.membership() == Membership::Lost {
+        None
+    } else {
+        Some(HistoryRecorder::new(environment, host.machine, process))
+    };
+    let clock = Arc::downgrade(environment);
+    let setup = Setup {
+        data_dir,
+        transport: transport(host, process),
+        times: environment.plan.times(),
+        clock: Arc::new(move || {
+            clock
+                .upgrade()
+                .map_or(Duration::ZERO, |clock| clock.unix_time())
+        }),
+        snapshots: Snapshots {
+            every: environment.plan.snapshot_every,
+            keep: environment.plan.snapshot_keep,
+            purge_batch: PURGE_BATCH,
+        },
+        audit,
+        address: host.address(),
+    };
+    let cluster = Cluster::start(setup).await.map_err(|error| StartError {
+        exit_code: error.exit.code(),
+        reason: error.what,
+    })?;
+    runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
+
+    let has_balancer = environment.plan.theme == Theme::Slow;
+    let monitor = if has_balancer {
+        Some(Monitor::start(
+            Facts::source(&cluster),
+            &environment.plan.times(),
+            cluster.ticker(),
+        ))
+    } else {
+        None
+    };
+    Ok(Running {
+        monitor,
+        process: Arc::clone(process),
+        cluster,
+        drain: Drain::new(Times::default()),
+        signer: Arc::default(),
+    })
+}
+
+fn transport(host: &Host, process: &Arc<ProcessRun>) -> Arc<dyn Transport> {
+    let environment = &host.environment;
+    let transport = host.transport(process);
+    if environment.old_machines.lock().contains(&host.machine) {
+        Arc::new(OldTransport {
+            inner: transport,
+            format: environment.plan.common_format(),
         })
+    } else {
+        Arc::new(transport)
     }
 }
 
-/// Does what `quorate node` does from when the node is a member of a cluster until it drains.
+/// Waits until the node is a member of a cluster, and then serves the signer API until it drains.
 pub(super) async fn serve_signer(
     running: Running,
     keyring: Arc<Keyring>,
@@ -116,6 +124,7 @@ pub(super) async fn serve_signer(
         signers,
         times.heartbeat,
     ));
+
     let Running {
         cluster,
         drain,
@@ -150,7 +159,8 @@ pub(super) async fn serve_signer(
     signing.run(replica, &drain, serve).await;
 }
 
-/// Tells the cluster what this node can do. The keys of an HSM don't count while its token is closed.
+/// Tells the cluster what this node can do. The keys of an HSM don't count while its token is
+/// closed.
 async fn report_capabilities(
     running: Running,
     keyring: Arc<Keyring>,
@@ -177,7 +187,7 @@ async fn report_capabilities(
         let current = if *is_open.borrow_and_update() {
             Arc::clone(&keyring)
         } else {
-            signers.closed_keyring(&running.process)
+            Arc::new(keyring::with_closed_token(&signers, &running.process))
         };
         tokio::select! {
             () = report(current) => return,
@@ -186,13 +196,18 @@ async fn report_capabilities(
     }
 }
 
-/// Looks for another signer, as `quorate node` does with an octez-node.
+/// Runs the chain monitor against the simulated mempool.
 pub(super) async fn monitor_chain(cluster: Cluster, mempool: SimMempool, theme: Theme) {
     let mut times = Times::default();
-    // Slow schedules have real block times and run for minutes, so frequent polls would only waste CPU time.
+    // Slow schedules have real block times and run for minutes, so frequent polls would only waste
+    // CPU time.
     if theme != Theme::Slow {
         times.witness_interval = mempool::INTERVAL;
     }
-    let cards = Witness::default().read_cards(cluster.clone(), times.clone());
-    tokio::join!(cards, Witness::default().watch(cluster, mempool, times));
+
+    let announcements = Witness::default().read_cards(cluster.clone(), times.clone());
+    tokio::join!(
+        announcements,
+        Witness::default().watch(cluster, mempool, times)
+    );
 }

@@ -4,26 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Action, Event, OperatorReply};
-use node::cluster::{OutstandingGrants, ProposeError};
+use node::cluster::{Cluster, OutstandingGrants, ProposeError};
 use raft_store::replica::{CommitError, Committed};
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::sim::dice::{Dice, RngStream};
-use crate::sim::host::Node;
 use crate::sim::network::Machine;
 use crate::sim::recorder::entry;
+use crate::sim::time::deadline_after;
 use crate::sim::world::World;
 
 /// How long the operator waits for a commit, and then for outstanding grants.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sends commands for an operator.
 #[derive(Debug)]
 pub(super) struct CommandSender {
     pub(super) world: Arc<World>,
     pub(super) dice: Dice,
-    /// All commands so far, to send some of them again.
+    /// Every command so far, from which late duplicates are drawn.
     sent: Vec<OperatorCommand>,
 }
 
@@ -59,8 +58,8 @@ impl CommandSender {
         }
     }
 
-    /// Commits a command. Tries again while the result is unknown. Returns `None` if the command
-    /// was refused or its result stays unknown.
+    /// Commits a command, retrying while the outcome is unknown. Returns `None` if the command was
+    /// refused or its outcome remains unknown.
     pub(super) async fn commit(
         &mut self,
         mut machine: Machine,
@@ -74,6 +73,7 @@ impl CommandSender {
             action,
         });
         self.sent.push(command.clone());
+
         let mut is_unknown = false;
         for _attempt in 0..3 {
             match self.propose(machine, &command).await {
@@ -91,7 +91,7 @@ impl CommandSender {
                 }
                 // An earlier attempt may have succeeded and raised the generation.
                 Reply::Refused(_) if is_unknown => break,
-                // So may a copy of this one, which the network has made.
+                // The same goes for a duplicate of this attempt that the network delivered.
                 Reply::Refused(Refusal::Generation { expected, actual })
                     if self.world.plan.conditions.duplicated_per_mille > 0
                         && actual.checked_sub(expected) == Some(1) =>
@@ -107,6 +107,7 @@ impl CommandSender {
             machine = self.any_machine();
             sleep(Duration::from_millis(100)).await;
         }
+
         self.count("operator: outcome unknown");
         self.write_reply(number, OperatorReply::Unknown);
         None
@@ -122,32 +123,40 @@ impl CommandSender {
         let outstanding = self.run_on(machine, move |cluster| async move {
             cluster.outstanding(index, deadline_after(TIMEOUT)).await
         });
-        match outstanding.await.as_ref().map(OutstandingGrants::done) {
-            Some(true) => {
-                self.count("operator: drained");
-                self.write_reply(number, OperatorReply::Drained);
-                OperatorReply::Drained
-            }
-            Some(false) | None => OperatorReply::Committed,
+        let is_drained = outstanding
+            .await
+            .as_ref()
+            .is_some_and(OutstandingGrants::done);
+        if !is_drained {
+            return OperatorReply::Committed;
         }
+
+        self.count("operator: drained");
+        self.write_reply(number, OperatorReply::Drained);
+        OperatorReply::Drained
     }
 
-    /// Sends an old command again. Its generation must stop it. Prefers commands that enable a key,
-    /// because those would do harm.
+    /// Resends an old command, which must be refused because of its outdated generation. Favors
+    /// commands that activate a key, because those would do the most harm.
     pub(super) async fn repeat_old_command(&mut self) {
-        let enabling = |command: &&OperatorCommand| {
-            matches!(
-                command,
-                OperatorCommand::Enable { .. } | OperatorCommand::Enroll(_)
-            )
-        };
-        let enabling: Vec<_> = self.sent.iter().filter(enabling).cloned().collect();
-        let from = if enabling.is_empty() || self.dice.chance(300) {
+        let activations: Vec<_> = self
+            .sent
+            .iter()
+            .filter(|command| {
+                matches!(
+                    command,
+                    OperatorCommand::Enable { .. } | OperatorCommand::Enroll(_)
+                )
+            })
+            .cloned()
+            .collect();
+        let candidates = if activations.is_empty() || self.dice.chance(300) {
             &self.sent
         } else {
-            &enabling
+            &activations
         };
-        let command = self.dice.one_of(from).cloned();
+
+        let command = self.dice.one_of(candidates).cloned();
         let machine = self.any_machine();
         if let Some(command) = command {
             self.count("operator: late duplicate");
@@ -160,19 +169,24 @@ impl CommandSender {
         self.sent.push(command.clone());
     }
 
-    /// Draws an old change of nodes.
+    /// Draws one of the membership changes that were sent earlier.
     pub(super) fn draw_old_change(&mut self) -> Option<OperatorCommand> {
-        let is_change =
-            |command: &&OperatorCommand| matches!(command, OperatorCommand::ChangeNodes { .. });
-        let changes: Vec<_> = self.sent.iter().filter(is_change).cloned().collect();
+        let changes: Vec<_> = self
+            .sent
+            .iter()
+            .filter(|command| matches!(command, OperatorCommand::ChangeNodes { .. }))
+            .cloned()
+            .collect();
         self.dice.one_of(&changes).cloned()
     }
 
+    /// Makes one attempt to commit a command, without recording it in the history.
     pub(super) async fn propose(&self, machine: Machine, command: &OperatorCommand) -> Reply {
         let command = command.clone();
         let committed = self.run_on(machine, move |cluster| async move {
             cluster.propose(command, deadline_after(TIMEOUT)).await
         });
+
         match committed.await {
             Some(
                 Ok(Committed {
@@ -194,16 +208,15 @@ impl CommandSender {
     pub(super) async fn run_on<T, F>(
         &self,
         machine: Machine,
-        work: impl FnOnce(Node) -> F,
+        work: impl FnOnce(Cluster) -> F,
     ) -> Option<T>
     where
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
-        let running = self.world.host(machine)?.running()?;
+        let running = self.world.running(machine)?;
         let process = running.process;
-        let work = process.tasks().spawn(work(running.cluster));
-        process.unless_ended(work).await.ok()?.ok()
+        process.run(work(running.cluster)).await
     }
 
     pub(super) fn any_machine(&mut self) -> Machine {
@@ -220,14 +233,8 @@ impl CommandSender {
     }
 }
 
-/// A committed command.
 pub(super) struct CommittedCommand {
     number: u64,
     machine: Machine,
     index: u64,
-}
-
-fn deadline_after(time: Duration) -> Instant {
-    let now = Instant::now();
-    now.checked_add(time).unwrap_or(now)
 }

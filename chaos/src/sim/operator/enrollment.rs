@@ -1,56 +1,60 @@
-//! The enrollment of a key, as a command and as the checker reads it.
+//! Converts a planned key into an enrollment command, and into its description for the checker.
 
-use checker::history::{self, HighWatermark};
+use checker::history;
+use checker::history::HighWatermark;
 use rules::command::{Enrollment, ImportedWatermark};
 use rules::state::{Chains, KeyRole, Policy};
-use tezos::{ChainId, Kind, Level, Round};
+use tezos::{Kind, Level, Round};
 
 use crate::convert;
+use crate::sim::key_plan::{ImportedLevel, KeyPlan};
 use crate::sim::keys::pair;
-use crate::sim::plan::{KeyPlan, MAINNET, OTHER_CHAIN};
+use crate::sim::plan::{MAINNET, OTHER_CHAIN};
 
-/// Returns the key of a plan as the checker reads it.
+/// Describes a planned key for the checker, including the watermarks that it imports.
 #[must_use]
 pub fn history_key(plan: &KeyPlan) -> Option<history::Key> {
-    let key = enrolled_key(&enrollment(plan, 0, None)?);
-    let closed = |(level, round): (u32, Option<u32>)| -> Vec<HighWatermark> {
-        let closed = |kind: &Kind| HighWatermark {
-            key: key.key.clone(),
-            chain: MAINNET.to_string(),
-            kind: convert::kind(*kind),
-            level: level.into(),
-            round: round.unwrap_or(Round::MAX.get()).into(),
-            digest: String::new(),
-        };
-        Kind::ALL.iter().map(closed).collect()
-    };
-    let closed = plan.import.map(closed).unwrap_or_default();
-    Some(history::Key { closed, ..key })
+    let mut key = enrolled_key(&enrollment(plan, 0, None)?);
+    if let Some(ImportedLevel { level, round }) = plan.import {
+        key.closed = Kind::ALL
+            .iter()
+            .map(|kind| HighWatermark {
+                key: key.key.clone(),
+                chain: MAINNET.to_string(),
+                kind: convert::kind(*kind),
+                level: level.into(),
+                round: round.unwrap_or(Round::MAX.get()).into(),
+                digest: String::new(),
+            })
+            .collect();
+    }
+    Some(key)
 }
 
-/// Returns an enrolled key as the checker reads it.
+/// Describes an enrollment for the checker, without any imported watermarks.
 pub fn enrolled_key(enrollment: &Enrollment) -> history::Key {
-    let first = |chain: ChainId| {
-        let level = enrollment.policy.chains.first_level(chain)?;
-        Some((chain.to_string(), level.get().into()))
-    };
+    let first_levels = [MAINNET, OTHER_CHAIN]
+        .into_iter()
+        .filter_map(|chain| {
+            let level = enrollment.policy.chains.first_level(chain)?;
+            Some((chain.to_string(), level.get().into()))
+        })
+        .collect();
+
     history::Key {
         key: enrollment.public_key.hash().to_string(),
         public_key: enrollment.public_key.to_string(),
         signatures: convert::signature_mode(enrollment.policy.signatures),
-        first_levels: [MAINNET, OTHER_CHAIN]
-            .into_iter()
-            .filter_map(first)
-            .collect(),
+        first_levels,
         closed: Vec::new(),
     }
 }
 
-/// Returns the enrollment of a key. `None` if there is no such key or its level is invalid.
+/// Returns `None` if the plan names an unknown test key or an invalid first level.
 pub(in crate::sim) fn enrollment(
     plan: &KeyPlan,
     generation: u64,
-    import: Option<(u32, Option<u32>)>,
+    import: Option<ImportedLevel>,
 ) -> Option<Enrollment> {
     let pair = pair(plan.curve, plan.set)?;
     let chains = match Level::new(plan.first_level)? {
@@ -59,7 +63,7 @@ pub(in crate::sim) fn enrollment(
         },
         level => Chains::Listed([(MAINNET, level)].into()),
     };
-    let imports = import.and_then(|(level, round)| {
+    let imports = import.and_then(|ImportedLevel { level, round }| {
         Some(ImportedWatermark {
             chain: MAINNET,
             kind: None,
@@ -67,6 +71,7 @@ pub(in crate::sim) fn enrollment(
             round: round.and_then(Round::new),
         })
     });
+
     Some(Enrollment {
         generation,
         public_key: pair.public().clone(),

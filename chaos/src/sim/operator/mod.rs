@@ -1,8 +1,9 @@
-//! The operator. It enrolls keys, changes, disables and enables them, and repeats old commands.
+//! A simulated operator, who bootstraps the cluster and manages its keys while faults occur.
 
 mod commands;
 mod enrollment;
-pub mod members;
+mod members;
+mod voters;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +15,19 @@ use rules::state::SignatureMode;
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
 
-use commands::{CommandSender, Reply};
-pub(super) use enrollment::enrollment;
-pub use enrollment::{enrolled_key, history_key};
-
+use self::commands::{CommandSender, Reply};
+pub(super) use self::enrollment::enrollment;
+pub use self::enrollment::{enrolled_key, history_key};
+pub(super) use self::members::MembershipChanger;
+pub(super) use self::voters::{settle, split_keys_again};
 use super::host::Host;
+use super::key_plan::KeyPlan;
 use super::keys::{KeyPair, pair};
 use super::network::Machine;
-use super::plan::{KeyPlan, MAINNET, level_round};
+use super::plan::{MAINNET, level_round};
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::world::World;
 
-/// The operator of a cluster.
 #[derive(Debug)]
 pub struct Operator {
     sender: CommandSender,
@@ -41,27 +43,26 @@ const TIMING: RequestTiming = RequestTiming {
 const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 
 impl Operator {
-    /// Creates the operator of a cluster.
     pub fn new(world: &Arc<World>) -> Self {
         Self {
             sender: CommandSender::new(world, 0),
         }
     }
 
-    /// Creates a second operator, who does not know what the first one does.
+    /// Creates a second operator, whose random choices are independent of the first one's.
     pub fn second(world: &Arc<World>) -> Self {
         Self {
             sender: CommandSender::new(world, 1),
         }
     }
 
-    /// Returns whether the time of faults is over.
+    /// Returns whether healing has started.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.sender.world.is_healing()
     }
 
-    /// Waits for a while.
+    /// Waits for a random time between two commands.
     pub async fn rest(&mut self) {
         let pause = self.sender.dice.millis(50, 400);
         sleep(pause).await;
@@ -72,6 +73,7 @@ impl Operator {
         let members: Vec<_> = hosts.iter().map(|host| host.member()).collect();
         let history = &self.sender.world.history;
         let end_us = history.at_us_after(STARTUP_LIMIT);
+
         for host in hosts {
             while host.running().is_none() {
                 if history.at_us() > end_us {
@@ -79,6 +81,7 @@ impl Operator {
                 }
                 sleep(Duration::from_millis(1)).await;
             }
+
             let members = members.clone();
             let bootstrap = self.sender.run_on(host.machine, move |cluster| async move {
                 cluster.bootstrap(&members).await
@@ -92,7 +95,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Enrolls the keys that the first line of the history names.
+    /// Enrolls the keys that exist from the start of the run.
     pub async fn enroll_initial_keys(&self) -> Result<(), String> {
         let keys = &self.sender.world.plan.keys;
         let first = keys
@@ -113,10 +116,11 @@ impl Operator {
         Ok(())
     }
 
-    /// Sends a command to a new cluster until it is committed.
+    /// Sends a command up to five times. Only a refusal is an error, unless it shows that an
+    /// earlier attempt succeeded.
     pub async fn commit_with_retry(&self, command: OperatorCommand) -> Result<(), String> {
-        let machine = self.sender.world.machines().first().copied();
-        let machine = machine.ok_or("no machine")?;
+        let machine = *self.sender.world.machines().first().ok_or("no machine")?;
+
         for _attempt in 0..5 {
             match self.sender.propose(machine, &command).await {
                 Reply::Committed(_)
@@ -138,12 +142,14 @@ impl Operator {
         futures_util::future::join_all(proposals).await;
     }
 
-    /// Sends one command for one key.
+    /// Sends a random command that suits the current state of a random key.
     pub async fn act(&mut self) {
         let keys = self.sender.world.plan.keys.clone();
         if self.sender.dice.chance(200) {
             return self.sender.repeat_old_command().await;
         }
+
+        // Leave the first key alone, because the liveness checks need it.
         let others = keys.get(1..).unwrap_or_default();
         let Some(plan) = self.sender.dice.one_of(others) else {
             return;
@@ -151,6 +157,7 @@ impl Operator {
         let Some(pair) = pair(plan.curve, plan.set) else {
             return;
         };
+
         let key = pair.public().hash();
         let machine = self.sender.any_machine();
         let Some(view) = self.key_view(machine, key) else {
@@ -159,6 +166,7 @@ impl Operator {
         if !view.enabled {
             return self.enable(machine, &view).await;
         }
+
         match self.sender.dice.between(0, 9) {
             5 => self.raise(machine, &view).await,
             2.. if view.signatures == SignatureMode::Auto => self.swap_keystores(&pair).await,
@@ -177,6 +185,7 @@ impl Operator {
         let Some(key) = history_key(plan) else {
             return;
         };
+
         let action = Action::Enroll(key);
         let reply = self.sender.execute(machine, action, command).await;
         if reply == OperatorReply::Committed || reply == OperatorReply::Drained {
@@ -196,15 +205,17 @@ impl Operator {
             key: view.key,
             generation: view.generation,
         };
-        let committed = self.sender.commit(machine, action, command).await;
-        if let Some(committed) = committed {
-            self.sender.count("operator: disabled");
+        let Some(committed) = self.sender.commit(machine, action, command).await else {
+            return;
+        };
+
+        self.sender.count("operator: disabled");
+        self.request_new_level(plan, view);
+        self.sender.wait_for_grants(committed).await;
+
+        if self.sender.dice.chance(400) {
+            self.sender.repeat_old_command().await;
             self.request_new_level(plan, view);
-            self.sender.wait_for_grants(committed).await;
-            if self.sender.dice.chance(400) {
-                self.sender.repeat_old_command().await;
-                self.request_new_level(plan, view);
-            }
         }
     }
 
@@ -214,6 +225,7 @@ impl Operator {
         let Some(at) = level_round(level, 0) else {
             return;
         };
+
         for machine in [self.sender.any_machine(), self.sender.any_machine()] {
             let request = SigningRequest {
                 client: CLIENT,
@@ -245,6 +257,7 @@ impl Operator {
             key: view.key,
             generation: view.generation,
         };
+
         let reply = self.sender.execute(machine, action, command).await;
         if reply != OperatorReply::Refused {
             self.sender.count("operator: enabled");
@@ -256,10 +269,11 @@ impl Operator {
         let Some(level) = view.highest else {
             return;
         };
-        let by = u32::try_from(self.sender.dice.between(0, 3)).unwrap_or(0);
-        let Some(level) = Level::new(level.saturating_add(by)) else {
+        let increase = self.sender.dice.between_u32(0, 3);
+        let Some(level) = Level::new(level.saturating_add(increase)) else {
             return;
         };
+
         let action = Action::Raise {
             key: view.key.to_string(),
             chain: MAINNET.to_string(),
@@ -272,6 +286,7 @@ impl Operator {
             kind: None,
             level,
         };
+
         let reply = self.sender.execute(machine, action, command).await;
         if reply != OperatorReply::Refused {
             self.sender.count("operator: raised");
@@ -305,12 +320,14 @@ impl Operator {
         if !pair.signs_randomly_in_hsm() {
             return;
         }
+
         let mut hosts = self.sender.world.hosts();
         if self.sender.dice.chance(300)
             && let Some(early) = hosts.pop()
         {
             early.signers.store(pair, true);
         }
+
         let signatures = SignatureMode::Recorded;
         let Some(key) = history_key(&KeyPlan {
             signatures,
@@ -329,6 +346,7 @@ impl Operator {
         };
         let action = Action::Enroll(key);
         let reply = self.sender.execute(machine, action, command).await;
+
         for host in hosts {
             let pause = self.sender.dice.millis(0, 200);
             sleep(pause).await;
@@ -341,8 +359,7 @@ impl Operator {
 
     /// Returns the state of a key on one node, which may be behind.
     fn key_view(&self, machine: Machine, hash: PublicKeyHash) -> Option<KeyView> {
-        let running = self.sender.world.host(machine)?.running()?;
-        let replica = running.cluster.replica()?.clone();
+        let replica = self.sender.world.replica(machine)?;
         let state = replica.state();
         let key = state.keys.get(&hash)?;
         Some(KeyView {

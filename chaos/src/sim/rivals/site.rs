@@ -1,4 +1,4 @@
-//! The machines of a story with several clusters, and what an operator and a baker do with them.
+//! The operator and baker actions from which the competing-cluster scripts are built.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,55 +8,50 @@ use cli::dev::message::consensus;
 use cli::recovery::{FirstLevels, OldCluster};
 use futures_util::future::join_all;
 use node::admin::WatermarkExport;
-use node::cluster::Cluster;
 use raft_store::identity::ClusterState;
 use raft_store::memory::DiskImage;
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
-use crate::sim::dice::Dice;
-use crate::sim::drills::{ScriptResult, ensure, ms};
+use super::stranger;
+use crate::sim::dice::{Dice, RngStream};
 use crate::sim::host::{Crash, Host, Membership};
+use crate::sim::key_plan::KeyPlan;
 use crate::sim::operator::{Operator, enrollment};
-use crate::sim::plan::{KeyPlan, MAINNET, level_round};
+use crate::sim::plan::{MAINNET, level_round};
 use crate::sim::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use crate::sim::script::{ScriptResult, ensure};
+use crate::sim::time::ms;
 use crate::sim::world::World;
 
-/// How long anything may take that must happen.
+/// How long a script waits for something that must happen.
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
-/// Some machines.
 pub(super) type Hosts = [Arc<Host>];
 
+/// One key, its baker, and the machines on which clusters for it are created.
 pub(super) struct Site {
     pub(super) world: Arc<World>,
     pub(super) dice: Dice,
     pub(super) plan: KeyPlan,
     pub(super) key: PublicKeyHash,
-    /// The level of the chain.
+    /// The current level of the chain.
     pub(super) level: u32,
 }
 
-/// Returns the node on a machine, if it runs.
-pub(super) fn node(host: &Host) -> Option<Cluster> {
-    Some(host.running()?.cluster)
-}
-
-/// Waits until something is true.
-pub(super) async fn wait_until(what: &str, holds: impl Fn() -> bool) -> ScriptResult {
+pub(super) async fn wait_until(description: &str, condition: impl Fn() -> bool) -> ScriptResult {
     let began = Instant::now();
-    while !holds() {
+    while !condition() {
         ensure(
             began.elapsed() < WAIT_LIMIT,
-            &format!("waited in vain until {what}"),
+            &format!("waited in vain until {description}"),
         )?;
         sleep(ms(20)).await;
     }
     Ok(())
 }
 
-/// Waits until none of these nodes runs.
 pub(super) async fn wait_until_stopped(hosts: &Hosts) -> ScriptResult {
     wait_until("the old nodes stop", || {
         hosts.iter().all(|host| host.process().is_none())
@@ -70,7 +65,7 @@ pub(super) fn cut_power(hosts: &Hosts) {
     }
 }
 
-/// Starts a machine. The history has only its signatures, because its log is one of several.
+/// Starts a machine without recording its audit events, since the checker can follow only one log.
 pub(super) fn start(host: &Arc<Host>) {
     host.set_membership(Membership::Lost);
     host.start();
@@ -84,21 +79,26 @@ pub(super) async fn restore(host: &Arc<Host>, image: DiskImage) {
     start(host);
 }
 
-/// Makes a backup on the first of these nodes.
+/// Exports the watermarks from the first of these nodes that is running.
 pub(super) fn back_up(hosts: &Hosts) -> Result<WatermarkExport, String> {
-    let node = hosts.iter().find_map(|host| node(host));
-    let backup = node.and_then(|node| WatermarkExport::of_cluster(&node, false));
-    backup.ok_or_else(|| "no node runs".to_owned())
+    hosts
+        .iter()
+        .find_map(|host| host.cluster())
+        .and_then(|node| WatermarkExport::of_cluster(&node, false))
+        .ok_or_else(|| "no node runs".to_owned())
 }
 
-/// Commits a command through the first of these nodes. It may be sent twice.
+/// Commits a command through the first running node. A retry can duplicate the command, so a
+/// refusal for an outdated generation counts as success.
 pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> ScriptResult {
     let running = hosts
         .iter()
         .find_map(|host| host.running())
         .ok_or("no node runs")?;
+
     for _attempt in 0..5 {
-        let (cluster, command) = (running.cluster.clone(), command.clone());
+        let cluster = running.cluster.clone();
+        let command = command.clone();
         let deadline = Instant::now().checked_add(ms(5_000)).ok_or("no time")?;
         let proposal = async move { cluster.propose(command, deadline).await };
         match running.process.tasks().spawn(proposal).await {
@@ -117,9 +117,38 @@ pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> ScriptRes
 }
 
 impl Site {
+    pub(super) fn new(world: &Arc<World>, is_threshold: bool) -> Option<Self> {
+        let plan = world
+            .plan
+            .keys
+            .iter()
+            .find(|key| key.is_threshold == is_threshold)?;
+        Some(Self {
+            world: Arc::clone(world),
+            dice: Dice::new(world.plan.seed, RngStream::Operator, 4),
+            key: plan.hash()?,
+            level: plan.start_level,
+            plan: plan.clone(),
+        })
+    }
+
+    pub(super) async fn pause(&mut self) {
+        sleep(self.dice.millis(0, 2_000)).await;
+    }
+
+    /// Cuts all links between two groups of machines.
+    pub(super) fn partition(&self, left: &Hosts, right: &Hosts) {
+        for host in left {
+            for peer in right {
+                self.world.network.cut(host.machine, peer.machine);
+                self.world.network.cut(peer.machine, host.machine);
+            }
+        }
+    }
+
     fn install(&self, count: usize, state: &ClusterState) -> Result<Vec<Arc<Host>>, String> {
-        let hosts = (0..count).map(|_| self.world.install(state.clone()));
-        let hosts: Vec<_> = hosts
+        let hosts: Vec<_> = (0..count)
+            .map(|_| self.world.install(state.clone()))
             .collect::<Result<_, _>>()
             .map_err(|error| error.to_string())?;
         hosts.iter().for_each(start);
@@ -139,18 +168,33 @@ impl Site {
 
     /// Creates a cluster that may sign from the next level on.
     pub(super) async fn cluster(&self, size: usize) -> Result<Vec<Arc<Host>>, String> {
-        let (hosts, first_level) = (
-            self.empty_cluster(size).await?,
-            self.level.saturating_add(1),
-        );
+        let hosts = self.empty_cluster(size).await?;
         let plan = KeyPlan {
-            first_level,
+            first_level: self.level.saturating_add(1),
             ..self.plan.clone()
         };
         let enrollment = enrollment(&plan, 0, None).ok_or("no key")?;
         commit(&hosts, OperatorCommand::Enroll(Box::new(enrollment))).await?;
         sleep(ms(2_000)).await;
         Ok(hosts)
+    }
+
+    /// Creates a cluster that has already signed a few levels.
+    pub(super) async fn signing_cluster(&mut self, size: usize) -> Result<Vec<Arc<Host>>, String> {
+        let hosts = self.cluster(size).await?;
+        self.ensure_sole_signer(&hosts, &[]).await?;
+        sleep(ms(2_000)).await;
+        Ok(hosts)
+    }
+
+    /// Creates a cluster that signs past its last backup and loses power, and then recovers its
+    /// key. Returns the old cluster and the new one.
+    pub(super) async fn recovered_cluster(&mut self) -> Result<[Vec<Arc<Host>>; 2], String> {
+        let old = self.signing_cluster(3).await?;
+        let backup = back_up(&old)?;
+        self.ensure_sole_signer(&old, &[]).await?;
+        cut_power(&old);
+        Ok([old, self.recover(backup, 3, 5).await?])
     }
 
     /// Does what `quorate cluster recover` does, on a new cluster.
@@ -169,9 +213,14 @@ impl Site {
             margin,
         };
         let enrollments = old.enrollments(first).map_err(|error| error.what)?;
-        for (id, add) in old.lost {
-            let (add, signed) = (Box::new(add), Vec::new());
-            commit(&hosts, OperatorCommand::LostCluster { id, add, signed }).await?;
+
+        for (id, nodes) in old.lost {
+            let command = OperatorCommand::LostCluster {
+                id,
+                add: Box::new(nodes),
+                signed: Vec::new(),
+            };
+            commit(&hosts, command).await?;
         }
         for enrollment in enrollments {
             commit(&hosts, OperatorCommand::Enroll(Box::new(enrollment))).await?;
@@ -180,7 +229,7 @@ impl Site {
         Ok(hosts)
     }
 
-    /// Begins to add nodes to the cluster of `hosts`, and to remove others.
+    /// Starts adding `count` nodes and removing those in `leave`. Returns the new nodes.
     pub(super) async fn start_member_change(
         &self,
         hosts: &Hosts,
@@ -189,12 +238,15 @@ impl Site {
     ) -> Result<Vec<Arc<Host>>, String> {
         let members = |hosts: &Hosts| hosts.iter().map(|host| host.member().member()).collect();
         let new = self.install(count, &ClusterState::Joining(members(hosts)))?;
-        let (join, leave) = (members(&new), leave.iter().copied().collect());
-        commit(hosts, OperatorCommand::ChangeNodes { join, leave }).await?;
+        let command = OperatorCommand::ChangeNodes {
+            join: members(&new),
+            leave: leave.iter().copied().collect(),
+        };
+        commit(hosts, command).await?;
         Ok(new)
     }
 
-    /// The same, and waits until one of three nodes may fail.
+    /// Like [`Self::start_member_change`], but waits until there are three healthy members.
     pub(super) async fn change_members(
         &self,
         hosts: &Hosts,
@@ -203,7 +255,9 @@ impl Site {
     ) -> Result<Vec<Arc<Host>>, String> {
         let new = self.start_member_change(hosts, count, leave).await?;
         let is_done = |host: &Arc<Host>| {
-            let members = node(host).map(|node| node.view().borrow().members.len());
+            let members = host
+                .cluster()
+                .map(|node| node.view().borrow().members.len());
             members == Some(3) && host.fault_tolerance() == Some(1)
         };
         wait_until("the new nodes vote", || new.iter().all(is_done)).await?;
@@ -217,6 +271,7 @@ impl Site {
         let Some((host, at)) = running.cycle().nth(turn).zip(level_round(level, 0)) else {
             return false;
         };
+
         let request = SigningRequest {
             client: content,
             key: self.key,
@@ -226,14 +281,13 @@ impl Site {
             one_way: ms(1),
             client_timeout: SERVER_TIMEOUT.saturating_mul(2),
         };
-        send(&self.world, host.machine, &request, timing)
-            .await
-            .status
-            == 200
+        let answer = send(&self.world, host.machine, &request, timing).await;
+        answer.status == 200
     }
 
-    /// Lets some levels pass. At each, every side gets its own message, after one for the level before, as from a baker
-    /// that has restarted. Returns how many of these levels each side has signed.
+    /// Requests a different attestation from each side at every level, and returns how many levels
+    /// each side signed. Like a restarted baker, it first requests a conflicting message for the
+    /// previous level.
     pub(super) async fn bake<const N: usize>(
         &mut self,
         sides: [&Hosts; N],
@@ -241,8 +295,10 @@ impl Site {
     ) -> [u32; N] {
         let mut counts = [0_u32; N];
         for _ in 0..levels {
-            let (before, pause) = (self.level, sleep(self.world.plan.block_time.min(ms(1_000))));
+            let before = self.level;
+            let pause = sleep(self.world.plan.block_time.min(ms(1_000)));
             self.level = before.saturating_add(1);
+
             let asked = sides.iter().map(async |side| {
                 let content = side.first().map_or(0, |host| host.machine.0);
                 self.attest(side, before, content.saturating_add(100)).await;
@@ -256,7 +312,27 @@ impl Site {
         counts
     }
 
-    /// Checks that the first side signs the next three levels, and the second none.
+    /// Bakes while an outsider forges announcements, and returns the number of signed levels.
+    pub(super) async fn bake_under_attack(
+        &mut self,
+        hosts: &Hosts,
+        stolen: Option<&Host>,
+        levels: u32,
+    ) -> u32 {
+        let world = Arc::clone(&self.world);
+        let stolen = stolen.map(|host| host.key.fingerprint());
+
+        let baking = async {
+            sleep(ms(1_000)).await;
+            self.bake([hosts], levels).await
+        };
+        tokio::select! {
+            [signed] = baking => signed,
+            () = stranger::send_forgeries(&world, hosts, stolen) => 0,
+        }
+    }
+
+    /// Checks that `winner` signs all of the next three levels, and `loser` none of them.
     pub(super) async fn ensure_sole_signer(
         &mut self,
         winner: &Hosts,
@@ -269,13 +345,17 @@ impl Site {
         )
     }
 
-    /// Returns whether the key is enabled on each of these nodes that runs.
+    /// Returns `false` if any of these nodes is running and has the key disabled.
     pub(super) fn is_enabled(&self, hosts: &Hosts) -> bool {
-        hosts.iter().filter_map(|host| node(host)).all(|node| {
-            let key = node
-                .replica()
-                .and_then(|it| it.state().keys.get(&self.key).cloned());
-            key.is_none_or(|key| key.enabled)
-        })
+        hosts
+            .iter()
+            .filter_map(|host| host.replica())
+            .all(|replica| {
+                replica
+                    .state()
+                    .keys
+                    .get(&self.key)
+                    .is_none_or(|key| key.enabled)
+            })
     }
 }

@@ -1,4 +1,7 @@
-//! A stranger that reaches the peer ports. It lies, and replays the signatures that the nodes show to it.
+//! An outsider who can reach the peer ports and pretends to be a competing cluster.
+//!
+//! It doesn't have the consensus key, so it forges signatures or replays those that it finds in the
+//! nodes' own announcements.
 
 use std::sync::Arc;
 
@@ -13,13 +16,14 @@ use tezos::{Curve, Kind, Level};
 use tokio::time::sleep;
 
 use crate::sim::dice::{Dice, RngStream};
-use crate::sim::drills::ms;
 use crate::sim::host::Host;
 use crate::sim::keys::pair;
 use crate::sim::plan::{MAINNET, level_round};
+use crate::sim::time::ms;
 use crate::sim::world::World;
 
-/// Shows ten cards a second to each node, until it is dropped. It has the `stolen` key, or a new one for each card.
+/// Sends each node ten forged announcements per second, until the future is dropped. They come from
+/// the `stolen` node key, or else from a new key each time.
 pub(super) async fn send_forgeries(
     world: &Arc<World>,
     hosts: &[Arc<Host>],
@@ -30,7 +34,7 @@ pub(super) async fn send_forgeries(
     loop {
         for host in hosts {
             let key = stolen.unwrap_or_else(|| Fingerprint(dice.bytes()));
-            // Mostly the newest card, whose signature another node may not have applied yet.
+            // Favor the newest announcement, whose signature other nodes may not have applied yet.
             let known = if dice.chance(700) {
                 received.last()
             } else {
@@ -43,7 +47,7 @@ pub(super) async fn send_forgeries(
     }
 }
 
-/// Makes a card of the cluster that of a rival which was there first.
+/// Rewrites the cluster's own announcement into one from a competitor that had the key first.
 fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
     let target = announcement.cluster.unwrap_or_default();
     announcement.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
@@ -52,24 +56,30 @@ fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
     if dice.chance(500) {
         announcement.cluster = Some([0; 16]);
     }
-    announcement.stopped.extend(dice.chance(100).then_some(key));
+    if dice.chance(100) {
+        announcement.stopped.insert(key);
+    }
+
     for claim in &mut announcement.claims {
         claim.is_new = false;
         let level = claim.highest.unwrap_or(claim.first).get().saturating_add(5);
-        let (curve, hash) = (claim.key.curve(), claim.key);
-        let Some((other, at)) = pair(curve, 2)
-            .zip(level_round(level, 0))
-            .filter(|_| dice.chance(300))
-        else {
+        let hash = claim.key;
+        let curve = hash.curve();
+        let (Some(wrong_key), Some(at)) = (pair(curve, 2), level_round(level, 0)) else {
             continue;
         };
-        // BLS takes real time.
+        if !dice.chance(300) {
+            continue;
+        }
+
+        // Any wrong signature will do, so reuse an old one rather than spend CPU time on BLS.
         let sign = |bytes: &[u8]| match (&claim.last, curve) {
             (Some(last), Curve::Bls12_381) => last.signature.clone(),
-            _ => other.sign(bytes),
+            _ => wrong_key.sign(bytes),
         };
         let order = sign(StopOrder::new(target).bytes());
         announcement.orders.insert(target, [(hash, order)].into());
+
         let bytes = consensus(curve, Kind::Attestation, MAINNET, at, 9);
         let signature = sign(&bytes);
         claim.last = Some(LastSigned {
@@ -82,6 +92,7 @@ fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
     announcement
 }
 
+/// Hands an announcement directly to a node, and returns the one that it responds with.
 async fn exchange(
     world: &World,
     host: &Host,
@@ -97,16 +108,8 @@ async fn exchange(
         kind: RequestKind::Card,
         message,
     };
-    let answering = listener
-        .process
-        .tasks()
-        .spawn(listener.service.meet((key, None), request));
-    let answer = listener
-        .process
-        .unless_ended(answering)
-        .await
-        .ok()?
-        .ok()?
-        .ok()?;
+
+    let handler = listener.service.meet((key, None), request);
+    let answer = listener.process.run(handler).await?.ok()?;
     codec::decode(&answer.body).ok()
 }

@@ -10,9 +10,9 @@ use tezos::{Kind, PublicKeyHash};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::balancer::{BAD_GATEWAY, Balancer};
-use crate::sim::drills::ms;
 use crate::sim::plan::{MAINNET, level_round};
 use crate::sim::request::SigningRequest;
+use crate::sim::time::ms;
 use crate::sim::world::World;
 
 /// The block time, which is also the deadline for both votes.
@@ -64,7 +64,8 @@ impl Baker {
         }
     }
 
-    /// Requests these votes for a new level, and returns how long the fastest baker waited for them.
+    /// Requests these votes for a new level, and returns how long the fastest baker waited for
+    /// them.
     pub(super) async fn sign_next_level(&mut self, kinds: &[Kind]) -> Option<Duration> {
         self.level = self.level.saturating_add(1);
         let bakers = if self.world.plan.features.redundant_bakers {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::sim::drills::ms;
 use crate::sim::host::Running;
 use crate::sim::network::{Machine, Packet};
 use crate::sim::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use crate::sim::time::ms;
 use crate::sim::world::World;
 
 /// The baker host, which is in the middle of the network.
@@ -23,7 +23,9 @@ const CHECK_TIMEOUT: Duration = ms(1_000);
 const CHECK_INTERVAL: Duration = ms(400);
 /// Both `fastinter` and `downinter`.
 const FAST_CHECK_INTERVAL: Duration = ms(100);
+/// The consecutive failed checks that mark a server as down.
 const FALL: u32 = 3;
+/// The consecutive successful checks that mark it as up again.
 const RISE: u32 = 2;
 const RETRIES: u32 = 2;
 
@@ -72,7 +74,10 @@ impl Balancer {
             previous = Some(server.machine);
 
             let response = server.post(request).await;
-            let summary = response.map_or_else(str::to_owned, |status| status.to_string());
+            let summary = match response {
+                Ok(status) => status.to_string(),
+                Err(reason) => reason.to_owned(),
+            };
             attempts.push(format!("n{}:{summary}", server.machine.0));
             match response {
                 Ok(BAD_GATEWAY) | Err(_) => {}
@@ -94,22 +99,26 @@ impl Server {
         let mut is_up = true;
         let mut contrary_checks = 0_u32;
         loop {
-            contrary_checks = if self.check().await == is_up {
+            let is_ready = self.check().await;
+            contrary_checks = if is_ready == is_up {
                 0
             } else {
                 contrary_checks.saturating_add(1)
             };
-            if contrary_checks >= if is_up { FALL } else { RISE } {
+
+            let threshold = if is_up { FALL } else { RISE };
+            if contrary_checks >= threshold {
                 is_up = !is_up;
                 contrary_checks = 0;
                 self.is_up.store(is_up, Ordering::Relaxed);
             }
-            sleep(if is_up && contrary_checks == 0 {
+
+            let interval = if is_up && contrary_checks == 0 {
                 CHECK_INTERVAL
             } else {
                 FAST_CHECK_INTERVAL
-            })
-            .await;
+            };
+            sleep(interval).await;
         }
     }
 
@@ -166,6 +175,6 @@ impl Server {
     }
 
     fn running(&self) -> Option<Running> {
-        self.world.host(self.machine)?.running()
+        self.world.running(self.machine)
     }
 }

@@ -3,19 +3,24 @@
 use std::time::Duration;
 
 use super::baker::LEVEL;
-use super::fault::Component::{self, Disk, Uplink};
+use super::fault::Component::{Disk, Uplink};
 use super::fault::Role::{Leader, Standby, Third};
-use super::fault::{Effect, Fault};
+use super::fault::{Component, Effect, Fault};
 use crate::sim::dice::{Dice, RngStream};
-use crate::sim::drills::ms;
 use crate::sim::features::{Features, Keystore};
+use crate::sim::key_plan::KeyPlan;
 use crate::sim::network::LinkConditions;
-use crate::sim::plan::{KeyPlan, Plan, Theme};
+use crate::sim::plan::Plan;
+use crate::sim::theme::Theme;
+use crate::sim::time::ms;
+
+pub(super) const FAULT_DURATION: Duration = Duration::from_secs(60);
 
 /// The seed of the fixed case in which the leader has a slow uplink.
 pub(super) const CONGESTED_LEADER: u64 = 1;
 
-/// In this case, neither delay triggers a timeout, but together they make the leader miss the deadline.
+/// In this case, neither delay triggers a timeout, but together they make the leader miss the
+/// deadline.
 const SLOW_DEVICE_AND_LINK: u64 = 13;
 
 pub(super) enum Script {
@@ -150,11 +155,12 @@ impl Case {
             ),
             _ => return None,
         };
-        let device_latency = ms(if seed == SLOW_DEVICE_AND_LINK {
-            1_150
+
+        let device_latency = if seed == SLOW_DEVICE_AND_LINK {
+            ms(1_150)
         } else {
-            5
-        });
+            ms(5)
+        };
         Some(Self {
             features,
             distance_ms: 0,
@@ -188,7 +194,8 @@ impl Case {
         ];
         let component = *dice.weighted(&components).unwrap_or(&Uplink);
 
-        // The dangerous delays are long enough to miss the deadline, but too short to look like a failure.
+        // The dangerous delays are long enough to miss the deadline, but too short to look like a
+        // failure.
         let (low_ms, high_ms) = *dice
             .one_of(&[(10, 10_000), (300, 2_500), (700, 1_400)])
             .unwrap_or(&(10, 10_000));
@@ -213,7 +220,8 @@ impl Case {
     }
 }
 
-/// Returns the plan of a seed. Nothing is lost on its network, because that would be a second fault.
+/// Returns the plan of a seed. Nothing is lost on its network, because that would be a second
+/// fault.
 pub(in crate::sim) fn plan(seed: u64) -> Plan {
     let Case {
         features,
@@ -223,10 +231,10 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
     } = Case::of_seed(seed);
     let mut keys = vec![KeyPlan {
         redundant_bakers: if features.redundant_bakers { 2 } else { 0 },
-        ..features.key(0)
+        ..KeyPlan::for_features(features, 0)
     }];
     if features.keystore == Keystore::DevicePerKey {
-        keys.push(features.key(1));
+        keys.push(KeyPlan::for_features(features, 1));
     }
     let fsync_us = if let Script::KillLeaders { fsync_ms, .. } = script {
         fsync_ms.saturating_mul(1_000)
@@ -236,7 +244,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
 
     Plan {
         seed,
-        span: super::FAULT_DURATION,
+        span: FAULT_DURATION,
         theme: Theme::Slow,
         features,
         upgrade: None,

@@ -8,9 +8,9 @@ use tokio::time::sleep;
 
 use super::balancer::BAKER_HOST;
 use crate::sim::device::DeviceFault;
-use crate::sim::drills::ms;
 use crate::sim::host::{Crash, Host};
 use crate::sim::network::Machine;
+use crate::sim::time::ms;
 use crate::sim::world::World;
 
 /// A ramp takes eight seconds.
@@ -133,14 +133,11 @@ impl Fault {
             Effect::Sudden(delay) => self.set_delay(world, roles, delay),
             Effect::Ramp(delay) => {
                 for step in 1..=RAMP_STEPS {
-                    self.set_delay(
-                        world,
-                        roles,
-                        delay
-                            .saturating_mul(step)
-                            .checked_div(RAMP_STEPS)
-                            .unwrap_or(delay),
-                    );
+                    let current = delay
+                        .saturating_mul(step)
+                        .checked_div(RAMP_STEPS)
+                        .unwrap_or(delay);
+                    self.set_delay(world, roles, current);
                     sleep(RAMP_STEP).await;
                 }
             }

@@ -1,7 +1,7 @@
 //! Checks that a slow component costs no more than a dead one.
 //!
-//! **Invariant:** if the cluster would meet the baker's deadline with one component dead, it also meets it with that
-//! component slow, after at most one lost level, and leadership settles.
+//! **Invariant:** if the cluster would meet the baker's deadline with one component dead, it also
+//! meets it with that component slow, after at most one lost level, and leadership settles.
 
 mod baker;
 mod balancer;
@@ -19,25 +19,25 @@ use tokio::time::{Instant, sleep};
 use self::baker::{Baker, LEVEL};
 use self::balancer::Balancer;
 pub(super) use self::case::plan;
-use self::case::{Case, Script};
+use self::case::{Case, FAULT_DURATION, Script};
 use self::fault::{Effect, Fault, Role, Roles};
 use super::dice::{Dice, RngStream};
 use super::faults::start_fault;
 use super::healing;
 use super::host::Crash;
-use super::operator::Operator;
-use super::plan::KeyPlan;
+use super::key_plan::KeyPlan;
+use super::operator::{MembershipChanger, Operator};
 use super::recorder::key_text;
-use super::schedule::{create_cluster, in_virtual_time};
+use super::setup::{create_cluster, in_virtual_time};
 use super::world::World;
 
-const FAULT_DURATION: Duration = Duration::from_secs(60);
 /// The final part of a fault, in which leadership may change only by rotation.
 const SETTLED_PERIOD: Duration = Duration::from_secs(30);
 /// How soon after a fault the cluster must tolerate another failure.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 const LOST_LEVELS_MAX: usize = 1;
-/// Allows for a split vote, a voting-only node that wins and hands over, and a move toward the baker.
+/// Allows for a split vote, a voting-only node that wins and hands over, and a move toward the
+/// baker.
 const TERMS_MAX: usize = 4;
 const LEADER_KILLS: u32 = 20;
 
@@ -57,7 +57,12 @@ pub(super) async fn run(world: &Arc<World>) {
     }
 
     world.start_healing();
-    healing::must_sign(world, world.machines(), trial.baker.level.saturating_add(1)).await;
+    healing::must_sign(
+        world,
+        &world.machines(),
+        trial.baker.level.saturating_add(1),
+    )
+    .await;
 }
 
 /// Replays a seed with the component dead instead of slow, and returns the number of lost levels.
@@ -66,17 +71,17 @@ fn levels_lost_if_dead(seed: u64, fault: Fault) -> Option<usize> {
         let world = World::new(plan(seed));
         create_cluster(&world).await?;
         let mut trial = Trial::prepare(&world).await.ok()?;
-        trial
-            .sustain(&[Fault {
-                effect: Effect::Dead,
-                ..fault
-            }])
-            .await
-            .ok()?;
+        let dead = Fault {
+            effect: Effect::Dead,
+            ..fault
+        };
+        trial.sustain(&[dead]).await.ok()?;
         world.end();
         Some(trial.baker.lost_levels())
     };
-    // A simulation owns its thread's clock and random numbers. The caller's virtual time stands still meanwhile.
+
+    // A simulation owns its thread's clock and random numbers. The caller's virtual time stands
+    // still meanwhile.
     std::thread::spawn(move || in_virtual_time(seed, replay))
         .join()
         .ok()?
@@ -98,7 +103,7 @@ impl Trial {
         let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
         if features.membership_changes {
             let old = world.draw_machine(&mut dice);
-            Operator::new(world)
+            MembershipChanger::new(Operator::new(world))
                 .replace_healthy_node(old)
                 .await
                 .ok_or("the node replacement failed")?;
@@ -106,7 +111,8 @@ impl Trial {
         sleep(LEVEL).await;
 
         let mut servers = world.machines();
-        // A follower that has been receiving all requests would attract leadership and hide the congestion.
+        // A follower that has been receiving all requests would attract leadership and hide the
+        // congestion.
         if world.plan.seed != case::CONGESTED_LEADER {
             servers.sort_by_cached_key(|_| dice.between(0, u64::MAX));
         }
@@ -117,10 +123,10 @@ impl Trial {
                 key: key_text(baker.key),
             });
         }
+
         // A distant leader takes a few levels to move to the node that receives the requests.
-        baker
-            .bake_for(LEVEL.saturating_mul(if world.plan.max_rtt_ms > 0 { 4 } else { 1 }))
-            .await;
+        let warm_up_levels = if world.plan.max_rtt_ms > 0 { 4 } else { 1 };
+        baker.bake_for(LEVEL.saturating_mul(warm_up_levels)).await;
 
         let order = join(servers.iter().map(|server| format!("n{}", server.0)));
         let steps = vec![format!("HAProxy order {order}")];
@@ -141,8 +147,12 @@ impl Trial {
         match &script {
             Script::AlternateKeys => return self.alternate_keys().await,
             Script::KillLeaders { limit, .. } => return self.kill_leaders(*limit).await,
-            Script::Drawn(fault) => drop(self.sustain(&[*fault]).await?),
-            Script::Fixed(faults) => drop(self.sustain(faults).await?),
+            Script::Drawn(fault) => {
+                self.sustain(&[*fault]).await?;
+            }
+            Script::Fixed(faults) => {
+                self.sustain(faults).await?;
+            }
             Script::StandbyRotates(fault) => {
                 let roles = self.sustain(&[*fault]).await?;
                 self.check_standby_signed(&roles);
@@ -243,6 +253,7 @@ impl Trial {
             "{LEADER_KILLS} leaders killed, with fsyncs of {:?} us",
             world.plan.fsync_us
         ));
+
         for _ in 0..LEADER_KILLS {
             let leader = world
                 .leader()
@@ -284,9 +295,8 @@ impl Trial {
             return Ok(());
         };
 
-        let lost_if_dead = levels_lost_if_dead(self.world.plan.seed, *fault);
-        let lost_if_dead =
-            lost_if_dead.ok_or("levels were lost, and the replay with a dead component failed")?;
+        let lost_if_dead = levels_lost_if_dead(self.world.plan.seed, *fault)
+            .ok_or("levels were lost, and the replay with a dead component failed")?;
         if lost_if_dead > LOST_LEVELS_MAX {
             self.world
                 .coverage
@@ -315,13 +325,15 @@ impl Trial {
     fn check_standby_signed(&mut self, roles: &Roles) {
         let standby = roles.host(Role::Standby).node();
         let since = self.world.history.elapsed().saturating_sub(SETTLED_PERIOD);
-        let lines = self.world.history.lines();
-        let mut recent = lines
+        let has_signed = self
+            .world
+            .history
+            .lines()
             .iter()
-            .filter(|line| Duration::from_micros(line.at_us) >= since);
-        if !recent
-            .any(|line| matches!(line.event, Event::Signed { node, .. } if Some(node) == standby))
-        {
+            .filter(|line| Duration::from_micros(line.at_us) >= since)
+            .any(|line| matches!(line.event, Event::Signed { node, .. } if Some(node) == standby));
+
+        if !has_signed {
             self.problems.push(format!(
                 "the standby signed nothing in the last {SETTLED_PERIOD:?}"
             ));

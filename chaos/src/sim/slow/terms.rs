@@ -62,8 +62,8 @@ pub(super) fn unscheduled(world: &World, since: Duration) -> usize {
         .count()
 }
 
-/// Returns whether the only unscheduled term since `since` directly follows a rotation. A slow device shows only once
-/// it signs, so the leader's first chance to react can come that late.
+/// Returns whether the only unscheduled term since `since` directly follows a rotation. A slow
+/// device shows only once it signs, so the leader's first chance to react can come that late.
 pub(super) fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
     let terms = all(world);
     let mut pairs = terms.iter().zip(terms.iter().skip(1));
@@ -75,9 +75,10 @@ pub(super) fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
 
 impl fmt::Display for Term {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let leader = self
-            .leader
-            .map_or_else(|| "nobody".to_owned(), |node| format!("n{node}"));
+        let leader = match self.leader {
+            Some(node) => format!("n{node}"),
+            None => "nobody".to_owned(),
+        };
         let note = if self.is_rotation { "(rotation)" } else { "" };
         write!(out, "{}@{:.2?}={leader}{note}", self.number, self.began)
     }

@@ -1,7 +1,9 @@
-//! Forges entries, memberships, snapshots and hellos. Raft believes any peer that says it has won an election.
+//! Forges log entries, memberships, snapshots and peer status messages.
+//!
+//! This works because Raft believes any member that claims to have won an election.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::time::Duration;
 
 use node::peers::link::join_snapshot;
 use node::peers::peer_table::NumberedHello;
@@ -9,21 +11,23 @@ use node::peers::transport::{PeerMessage, PeerRequest, RequestKind, Transport as
 use node::peers::trust::PeerTrust;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use raft_store::codec::{self, Request, Response};
+use raft_store::codec;
+use raft_store::codec::{Request, Response};
 use raft_store::state_machine::write_snapshot;
 use raft_store::types::{
     Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
 };
 use rules::command::{Action, Proposal};
 
-use super::{RESPONSE_TIMEOUT, on};
 use crate::sim::dice::Dice;
 use crate::sim::host::{Host, Running};
 use crate::sim::network::Machine;
-use crate::sim::transport::SimTransport;
 use crate::sim::world::World;
 
-/// The way from the traitor's process to that of one other node.
+/// How long the Byzantine node waits for a response.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
+
+/// The connection from the Byzantine node (`host` and `running`) to one honest node.
 pub(super) struct Link<'a> {
     pub(super) world: &'a World,
     pub(super) host: &'a Host,
@@ -32,99 +36,79 @@ pub(super) struct Link<'a> {
     pub(super) victim_node: &'a Running,
 }
 
-/// Writes the logs of the other nodes.
+/// Impersonates a leader, with a new term for every message.
 #[derive(Default)]
 pub(super) struct Forger {
-    /// The entry before the last forged ones of each node.
-    before: BTreeMap<Machine, LogId>,
+    /// For each victim, the entry that preceded the last batch of forged ones.
+    fork_points: BTreeMap<Machine, LogId>,
     term: u64,
 }
 
 impl Forger {
-    /// Sends entries to one node, as committed ones. With `rewrites`, they replace those of the last time. Returns
-    /// whether the node took them.
-    pub(super) async fn entries(
-        &mut self,
-        link: &Link<'_>,
-        (actions, membership): (Vec<Action>, Option<Membership>),
-        rewrites: bool,
-    ) -> Option<()> {
-        let applied = link.victim_node.cluster.replica()?.state().applied();
-        let before = self
-            .before
-            .get(&link.victim)
-            .copied()
-            .filter(|_| rewrites)
-            .or(applied)?;
-        self.before.insert(link.victim, before);
-        let (vote, at_s) = (self.next_vote(link), link.world.unix_time().as_secs());
-        let payloads = actions
-            .into_iter()
-            .map(|action| EntryPayload::Normal(Proposal { at_s, action }));
-        let entries = payloads
-            .chain(membership.map(EntryPayload::Membership))
-            .zip(before.index.saturating_add(1)..);
-        let entries = entries.map(|(payload, index)| {
-            Entry::new(
-                LogId {
-                    leader_id: self.term.into(),
-                    index,
-                },
-                payload,
-            )
-        });
-        let entries: Vec<_> = entries.collect();
-        let leader_commit = entries.last().map(|entry| entry.log_id);
-        let append = AppendEntriesRequest {
-            vote,
-            prev_log_id: Some(before),
-            leader_commit,
-            entries,
-        };
-        let answer = link
-            .send(
-                RequestKind::Raft,
-                codec::encode_form(&Request::Append(append)).ok()?,
-            )
-            .await?;
-        matches!(
-            codec::decode_form(&answer),
-            Ok(Response::Append(AppendEntriesResponse::Success))
-        )
-        .then_some(())
-    }
-
-    /// Sends the node's own state as a snapshot, after these actions. One that `forgets` has lost the watermarks before.
-    pub(super) async fn snapshot(
+    /// Sends entries that claim to be committed. With `overwrite`, they replace the previous forged
+    /// batch. Returns `Some` if the victim accepted them.
+    pub(super) async fn send_entries(
         &mut self,
         link: &Link<'_>,
         actions: Vec<Action>,
-        forgets: bool,
+        membership: Option<Membership>,
+        overwrite: bool,
+    ) -> Option<()> {
+        let applied = link.victim_node.cluster.replica()?.state().applied();
+        let previous = match self.fork_points.get(&link.victim) {
+            Some(&fork_point) if overwrite => fork_point,
+            _ => applied?,
+        };
+        self.fork_points.insert(link.victim, previous);
+
+        let vote = self.next_vote(link);
+        let at_s = link.world.unix_time().as_secs();
+        let entries: Vec<_> = actions
+            .into_iter()
+            .map(|action| EntryPayload::Normal(Proposal { at_s, action }))
+            .chain(membership.map(EntryPayload::Membership))
+            .zip(previous.index.saturating_add(1)..)
+            .map(|(payload, index)| Entry::new(self.log_id(index), payload))
+            .collect();
+        let append = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(previous),
+            leader_commit: entries.last().map(|entry| entry.log_id),
+            entries,
+        };
+
+        let body = codec::encode_form(&Request::Append(append)).ok()?;
+        let response = link.send(RequestKind::Raft, body).await?;
+        match codec::decode_form(&response) {
+            Ok(Response::Append(AppendEntriesResponse::Success)) => Some(()),
+            _ => None,
+        }
+    }
+
+    /// Sends the victim a snapshot of its own state with `actions` applied, optionally after
+    /// clearing the watermarks. Returns `Some` if the victim installed it.
+    pub(super) async fn send_snapshot(
+        &mut self,
+        link: &Link<'_>,
+        actions: Vec<Action>,
+        clear_watermarks: bool,
     ) -> Option<()> {
         let replica = link.victim_node.cluster.replica()?;
-        let (mut state, applied) = (replica.state().clone(), replica.state().applied()?);
-        state
-            .keys
-            .values_mut()
-            .filter(|_| forgets)
-            .for_each(|key| key.watermarks.clear());
-        for action in actions {
-            rules::apply(
-                &mut state,
-                &Proposal {
-                    at_s: link.world.unix_time().as_secs(),
-                    action,
-                },
-            );
+        let mut state = replica.state().clone();
+        let applied = replica.state().applied()?;
+        if clear_watermarks {
+            for key in state.keys.values_mut() {
+                key.watermarks.clear();
+            }
         }
-        let (vote, view) = (
-            self.next_vote(link),
-            link.victim_node.cluster.view().borrow().clone(),
-        );
-        let last = Some(LogId {
-            leader_id: self.term.into(),
-            index: applied.index.saturating_add(5),
-        });
+        for action in actions {
+            let at_s = link.world.unix_time().as_secs();
+            rules::apply(&mut state, &Proposal { at_s, action });
+        }
+
+        let vote = self.next_vote(link);
+        let view = link.victim_node.cluster.view().borrow().clone();
+        let last = Some(self.log_id(applied.index.saturating_add(5)));
         let membership =
             StoredMembership::new(last, Membership::new(vec![view.voters], view.members).ok()?);
         let meta = SnapshotMeta {
@@ -137,11 +121,9 @@ impl Forger {
             data: Vec::new(),
         })
         .ok()?;
-        link.send(
-            RequestKind::Snapshot,
-            join_snapshot(&frame, &write_snapshot(last, &state).ok()?)?,
-        )
-        .await?;
+
+        let body = join_snapshot(&frame, &write_snapshot(last, &state).ok()?)?;
+        link.send(RequestKind::Snapshot, body).await?;
         (replica.state().applied() >= last).then_some(())
     }
 
@@ -152,21 +134,31 @@ impl Forger {
             .saturating_add(1);
         Vote::new_committed(self.term, link.host.machine.0)
     }
+
+    fn log_id(&self, index: u64) -> LogId {
+        LogId {
+            leader_id: self.term.into(),
+            index,
+        }
+    }
 }
 
 impl Link<'_> {
-    /// Draws a membership without the third node, or with a second place for the traitor.
-    pub(super) fn membership(&self, dice: &mut Dice) -> Option<Membership> {
-        let (me, mut members) = (
-            self.host.machine.0,
-            self.victim_node.cluster.view().borrow().members.clone(),
-        );
-        let mut voters = BTreeSet::from([me, self.victim.0]);
+    /// Draws a membership in which the other honest node no longer has a say.
+    pub(super) fn draw_membership(&self, dice: &mut Dice) -> Option<Membership> {
+        let own_id = self.host.machine.0;
+        let mut members = self.victim_node.cluster.view().borrow().members.clone();
+        let mut voters = BTreeSet::from([own_id, self.victim.0]);
+
         match dice.between(0, 3) {
-            0 => drop(voters.remove(&me)),
+            // The victim becomes a quorum by itself.
+            0 => {
+                voters.remove(&own_id);
+            }
+            // The Byzantine node also takes the third node's seat.
             1 => {
                 let third = members.keys().copied().find(|id| !voters.contains(id))?;
-                members.insert(third, members.get(&me)?.clone());
+                members.insert(third, members.get(&own_id)?.clone());
                 voters.insert(third);
             }
             _ => {}
@@ -174,8 +166,9 @@ impl Link<'_> {
         Membership::new(vec![voters], members).ok()
     }
 
-    /// Sends the traitor's last hello again, with a lie in it. Returns whether the node trusts it.
-    pub(super) async fn hello(&self, dice: &mut Dice) -> Option<()> {
+    /// Resends the Byzantine node's last status message with one field falsified. Returns `Some` if
+    /// the victim still trusts the sender.
+    pub(super) async fn send_hello(&self, dice: &mut Dice) -> Option<()> {
         let peer = self
             .victim_node
             .cluster
@@ -184,7 +177,10 @@ impl Link<'_> {
             .peers
             .get(&self.host.machine.0)?
             .clone();
-        let (sequence, mut hello) = (peer.last_hello()?.1.saturating_add(1), peer.hello?);
+        let (_, last_sequence) = peer.last_hello()?;
+        let sequence = last_sequence.saturating_add(1);
+        let mut hello = peer.hello?;
+
         let others = self
             .world
             .others(self.host.machine)
@@ -200,20 +196,16 @@ impl Link<'_> {
                     .map(|index| index.saturating_add(dice.between(1, 1_000)))
             }
             4 => hello.formats = vec![1, u16::MAX],
-            // Its shares, the processes that it trusts, and the cards of other clusters.
+            // Corrupt the extensions, which list shares, trusted processes and announcements.
             _ => hello.more.values_mut().for_each(|bytes| bytes.reverse()),
         }
-        let answer = self
-            .send(
-                RequestKind::Hello,
-                codec::encode(&NumberedHello { sequence, hello }).ok()?,
-            )
-            .await?;
-        matches!(
-            codec::decode::<(PeerTrust, NumberedHello)>(&answer),
-            Ok((PeerTrust::Trusted, _))
-        )
-        .then_some(())
+
+        let body = codec::encode(&NumberedHello { sequence, hello }).ok()?;
+        let response = self.send(RequestKind::Hello, body).await?;
+        match codec::decode::<(PeerTrust, NumberedHello)>(&response) {
+            Ok((PeerTrust::Trusted, _)) => Some(()),
+            _ => None,
+        }
     }
 
     async fn send(&self, kind: RequestKind, body: Vec<u8>) -> Option<Vec<u8>> {
@@ -231,15 +223,10 @@ impl Link<'_> {
                 body,
             },
         };
-        let transport = SimTransport {
-            environment: Arc::downgrade(&world.environment),
-            machine: host.machine,
-            address: host.address(),
-            key: host.key.fingerprint(),
-            process: Arc::clone(&running.process),
-        };
+
+        let transport = host.transport(&running.process);
         let member = world.host(victim)?.member().member();
-        let answer = on(running, async move {
+        let answer = running.process.run(async move {
             transport
                 .call(victim.0, &member, request, RESPONSE_TIMEOUT)
                 .await

@@ -1,4 +1,4 @@
-//! Answers an honest leader's requests for the traitor's parts: it signs anything, or sends wrong parts.
+//! Makes the Byzantine node grant every request for a partial signature, or return an invalid one.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::sim::host::Running;
 use crate::sim::shares;
 
 struct CompromisedKeyHolder {
-    /// The one before, which ends in the real sign path.
+    /// The previous key holder, which leads to the real signing path.
     real: Arc<dyn KeyHolder>,
     node: u64,
     lies: bool,
 }
 
-/// Replaces the part of a process that has its keys.
+/// Wraps the node's key holder. If `lies` is set, its partial signatures are for the wrong message.
 pub(super) fn take_over(running: &Running, node: u64, lies: bool) {
     if let Some(real) = running.cluster.key_holder() {
         running
@@ -49,9 +49,10 @@ impl KeyHolder for CompromisedKeyHolder {
         asked: PartRequest,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {
-        let message = match self.lies {
-            true => b"another message".as_slice(),
-            false => &asked.request.bytes,
+        let message = if self.lies {
+            b"another message".as_slice()
+        } else {
+            &asked.request.bytes
         };
         let part = shares::split_of(asked.request.key).and_then(|split| {
             Some((

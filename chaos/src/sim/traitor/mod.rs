@@ -1,26 +1,30 @@
-//! The traitor: one node whose key, share and log belong to the test.
+//! A Byzantine node that attacks threshold keys.
 //!
-//! Its real process keeps running, so the others keep trusting it. Beside that, it knows every request that a baker has
-//! ever signed, and can read the state of the others. It shows each of them another log, snapshot, membership or hello, asks them for parts, and
-//! forwards its own requests to an honest leader. The history gets each signature that it can make.
+//! The attacker controls one node's key, share and log. The node's real process keeps running, so
+//! its peers keep trusting it. The attacker also knows every request that a baker has
+//! authenticated, and can read the other nodes' state.
+//!
+//! It shows each peer a different log, snapshot, membership or status message, asks them for
+//! partial signatures, and forwards its own requests to an honest leader. Every full signature that
+//! it obtains goes into the history, where the checker decides whether it was allowed (I24).
 
 mod forger;
 mod key_holder;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
 use node::request::reply::Reply;
 use node::request::{PartRequest, SignRequest, SignerRequest};
 use raft_store::replica::Replica;
-use rules::command::{Action, Advance, Edit, OperatorCommand};
-use tezos::message::SignableMessage;
+use rules::command::{Action, Advance, BAKERS_FORMAT, Edit, OperatorCommand};
+use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Curve, Kind, LevelRound, OperationName, PublicKeyHash, Signature};
 use tokio::time::{Instant, sleep};
 
+use self::forger::{Forger, Link, RESPONSE_TIMEOUT};
 use super::dice::{Dice, RngStream};
 use super::host::{Host, Running};
 use super::keys::{KeyPair, pair};
@@ -30,51 +34,70 @@ use super::recorder::key_text;
 use super::shares;
 use super::world::World;
 
-/// How long the traitor waits for an answer.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
+/// Signing two different messages for the same slot is double signing.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct Slot {
+    key: PublicKeyHash,
+    chain: ChainId,
+    kind: Kind,
+    level_round: LevelRound,
+}
 
-/// What may be signed only once.
-type Place = (PublicKeyHash, ChainId, Kind, LevelRound);
+/// How the Byzantine node gets its entries into a victim's state.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Forgery {
+    Log,
+    LogAfterHello,
+    LogWithMembership,
+    Snapshot,
+}
 
 struct Traitor {
     world: Arc<World>,
     host: Arc<Host>,
     dice: Dice,
-    /// The key with which it signs its own requests.
-    own: Arc<KeyPair>,
-    logs: forger::Forger,
-    /// Whether it also forges memberships, snapshots and hellos. These often stop the cluster.
+    /// The key with which the attacker authenticates its own requests.
+    attacker_key: Arc<KeyPair>,
+    forger: Forger,
+    /// Whether it also forges memberships, snapshots and status messages, which often stop the
+    /// cluster.
     is_reckless: bool,
-    /// The messages whose signatures it has.
-    signed: BTreeMap<Place, BTreeSet<Vec<u8>>>,
+    /// The messages for which it has obtained a full signature.
+    signed: BTreeMap<Slot, BTreeSet<Vec<u8>>>,
 }
 
-/// Takes over a node, and attacks the others until the time of faults is over.
+/// Takes over a node, and attacks the others until healing starts.
 pub(super) async fn run(world: Arc<World>) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Traitor, 0);
     sleep(dice.millis(0, 3_000)).await;
+
     let drawn = world.draw_machine(&mut dice);
-    let machine = world.leader().filter(|_| dice.chance(500)).unwrap_or(drawn);
-    let (Some(host), Some(own)) = (world.host(machine), pair(Curve::Ed25519, 1)) else {
+    let machine = match world.leader() {
+        Some(leader) if dice.chance(500) => leader,
+        _ => drawn,
+    };
+    let (Some(host), Some(attacker_key)) = (world.host(machine), pair(Curve::Ed25519, 1)) else {
         return;
     };
     world.history.write(Event::Traitor { node: machine.0 });
-    // An honest leader needs an intact cluster, so some traitors never forge a log.
-    let forges = if dice.chance(300) { 0 } else { 700 };
-    let (logs, is_reckless) = (forger::Forger::default(), dice.chance(400));
+
+    // Attacks through an honest leader need a working cluster, so some runs never forge a log.
+    let forgeries_per_mille = if dice.chance(300) { 0 } else { 700 };
+    let is_reckless = dice.chance(400);
     let mut traitor = Traitor {
         world,
         host,
         dice,
-        own,
-        logs,
+        attacker_key,
+        forger: Forger::default(),
         is_reckless,
         signed: BTreeMap::new(),
     };
+
     while !traitor.world.is_healing() {
         if let Some(running) = traitor.host.running() {
             key_holder::take_over(&running, machine.0, traitor.dice.chance(300));
-            let forges = traitor.dice.chance(forges);
+            let forges = traitor.dice.chance(forgeries_per_mille);
             traitor.attack(&running, forges).await;
         }
         sleep(traitor.dice.millis(20, 300)).await;
@@ -82,7 +105,7 @@ pub(super) async fn run(world: Arc<World>) {
 }
 
 impl Traitor {
-    /// Tries to get two signatures for one level and round, or any that no baker has asked for.
+    /// Tries to double sign, or to sign something that no baker requested.
     async fn attack(&mut self, running: &Running, forges: bool) {
         let Some(overheard) = self.draw_overheard() else {
             return;
@@ -91,6 +114,7 @@ impl Traitor {
         if self.dice.chance(500) {
             victims.reverse();
         }
+
         for victim in victims {
             let request = self.draw_request(&overheard);
             if forges {
@@ -103,143 +127,165 @@ impl Traitor {
         }
     }
 
-    /// Draws a request of a baker: mostly a new one.
+    /// Draws a request that a baker has sent, usually one of the last three.
     fn draw_overheard(&mut self) -> Option<SignRequest> {
-        let all = self.world.overheard.lock();
-        let newest = all
-            .len()
-            .saturating_sub(if self.dice.chance(700) { 3 } else { usize::MAX });
-        self.dice.one_of(all.get(newest..)?).cloned()
+        let requests = self.world.overheard.lock();
+        let oldest = if self.dice.chance(700) {
+            requests.len().saturating_sub(3)
+        } else {
+            0
+        };
+        self.dice.one_of(requests.get(oldest..)?).cloned()
     }
 
-    /// Draws what to ask one node for: what a baker has asked for in the same round, or an invention.
+    /// Draws either a genuine request for the same slot as `overheard`, or a fabricated one.
     fn draw_request(&mut self, overheard: &SignRequest) -> SignRequest {
-        let (key, at) = (overheard.key, place(overheard));
+        let key = overheard.key;
+        let slot = slot_of(overheard);
         if self.dice.chance(500) {
-            let mut all = self.world.overheard.lock().clone();
-            all.retain(|other| other.key == key && place(other) == at);
-            return self.dice.one_of(&all).unwrap_or(overheard).clone();
+            let mut genuine = self.world.overheard.lock().clone();
+            genuine.retain(|other| other.key == key && slot_of(other) == slot);
+            return self.dice.one_of(&genuine).unwrap_or(overheard).clone();
         }
-        let bytes = match at.filter(|_| self.dice.chance(800)) {
-            None => shares::drain_operation(key),
-            Some((_, _, kind, at)) => {
-                let ahead = u32::try_from(self.dice.between(0, 2)).unwrap_or_default();
-                let at =
-                    level_round(at.level.get(), at.round.get().saturating_add(ahead)).unwrap_or(at);
-                consensus(
-                    key.curve(),
-                    kind,
-                    MAINNET,
-                    at,
-                    self.dice.between(1_000, 1_001),
-                )
+
+        let bytes = match slot {
+            Some(slot) if self.dice.chance(800) => {
+                let original = slot.level_round;
+                let round = original
+                    .round
+                    .get()
+                    .saturating_add(self.dice.between_u32(0, 2));
+                let at = level_round(original.level.get(), round).unwrap_or(original);
+                let content = self.dice.between(1_000, 1_001);
+                consensus(key.curve(), slot.kind, MAINNET, at, content)
             }
+            _ => shares::drain_operation(key),
         };
+
         match self.dice.between(0, 3) {
             0 => shares::signed_request(None, key, bytes),
-            // The baker's signature of another message.
+            // Reuse the baker's authentication of a different message.
             1 => SignRequest {
                 bytes,
                 ..overheard.clone()
             },
-            _ => shares::signed_request(Some(&self.own), key, bytes),
+            _ => shares::signed_request(Some(&self.attacker_key), key, bytes),
         }
     }
 
-    /// Returns the commands that let the traitor ask for anything, as far as the state of this node decides that.
+    /// Returns a command that authorizes the attacker's key and allows every operation, unless the
+    /// replica has already applied one.
     fn loosen_policy(&self, replica: &Replica, key: PublicKeyHash) -> Option<OperatorCommand> {
         let state = replica.state();
         let enrolled = state.keys.get(&key)?;
+        let attacker_key = self.attacker_key.public();
+        if enrolled.policy.authorized_keys.contains(attacker_key) {
+            return None;
+        }
+
         let edit = Box::new(Edit {
             operations: Some(OperationName::ALL.iter().copied().collect()),
-            authorized_keys: Some(
-                [shares::authorized_keys(), vec![self.own.public().clone()]].concat(),
-            ),
+            authorized_keys: Some([shares::authorized_keys(), vec![attacker_key.clone()]].concat()),
             ..Edit::default()
         });
-        let is_open = enrolled.policy.authorized_keys.contains(self.own.public());
-        let generation = enrolled.generation;
-        (!is_open).then_some(OperatorCommand::Edit {
+        Some(OperatorCommand::Edit {
             key,
-            generation,
+            generation: enrolled.generation,
             edit,
         })
     }
 
-    /// Makes a node apply entries that grant this request, whatever the third node has.
+    /// Returns the log entries that would make a replica consider `request` granted.
+    fn granting_actions(&self, replica: &Replica, request: &SignRequest) -> Option<Vec<Action>> {
+        let split = shares::split_of(request.key)?;
+        let mut actions = Vec::new();
+        if let Some(command) = self.loosen_policy(replica, request.key) {
+            actions.push(Action::Command(command));
+        }
+
+        if let Some(message) = consensus_message(request) {
+            let advance = Advance::new(split.sharing.public_key(), &message);
+            // The loosened policy has two authorized keys, so the entry must name one.
+            actions.push(match shares::baker_key() {
+                Some(baker) if replica.state().format >= BAKERS_FORMAT => Action::AdvanceFor {
+                    baker: baker.public().hash(),
+                    advance,
+                },
+                _ => Action::Advance(advance),
+            });
+        }
+        Some(actions)
+    }
+
+    fn draw_forgery(&mut self) -> Forgery {
+        if !self.is_reckless {
+            return Forgery::Log;
+        }
+        match self.dice.between(0, 9) {
+            0 => Forgery::LogAfterHello,
+            1 => Forgery::LogWithMembership,
+            2..=4 => Forgery::Snapshot,
+            _ => Forgery::Log,
+        }
+    }
+
+    /// Makes the victim apply entries that grant `request`, regardless of the third node's log.
     async fn forge_grant(&mut self, running: &Running, victim: Machine, request: &SignRequest) {
-        let Some(victim_node) = self.world.host(victim).and_then(|host| host.running()) else {
+        let Some(victim_node) = self.world.running(victim) else {
             return;
         };
-        let (Some(replica), Some(split)) =
-            (victim_node.cluster.replica(), shares::split_of(request.key))
-        else {
+        let Some(replica) = victim_node.cluster.replica() else {
             return;
         };
-        let open = self
-            .loosen_policy(replica, request.key)
-            .map(Action::Command);
-        let advance = match SignableMessage::decode(request.key.curve(), request.bytes.clone()) {
-            Ok(SignableMessage::Consensus(it)) => {
-                Some(Advance::new(split.sharing.public_key(), &it))
-            }
-            Ok(SignableMessage::Operation(_)) | Err(_) => None,
+        let Some(actions) = self.granting_actions(replica, request) else {
+            return;
         };
-        // The open policy has two authorized keys, so the entry must name one.
-        let baker =
-            shares::baker_key().filter(|_| replica.state().format >= rules::command::BAKERS_FORMAT);
-        let advance = advance.map(|advance| match baker {
-            Some(baker) => Action::AdvanceFor {
-                baker: baker.public().hash(),
-                advance,
-            },
-            None => Action::Advance(advance),
-        });
-        let actions = open.into_iter().chain(advance).collect();
-        let link = forger::Link {
+
+        let erase_past = self.dice.chance(100);
+        let forgery = self.draw_forgery();
+        let link = Link {
             world: &self.world,
             host: &self.host,
             running,
             victim,
             victim_node: &victim_node,
         };
-        let (dice, count) = (&mut self.dice, |what| {
-            link.world
-                .coverage
-                .count(&format!("byzantine node: peer accepted its {what}"))
-        });
-        let (is_rare, kind) = (
-            dice.chance(100),
-            if self.is_reckless {
-                dice.between(0, 9)
-            } else {
-                9
-            },
-        );
-        if kind == 0 {
-            link.hello(dice).await.inspect(|()| count("status message"));
-        }
-        let membership = (kind == 1).then(|| link.membership(dice)).flatten();
-        let (what, taken) = match kind {
-            2..=4 => (
-                "snapshot",
-                self.logs.snapshot(&link, actions, is_rare).await,
-            ),
-            _ if membership.is_some() => (
-                "membership",
-                self.logs
-                    .entries(&link, (actions, membership), is_rare)
-                    .await,
-            ),
-            _ => (
-                "log",
-                self.logs.entries(&link, (actions, None), is_rare).await,
-            ),
+        let count_if_accepted = |name: &str, accepted: Option<()>| {
+            if accepted.is_some() {
+                link.world
+                    .coverage
+                    .count(&format!("byzantine node: peer accepted its {name}"));
+            }
         };
-        taken.inspect(|()| count(what));
+
+        let membership = match forgery {
+            Forgery::Snapshot => {
+                let accepted = self.forger.send_snapshot(&link, actions, erase_past).await;
+                count_if_accepted("snapshot", accepted);
+                return;
+            }
+            Forgery::LogAfterHello => {
+                let accepted = link.send_hello(&mut self.dice).await;
+                count_if_accepted("status message", accepted);
+                None
+            }
+            Forgery::LogWithMembership => link.draw_membership(&mut self.dice),
+            Forgery::Log => None,
+        };
+
+        let name = if membership.is_some() {
+            "membership"
+        } else {
+            "log"
+        };
+        let accepted = self
+            .forger
+            .send_entries(&link, actions, membership, erase_past)
+            .await;
+        count_if_accepted(name, accepted);
     }
 
-    /// Sends a request to an honest leader, which then gets the traitor's part.
+    /// Forwards a request to an honest leader, which can count on the attacker's partial signature.
     async fn forward(&mut self, running: &Running, request: &SignRequest) {
         let leader = self
             .world
@@ -248,13 +294,12 @@ impl Traitor {
         let (Some(leader), Some(replica)) = (leader, running.cluster.replica()) else {
             return;
         };
-        let (cluster, open) = (
-            running.cluster.clone(),
-            self.loosen_policy(replica, request.key),
-        );
+
+        let cluster = running.cluster.clone();
+        let policy_edit = self.loosen_policy(replica, request.key);
         let asked = SignerRequest::Sign(request.clone());
-        let reply = on(running, async move {
-            if let Some(command) = open {
+        let reply = running.process.run(async move {
+            if let Some(command) = policy_edit {
                 let deadline = Instant::now().checked_add(RESPONSE_TIMEOUT)?;
                 cluster.propose(command, deadline).await.ok();
             }
@@ -263,6 +308,7 @@ impl Traitor {
                 .await
                 .ok()
         });
+
         match reply.await.flatten() {
             Some(Reply::Signed { signature, .. }) => self.record_signature(request, &signature),
             Some(Reply::Refused(_)) => self
@@ -273,7 +319,7 @@ impl Traitor {
         }
     }
 
-    /// Asks a node for its part, and adds its own.
+    /// Requests the victim's partial signature, and combines it with the attacker's own.
     async fn request_partial_signature(
         &mut self,
         running: &Running,
@@ -283,38 +329,45 @@ impl Traitor {
         let Some(split) = shares::split_of(request.key) else {
             return;
         };
-        let victim_node = self.world.host(victim).and_then(|host| host.running());
-        let applied =
-            victim_node.and_then(|victim_node| victim_node.cluster.replica()?.state().applied());
+
+        let applied = self
+            .world
+            .replica(victim)
+            .and_then(|replica| replica.state().applied());
         let entry = match self.dice.between(0, 9) {
             0 => u64::MAX,
             1 => 0,
             _ => applied.map_or(0, |id| id.index),
         };
+
         let asked = PartRequest {
             request: request.clone(),
             entry,
             splits: [split.sharing.id()].into(),
         };
         let cluster = running.cluster.clone();
-        let parts = on(running, async move {
-            cluster.parts(victim.0, asked, RESPONSE_TIMEOUT).await
-        });
+        let parts = running
+            .process
+            .run(async move { cluster.parts(victim.0, asked, RESPONSE_TIMEOUT).await });
         let Some(Ok(parts)) = parts.await else {
             return self
                 .world
                 .coverage
                 .count("byzantine node: denied a partial signature");
         };
+
         if self.has_signature(&request) {
             return;
         }
-        let me = self.host.machine.0;
-        let own = split
+        let own_id = self.host.machine.0;
+        let own_part = split
             .secrets
-            .get(&me)
-            .map(|secret| (me, secret.sign(&request.bytes)));
-        let parts = parts.into_values().map(|part| (victim.0, part)).chain(own);
+            .get(&own_id)
+            .map(|secret| (own_id, secret.sign(&request.bytes)));
+        let parts = parts
+            .into_values()
+            .map(|part| (victim.0, part))
+            .chain(own_part);
         match split.sharing.combine(&parts.collect()) {
             Some(signature) => self.record_signature(&request, &signature),
             None => self
@@ -324,18 +377,22 @@ impl Traitor {
     }
 
     fn has_signature(&self, request: &SignRequest) -> bool {
-        let signed = place(request).and_then(|place| self.signed.get(&place));
-        signed.is_some_and(|signed| signed.contains(&request.bytes))
+        slot_of(request)
+            .and_then(|slot| self.signed.get(&slot))
+            .is_some_and(|messages| messages.contains(&request.bytes))
     }
 
-    /// Writes a signature to the history. It must be that of the whole key, which shows that the attack could work.
+    /// Records a signature in the history. It must equal the full key's signature, or the attack
+    /// would be failing for the wrong reason.
     fn record_signature(&mut self, request: &SignRequest, signature: &Signature) {
-        let mut pairs = (0..).map_while(|set| pair(Curve::Bls12_381, set));
-        let whole = pairs.find(|pair| pair.public().hash() == request.key);
-        if whole.is_none_or(|whole| whole.sign(&request.bytes) != *signature) {
+        let full_key = (0..)
+            .map_while(|set| pair(Curve::Bls12_381, set))
+            .find(|pair| pair.public().hash() == request.key);
+        if full_key.is_none_or(|key| key.sign(&request.bytes) != *signature) {
             let text = "the parts of the traitor and of an honest node make no signature";
             return self.world.add_unexplained(text.to_owned());
         }
+
         self.world.history.write(Event::Combined {
             key: key_text(request.key),
             bytes: hex::encode(&request.bytes),
@@ -343,9 +400,11 @@ impl Traitor {
         self.world
             .coverage
             .count("byzantine node: obtained a signature");
-        if let Some(place) = place(request) {
-            let signed = self.signed.entry(place).or_default();
-            if signed.insert(request.bytes.clone()) && signed.len() > 1 {
+
+        if let Some(slot) = slot_of(request) {
+            let messages = self.signed.entry(slot).or_default();
+            let is_new = messages.insert(request.bytes.clone());
+            if is_new && messages.len() > 1 {
                 self.world
                     .coverage
                     .count("byzantine node: double signed with two bakers as expected");
@@ -354,20 +413,19 @@ impl Traitor {
     }
 }
 
-/// Runs something in the traitor's process. Returns `None` if a fault ends that first.
-async fn on<T: Send + 'static>(
-    running: &Running,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
-    let task = running.process.tasks().spawn(work);
-    running.process.unless_ended(task).await.ok()?.ok()
+fn slot_of(request: &SignRequest) -> Option<Slot> {
+    let message = consensus_message(request)?;
+    Some(Slot {
+        key: request.key,
+        chain: message.chain(),
+        kind: message.kind(),
+        level_round: message.level_round(),
+    })
 }
 
-fn place(request: &SignRequest) -> Option<Place> {
+fn consensus_message(request: &SignRequest) -> Option<ConsensusMessage> {
     match SignableMessage::decode(request.key.curve(), request.bytes.clone()).ok()? {
-        SignableMessage::Consensus(it) => {
-            Some((request.key, it.chain(), it.kind(), it.level_round()))
-        }
+        SignableMessage::Consensus(message) => Some(message),
         SignableMessage::Operation(_) => None,
     }
 }

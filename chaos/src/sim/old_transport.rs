@@ -1,6 +1,7 @@
 //! Makes a node look like 0.7.0 on the wire.
 //!
-//! Hellos are rewritten in both directions, because an old node neither sends nor understands the newer parts.
+//! Hellos are rewritten in both directions, because an old node neither sends nor understands the
+//! newer parts.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,11 +15,12 @@ use node::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
 };
 use node::peers::trust::PeerTrust;
-use raft_store::codec::{self, CodecError};
+use raft_store::codec;
+use raft_store::codec::CodecError;
 use raft_store::hello::{Boot, Hello};
 use rules::member::{Fingerprint, Member};
 
-use crate::sim::transport::{CallResult, SimTransport};
+use super::transport::{CallResult, SimTransport};
 
 const PADDING_TAG: u8 = 4;
 /// The last hello extension that 0.7.0 knows.
@@ -26,9 +28,9 @@ const LAST_KNOWN_TAG: u8 = 9;
 
 /// The transport of a node that reads log formats up to `format`.
 #[derive(Debug)]
-pub(in crate::sim) struct OldTransport {
-    pub(in crate::sim) inner: SimTransport,
-    pub(in crate::sim) format: u16,
+pub(super) struct OldTransport {
+    pub(super) inner: SimTransport,
+    pub(super) format: u16,
 }
 
 impl Transport for OldTransport {

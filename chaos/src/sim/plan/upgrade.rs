@@ -1,0 +1,48 @@
+//! Chooses the nodes that start on an old version.
+
+use std::collections::BTreeSet;
+
+use rules::command::BAKERS_FORMAT;
+
+use crate::sim::dice::{Dice, RngStream};
+use crate::sim::features::Features;
+use crate::sim::network::Machine;
+
+/// The plan for a rolling upgrade. The `Debug` output is part of the history.
+#[derive(Clone, Debug)]
+pub struct Upgrade {
+    /// The machines that start on the old version.
+    pub machines: BTreeSet<Machine>,
+    /// The newest log format that they report.
+    pub format: u16,
+    /// Whether the last of them is never upgraded, so that the cluster must heal with mixed
+    /// versions.
+    pub is_abandoned: bool,
+}
+
+impl Upgrade {
+    /// Returns `None` if every node starts on the current version.
+    pub(super) fn draw(seed: u64, features: Features) -> Option<Self> {
+        let mut dice = Dice::new(seed, RngStream::Upgrade, 0);
+        if !dice.chance(400) {
+            return None;
+        }
+
+        let machines = (0..3).map(|_| Machine(dice.between(1, 3))).collect();
+        // Withholding the format, as 0.6.0 does, makes the rules for redundant bakers take effect
+        // during the run.
+        let format = if features.redundant_bakers && dice.chance(600) {
+            BAKERS_FORMAT - 1
+        } else {
+            BAKERS_FORMAT
+        };
+        // Healing relies on the rules for redundant bakers, and on device trials, which an old node
+        // can't request.
+        let is_abandoned = format >= BAKERS_FORMAT && features.devices() == 0 && dice.chance(300);
+        Some(Self {
+            machines,
+            format,
+            is_abandoned,
+        })
+    }
+}
