@@ -91,7 +91,7 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     let end = args
         .seed
         .checked_add(args.count)
-        .ok_or_else(|| format!("the last seed is {}; use a smaller count", u64::MAX))?;
+        .ok_or_else(|| format!("the seed range exceeds {}; use a smaller --count", u64::MAX))?;
     let last = end.saturating_sub(1);
     // Create the file first, so that a wrong path doesn't waste a long run.
     let trace_file = args.trace.as_deref().map(create).transpose()?;

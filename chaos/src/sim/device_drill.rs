@@ -130,7 +130,7 @@ async fn bake_through_failure(
         world.history.fault_ended(fault);
         ensure(
             is_status_correct || !is_long,
-            "a dead device still counts after 35 s",
+            "a dead device still counts toward fault tolerance after 35 s",
         )
     };
     let bake = async {
@@ -148,14 +148,14 @@ async fn bake_through_failure(
         world
             .leader()
             .is_none_or(|leader| leader.0 <= world.plan.features.devices()),
-        "the node that only votes leads",
+        "the voting-only node is the leader",
     )
 }
 
 /// Requests both votes, as Octez does through a load balancer, and waits for the next level.
 async fn bake_level(world: &Arc<World>, level: u32) -> ScriptResult {
-    let key = world.plan.first_key().ok_or("no key")?;
-    let at = level_round(level, 0).ok_or("no level")?;
+    let key = world.plan.first_key().ok_or("the plan has no key")?;
+    let at = level_round(level, 0).ok_or("the level is out of range")?;
     let began = Instant::now();
     let timing = RequestTiming {
         one_way: ms(5),
@@ -177,7 +177,7 @@ async fn bake_level(world: &Arc<World>, level: u32) -> ScriptResult {
             // A request is retried only after a 502 or a missing response.
             if !matches!(answer.status, NO_RESPONSE | 200 | 502) || elapsed > limit {
                 return Err(format!(
-                    "level {level} is lost after {elapsed:?}: {answer:?}"
+                    "level {level} was missed after {elapsed:?}: {answer:?}"
                 ));
             }
             if answer.status == 200 {

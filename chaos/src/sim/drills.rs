@@ -144,7 +144,7 @@ impl Drill {
             let mut hosts = self.world.hosts().into_iter();
             ensure(
                 hosts.all(|host| host.fault_tolerance() == Some(1)),
-                "a healthy cluster says that no node may fail",
+                "a healthy cluster did not report a fault tolerance of 1",
             )?;
         }
         Ok(())
@@ -170,20 +170,20 @@ impl Drill {
         PartialFailure::Disk(leader).start(&self.world);
         ensure(
             self.sign_next_level(leader, 100).await,
-            "the followers need the disk of the leader",
+            "signing waited for the leader's hanging disk",
         )?;
 
         while !self.followers.iter().any(|host| host.is_leader()) {
             ensure(
                 began.elapsed() < ms(1_500),
-                "a leader whose disk hangs stays",
+                "a leader with a hanging disk did not step down within 1.5 s",
             )?;
             sleep(ms(1)).await;
         }
 
         ensure(
             self.sign_next_level(leader, 200).await,
-            "a request does not follow the new leader",
+            "a request was not signed in time after the leader stepped down",
         )
     }
 
@@ -196,11 +196,11 @@ impl Drill {
 
         ensure(
             term(&self.leader) == initial_term,
-            "a restored follower has ended the leader",
+            "a restored follower disrupted the leader",
         )?;
         ensure(
             restored.process().is_none(),
-            "a restored follower still runs",
+            "a restored follower is still running",
         )
     }
 
@@ -218,7 +218,7 @@ impl Drill {
 
         ensure(
             term(restarted) == initial_term,
-            "a node has voted before a far one could tell it anything",
+            "a restarted node voted before a distant peer could have reported a rollback",
         )
     }
 
@@ -236,7 +236,7 @@ impl Drill {
             let signed = join_all((0..12).map(request)).await;
             ensure(
                 !signed.contains(&false),
-                "a request has waited for the one before it",
+                "an overlapping request was not signed in time",
             )?;
         }
         Ok(())
@@ -262,7 +262,7 @@ impl Drill {
         let [_, follower] = &self.followers.clone();
         ensure(
             self.sign_next_level(follower.machine, 600 + 8 * 300).await,
-            "a failover takes more than 0.6 s and eight round trips",
+            "the failover took longer than 0.6 s plus eight round trips",
         )?;
         let new_term = term(follower);
 
@@ -272,13 +272,13 @@ impl Drill {
         sleep(ms(9 * 300)).await;
         ensure(
             applied_index(&self.leader) >= missed,
-            "a node that returns takes more than nine round trips to catch up",
+            "the restarted node took more than nine round trips to catch up",
         )?;
 
         sleep(ms(5_300)).await;
         ensure(
             term(follower) == new_term,
-            "a node that returns causes an election",
+            "the restarted node caused an election",
         )
     }
 
@@ -290,7 +290,10 @@ impl Drill {
         self.leader.crash(Crash::PowerCut);
         let began = Instant::now();
         while !self.followers.iter().any(|host| host.is_leader()) {
-            ensure(began.elapsed() < ms(5_000), "there is no next leader")?;
+            ensure(
+                began.elapsed() < ms(5_000),
+                "no new leader was elected within 5 s",
+            )?;
             sleep(ms(1)).await;
         }
 
@@ -306,14 +309,14 @@ impl Drill {
         let mut running = self.followers.iter().filter_map(|host| host.running());
         ensure(
             running.all(|node| node.cluster.view().borrow().quorum_ack_at < Some(cut_at)),
-            "a leader is confirmed by a follower that it cannot reach",
+            "the leader counted an acknowledgment from an unreachable follower",
         )?;
 
         failure.end(&self.world);
         self.world.history.fault_ended(fault);
         ensure(
             self.sign_next_level(first, 2_000).await,
-            "one lost message delays a new leader for long",
+            "the new leader did not sign within 2 s after its link recovered",
         )
     }
 
@@ -326,7 +329,7 @@ impl Drill {
         for machine in [first, second, first] {
             ensure(
                 self.sign_next_level(machine, 500).await,
-                "a far follower gets no signature",
+                "a request to a distant follower was not signed in time",
             )?;
             self.ensure_stable(5_800).await?;
         }
@@ -334,13 +337,13 @@ impl Drill {
         for _ in 0..2 {
             ensure(
                 self.sign_next_level(first, 500).await,
-                "a far follower gets no signature",
+                "a request to a distant follower was not signed in time",
             )?;
             sleep(ms(5_800)).await;
         }
         ensure(
             self.world.leader() == Some(first),
-            "the leader has not moved to the baker",
+            "leadership did not move to the node that receives the requests",
         )?;
 
         // The disk of that node now stalls repeatedly. Each of the other two nodes may hand
@@ -358,7 +361,10 @@ impl Drill {
                 sleep(ms(5_800)).await;
             }
             let is_back = self.world.leader() == Some(first);
-            ensure(stall < 2 || !is_back, "the leader moves back and forth")?;
+            ensure(
+                stall < 2 || !is_back,
+                "leadership keeps returning to a node whose disk stalls",
+            )?;
         }
         Ok(())
     }
@@ -373,7 +379,7 @@ impl Drill {
             .keys
             .first()
             .and_then(|plan| pair(plan.curve, plan.set))
-            .ok_or("there is no key")?;
+            .ok_or("the plan has no key")?;
         let machine = self.leader.machine;
 
         for delay_ms in [100, 16, 8, 4, 2, 0] {
@@ -393,7 +399,7 @@ impl Drill {
                 attest(&world, machine, self.level, ms(500)).await;
                 ensure(
                     self.sign_next_level(machine, 500).await,
-                    "a key doesn't sign the next level after it has moved",
+                    "the next level was not signed after the key changed keystores",
                 )?;
             }
         }
@@ -407,7 +413,7 @@ impl Drill {
             let fault = failure.start(&self.world);
             ensure(
                 self.sign_next_level(self.leader.machine, 100).await,
-                "one slow disk delays a signature",
+                "a single stalled disk delayed a signature",
             )?;
             self.ensure_stable(950).await?;
             failure.end(&self.world);

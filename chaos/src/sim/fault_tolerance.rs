@@ -104,8 +104,8 @@ impl ToleranceCheck {
         if !is_signing {
             let failure = active.as_ref().map(|active| &active.failure);
             world.add_unexplained(format!(
-                "the status said that a node may fail, but nothing is signed without {victim:?}, \
-                 beside {failure:?}"
+                "the status reported fault tolerance, but the cluster did not sign in time without \
+                 {victim:?} (partial failure: {failure:?})"
             ));
         }
 
@@ -230,6 +230,7 @@ fn report_missing_tolerance(world: &World) {
         .map(|view| (view.me, view.leader, view.stuck, view.unreachable))
         .collect();
     world.add_unexplained(format!(
-        "no status says for long that a node may fail: {views:?}"
+        "no node consistently reported fault tolerance; (node, leader, stuck, unreachable): \
+         {views:?}"
     ));
 }

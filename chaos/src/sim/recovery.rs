@@ -54,10 +54,10 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         .filter_map(|machine| world.running(*machine))
         .filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false))
         .max_by_key(|backup| backup.applied)
-        .ok_or("no node runs")?;
+        .ok_or("no node is running")?;
 
-    let key = world.plan.first_key().ok_or("no key")?;
-    let highest = highest_level(&backup, key).ok_or("nothing was signed")?;
+    let key = world.plan.first_key().ok_or("the plan has no key")?;
+    let highest = highest_level(&backup, key).ok_or("the backup has no watermark for the key")?;
     let next_level = highest.saturating_add(1);
     let after_backup = next_level..next_level.saturating_add(LEVELS_AFTER_BACKUP);
     for level in after_backup.clone() {
@@ -68,7 +68,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     let mut exports = vec![backup];
     exports.extend(lose_cluster(world, dice, &old)?);
 
-    let head = Level::new(after_backup.end.saturating_sub(1)).ok_or("no such level")?;
+    let head = Level::new(after_backup.end.saturating_sub(1)).ok_or("the level is out of range")?;
     let lost = OldCluster::new(exports)?;
     let enrollments = lost.enrollments(FirstLevels {
         heads: BTreeMap::from([(MAINNET, head)]),
@@ -84,7 +84,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         .iter()
         .find(|enrollment| enrollment.public_key.hash() == key)
         .and_then(|enrollment| enrollment.policy.chains.first_level(MAINNET))
-        .ok_or("the key is missing")?;
+        .ok_or("the recovered cluster has no first level for the key")?;
 
     world.history.write(Event::Run {
         scenario: format!("recovered after {}", world.plan.description()),
@@ -232,7 +232,7 @@ async fn restart_old_cluster(
         .any(|host| must_stop.contains(&host.address()) && host.process().is_some())
     {
         if world.history.at_us() > end_us {
-            world.add_unexplained("the nodes of the lost cluster still run".to_owned());
+            world.add_unexplained("the lost cluster's nodes are still running".to_owned());
             return;
         }
         request(&world, key, &old, level.get(), 3).await;

@@ -47,7 +47,7 @@ pub(super) async fn check(cluster: Cluster, environment: Arc<Environment>) {
                 && environment.boots.is_running(previous.boot)
             {
                 environment.add_unexplained(format!(
-                    "node {} trusts boot {} of node {id}, but boot {} still runs",
+                    "node {} trusts boot {} of node {id} while boot {} is still running",
                     view.me.unwrap_or_default(),
                     hello.boot.counter,
                     previous.boot.counter

@@ -443,7 +443,7 @@ impl Host {
             }
             _ if self.disk_replaced() => coverage.count("event: untrusted peer stopped"),
             _ => {
-                let text = format!("{self:?} exited with {code}: {reason}");
+                let text = format!("{self:?} exited unexpectedly with code {code}: {reason}");
                 self.environment.add_unexplained(text);
             }
         }

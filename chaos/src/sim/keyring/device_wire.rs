@@ -45,7 +45,7 @@ impl DeviceWire {
         if busy.is_err()
             && let Some(environment) = self.environment.upgrade()
         {
-            environment.add_unexplained("a device got two requests at the same time".to_owned());
+            environment.add_unexplained("a device received two concurrent requests".to_owned());
         }
 
         while self.has_fault(DeviceFault::Hangs) {

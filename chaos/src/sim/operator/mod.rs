@@ -89,7 +89,7 @@ impl Operator {
             match bootstrap.await {
                 Some(Ok(_done)) => {}
                 Some(Err(error)) => return Err(error.to_string()),
-                None => return Err(format!("{host:?} ended")),
+                None => return Err(format!("{host:?} exited during bootstrap")),
             }
         }
         Ok(())
@@ -103,7 +103,7 @@ impl Operator {
             .filter(|plan| !plan.enrolled_later)
             .map(|plan| enrollment(plan, 0, None))
             .collect::<Option<_>>()
-            .ok_or("no such key")?;
+            .ok_or("the plan has an invalid key")?;
         self.enroll_all(first).await
     }
 
@@ -119,7 +119,12 @@ impl Operator {
     /// Sends a command up to five times. Only a refusal is an error, unless it shows that an
     /// earlier attempt succeeded.
     pub async fn commit_with_retry(&self, command: OperatorCommand) -> Result<(), String> {
-        let machine = *self.sender.world.machines().first().ok_or("no machine")?;
+        let machine = *self
+            .sender
+            .world
+            .machines()
+            .first()
+            .ok_or("the cluster has no machines")?;
 
         for _attempt in 0..5 {
             match self.sender.propose(machine, &command).await {

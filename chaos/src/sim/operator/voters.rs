@@ -43,7 +43,9 @@ pub(in crate::sim) async fn settle(world: &Arc<World>) -> Vec<Machine> {
     }
 
     let hosts: Vec<_> = world.hosts().iter().map(|host| describe(host)).collect();
-    world.add_unexplained(format!("the change of nodes did not end: {hosts:#?}"));
+    world.add_unexplained(format!(
+        "the membership change did not complete: {hosts:#?}"
+    ));
     Vec::new()
 }
 

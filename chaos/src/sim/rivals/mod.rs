@@ -49,7 +49,7 @@ async fn run_script(world: &Arc<World>) -> ScriptResult {
     let script = world.plan.seed % COUNT;
     let cycle = world.plan.seed / COUNT;
     let is_threshold = script <= LAST_THRESHOLD_SCRIPT && cycle % 2 == 1;
-    let site = &mut Site::new(world, is_threshold).ok_or("there is no key")?;
+    let site = &mut Site::new(world, is_threshold).ok_or("the plan has no key")?;
 
     match script {
         0 => stranger_lies(site).await,
@@ -73,7 +73,7 @@ async fn stranger_lies(site: &mut Site) -> ScriptResult {
     let signed = site.bake_under_attack(&hosts, None, 8).await;
     ensure(
         signed == 8 && site.is_enabled(&hosts),
-        "a stranger has stopped a key that signs",
+        "forged announcements stopped an active key",
     )
 }
 
@@ -81,20 +81,26 @@ async fn stranger_lies(site: &mut Site) -> ScriptResult {
 async fn stranger_claims_a_new_key(site: &mut Site) -> ScriptResult {
     let hosts = site.cluster(3).await?;
     let signed = site.bake_under_attack(&hosts, None, 20).await;
-    ensure(signed <= 17, "a new key has not given way")?;
-    ensure(signed >= 4, "a stranger keeps a new key from signing")
+    ensure(signed <= 17, "a new key did not defer to a competing claim")?;
+    ensure(
+        signed >= 4,
+        "forged announcements blocked a new key for too long",
+    )
 }
 
 /// The node key of a removed member must give an attacker no power over the cluster.
 async fn removed_node_is_stolen(site: &mut Site) -> ScriptResult {
     let mut hosts = site.signing_cluster(3).await?;
-    let stolen = hosts.pop().ok_or("no machine")?;
+    let stolen = hosts.pop().ok_or("the cluster has no machines")?;
     hosts.extend(site.change_members(&hosts, 1, &[3]).await?);
     wait_until_stopped(&[Arc::clone(&stolen)]).await?;
     sleep(ms(3_000)).await;
 
     let signed = site.bake_under_attack(&hosts, Some(&stolen), 6).await;
-    ensure(signed == 6, "a removed node has stopped a key that signs")
+    ensure(
+        signed == 6,
+        "announcements from a removed node stopped an active key",
+    )
 }
 
 /// If two clusters are recovered from one backup, exactly one of them must end up signing.
@@ -130,11 +136,14 @@ async fn lost_cluster_returns(site: &mut Site) -> ScriptResult {
         site.pause().await;
     }
     let [_, by_old] = site.bake([&new, &old], 12).await;
-    ensure(by_old == 0, "a lost cluster has signed")?;
+    ensure(by_old == 0, "the lost cluster signed after the recovery")?;
 
     // A threshold key can't sign a fencing order, so the old nodes disable it instead of exiting.
     if site.plan.is_threshold {
-        wait_until("the key is disabled there", || !site.is_enabled(&old)).await?;
+        wait_until("the outdated nodes disable the key", || {
+            !site.is_enabled(&old)
+        })
+        .await?;
     } else {
         wait_until_stopped(&old).await?;
     }
@@ -162,14 +171,14 @@ async fn leader_restarts_after_a_recovery(site: &mut Site) -> ScriptResult {
         is_signed
     };
     let (_, is_signed) = tokio::join!(leader.drain(), asking);
-    ensure(is_signed, "a planned restart has lost a request")
+    ensure(is_signed, "a request failed during a graceful restart")
 }
 
 /// Lowering the first level after a recovery must not reopen levels that the old cluster signed.
 async fn first_level_is_lowered(site: &mut Site) -> ScriptResult {
     let [_, new] = site.recovered_cluster().await?;
 
-    let first_level = Level::new(site.plan.start_level).ok_or("no level")?;
+    let first_level = Level::new(site.plan.start_level).ok_or("the level is out of range")?;
     let edit = Edit {
         chains: Some(Chains::Listed([(MAINNET, first_level)].into())),
         ..Edit::default()
@@ -201,8 +210,11 @@ async fn first_node_is_restored(site: &mut Site, is_replaced: bool) -> ScriptRes
 
     restore(&host, image).await;
     let [by_restored] = site.bake([&alone], 20).await;
-    ensure(by_restored == 0, "a restored node has signed")?;
-    wait_until("the key is disabled there", || !site.is_enabled(&alone)).await?;
+    ensure(by_restored == 0, "a node signed from a restored disk")?;
+    wait_until("the outdated nodes disable the key", || {
+        !site.is_enabled(&alone)
+    })
+    .await?;
     sleep(ms(5_000)).await;
     site.ensure_sole_signer(&others, &alone).await
 }
@@ -223,10 +235,10 @@ async fn backup_has_one_voter(site: &mut Site, through_first: bool) -> ScriptRes
     site.partition(if through_first { &new } else { &alone }, &others);
     old.iter().for_each(start);
     let [_, by_old] = site.bake([&new, &others], 20).await;
-    ensure(by_old == 0, "old nodes that the backup lacks have signed")?;
+    ensure(by_old == 0, "old nodes that joined after the backup signed")?;
 
     wait_until_stopped(&old).await?;
-    wait_until("no old node is missing", || {
+    wait_until("every old node is known to be fenced", || {
         new.iter()
             .filter_map(|host| host.cluster())
             .all(|node| node.old_nodes().is_empty())
@@ -292,7 +304,7 @@ async fn stopped_node_is_restored(site: &mut Site) -> ScriptResult {
 
     restore(&host, image).await;
     let [by_restored] = site.bake([&old], 20).await;
-    ensure(by_restored == 0, "a restored node has signed")?;
+    ensure(by_restored == 0, "a node signed from a restored disk")?;
     wait_until_stopped(&old).await?;
     site.ensure_sole_signer(&new, &old).await
 }
@@ -320,9 +332,9 @@ async fn member_misses_a_replacement(site: &mut Site) -> ScriptResult {
     let members = [hosts, new].concat();
     ensure(
         signed == 12 && site.is_enabled(&members),
-        "a member was taken for a rival",
+        "a member was mistaken for a competing cluster",
     )?;
-    wait_until("no node shows a rival", || {
+    wait_until("no node reports a competing cluster", || {
         members
             .iter()
             .filter_map(|host| host.cluster())
@@ -335,5 +347,5 @@ fn first(hosts: &Hosts) -> Result<Arc<Host>, String> {
     hosts
         .first()
         .cloned()
-        .ok_or_else(|| "no machine".to_owned())
+        .ok_or_else(|| "the cluster has no machines".to_owned())
 }

@@ -45,7 +45,7 @@ pub(super) async fn wait_until(description: &str, condition: impl Fn() -> bool) 
     while !condition() {
         ensure(
             began.elapsed() < WAIT_LIMIT,
-            &format!("waited in vain until {description}"),
+            &format!("timed out waiting until {description}"),
         )?;
         sleep(ms(20)).await;
     }
@@ -85,7 +85,7 @@ pub(super) fn back_up(hosts: &Hosts) -> Result<WatermarkExport, String> {
         .iter()
         .find_map(|host| host.cluster())
         .and_then(|node| WatermarkExport::of_cluster(&node, false))
-        .ok_or_else(|| "no node runs".to_owned())
+        .ok_or_else(|| "no node is running".to_owned())
 }
 
 /// Commits a command through the first running node. A retry can duplicate the command, so a
@@ -94,12 +94,14 @@ pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> ScriptRes
     let running = hosts
         .iter()
         .find_map(|host| host.running())
-        .ok_or("no node runs")?;
+        .ok_or("no node is running")?;
 
     for _attempt in 0..5 {
         let cluster = running.cluster.clone();
         let command = command.clone();
-        let deadline = Instant::now().checked_add(ms(5_000)).ok_or("no time")?;
+        let deadline = Instant::now()
+            .checked_add(ms(5_000))
+            .ok_or("the deadline overflowed")?;
         let proposal = async move { cluster.propose(command, deadline).await };
         match running.process.tasks().spawn(proposal).await {
             Ok(Ok(committed)) => {
@@ -173,7 +175,7 @@ impl Site {
             first_level: self.level.saturating_add(1),
             ..self.plan.clone()
         };
-        let enrollment = enrollment(&plan, 0, None).ok_or("no key")?;
+        let enrollment = enrollment(&plan, 0, None).ok_or("the plan has no key")?;
         commit(&hosts, OperatorCommand::Enroll(Box::new(enrollment))).await?;
         sleep(ms(2_000)).await;
         Ok(hosts)
@@ -206,7 +208,10 @@ impl Site {
     ) -> Result<Vec<Arc<Host>>, String> {
         let hosts = self.empty_cluster(size).await?;
         let old = OldCluster::new(vec![backup]).map_err(|error| error.what)?;
-        let heads = BTreeMap::from([(MAINNET, Level::new(self.level).ok_or("no level")?)]);
+        let heads = BTreeMap::from([(
+            MAINNET,
+            Level::new(self.level).ok_or("the level is out of range")?,
+        )]);
         let first = FirstLevels {
             heads,
             given: Vec::new(),
@@ -341,7 +346,7 @@ impl Site {
         let counts = self.bake([winner, loser], 3).await;
         ensure(
             counts == [3, 0],
-            &format!("of three levels, the two sides have signed {counts:?}"),
+            &format!("expected the two clusters to sign [3, 0] levels, but got {counts:?}"),
         )
     }
 

@@ -372,7 +372,7 @@ impl Traitor {
             Some(signature) => self.record_signature(&request, &signature),
             None => self
                 .world
-                .add_unexplained(format!("node {} sent no valid part", victim.0)),
+                .add_unexplained(format!("node {} sent no valid partial signature", victim.0)),
         }
     }
 
@@ -389,7 +389,7 @@ impl Traitor {
             .map_while(|set| pair(Curve::Bls12_381, set))
             .find(|pair| pair.public().hash() == request.key);
         if full_key.is_none_or(|key| key.sign(&request.bytes) != *signature) {
-            let text = "the parts of the traitor and of an honest node make no signature";
+            let text = "the Byzantine node obtained a signature that differs from the full key's";
             return self.world.add_unexplained(text.to_owned());
         }
 
