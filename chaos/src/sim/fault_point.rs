@@ -1,7 +1,8 @@
-//! One run of a node's process, and the points at which a fault can hit it.
+//! A simulated process, and the points at which a fault can interrupt it.
 //!
-//! These points are all steps that another process can observe. At each of them, a process can be
-//! killed, paused or lose power.
+//! A crash at a random time would rarely fall between two specific steps, such as signing and
+//! replying. A fault can therefore be armed at any step that is observable from outside the
+//! process.
 
 use std::fmt;
 use std::future::{Future, pending};
@@ -12,37 +13,29 @@ use parking_lot::Mutex;
 use raft_store::runtime::Process;
 use tokio::sync::Notify;
 
-/// A step of a process that others can observe.
+/// A step at which a process can be killed, paused or lose power.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum FaultPoint {
-    /// It starts an fsync.
-    FsyncBegins,
-    /// An fsync has succeeded.
-    FsyncEnded,
-    /// It sends a message to a peer.
-    MessageLeaves,
-    /// It receives a message from a peer.
-    MessageComes,
-    /// It answers a peer.
-    AnswerLeaves,
-    /// It sends a vote for another node.
-    VoteLeaves,
-    /// It asks its signer for a signature.
-    SignerAsked,
-    /// Its signer has made a signature.
-    SignerSigned,
-    /// It releases a signature.
-    SignatureReleased,
-    /// It answers a baker.
-    ReplyLeaves,
+    BeforeFsync,
+    /// Reached only if the fsync succeeded.
+    AfterFsync,
+    SendingMessage,
+    ReceivingMessage,
+    /// Responding to a peer.
+    SendingResponse,
+    /// Voting for another node.
+    SendingVote,
+    BeforeSigning,
+    AfterSigning,
+    ReleasingSignature,
+    ReplyingToBaker,
 }
 
-/// The process has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the process has ended")]
 pub struct ProcessEnded;
 
-/// One run of a node's process.
+/// A node's process, from its start until it exits or crashes.
 pub struct ProcessRun {
     is_alive: AtomicBool,
     tasks: Process,
@@ -50,15 +43,14 @@ pub struct ProcessRun {
     armed: Mutex<Option<ArmedFault>>,
 }
 
-/// A fault that hits at a fault point.
 struct ArmedFault {
     fault_point: FaultPoint,
+    /// How many more times the process must reach the point.
     passes: u64,
     fault: Box<dyn FnOnce() + Send>,
 }
 
 impl ProcessRun {
-    /// Creates a running process.
     pub fn new() -> Self {
         Self {
             is_alive: AtomicBool::new(true),
@@ -73,7 +65,6 @@ impl ProcessRun {
         &self.tasks
     }
 
-    /// Returns whether the process has not ended.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.is_alive.load(Ordering::Relaxed)
@@ -88,13 +79,24 @@ impl ProcessRun {
         was_alive
     }
 
-    /// Waits for `work` that runs inside the process. Call it from outside.
-    pub async fn outlives<T>(&self, work: impl Future<Output = T>) -> Result<T, ProcessEnded> {
+    /// Spawns `work` in the process and waits for it. Returns `None` if the process ends first.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let task = self.tasks.spawn(work);
+        self.unless_ended(task).await.ok()?.ok()
+    }
+
+    /// Waits for `work`, unless the process ends first. The caller must run outside the process, or
+    /// it would be stopped along with it.
+    pub async fn unless_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, ProcessEnded> {
         let mut ended = pin!(self.ended.notified());
         ended.as_mut().enable();
         if !self.is_alive() {
             return Err(ProcessEnded);
         }
+
         tokio::select! {
             biased;
             () = ended => Err(ProcessEnded),
@@ -113,20 +115,26 @@ impl ProcessRun {
         *self.armed.lock() = Some(armed);
     }
 
-    /// Removes the fault that waits.
+    /// Cancels the armed fault, if any.
     pub fn disarm(&self) {
         *self.armed.lock() = None;
     }
 
-    /// Runs the fault that waits at this point, if any.
+    /// Reports that the process has reached a fault point, and triggers the armed fault if it's
+    /// due.
     pub fn pass(&self, fault_point: FaultPoint) -> Result<(), ProcessEnded> {
         if !self.is_alive() {
             return Err(ProcessEnded);
         }
+
         if let Some(fault) = self.take_fault(fault_point) {
             fault();
         }
-        self.is_alive().then_some(()).ok_or(ProcessEnded)
+        if self.is_alive() {
+            Ok(())
+        } else {
+            Err(ProcessEnded)
+        }
     }
 
     /// Like [`Self::pass`], from inside the process. Never returns if the process has ended.
@@ -136,7 +144,8 @@ impl ProcessRun {
         }
     }
 
-    /// Returns the fault instead of running it: it may need the lock.
+    /// The caller runs the fault after the lock is released, because a crash calls
+    /// [`Self::disarm`].
     fn take_fault(&self, fault_point: FaultPoint) -> Option<Box<dyn FnOnce() + Send>> {
         let mut armed = self.armed.lock();
         let waiting = armed
@@ -165,33 +174,32 @@ impl fmt::Debug for ProcessRun {
 }
 
 impl FaultPoint {
-    /// All fault points.
     pub const ALL: [Self; 10] = [
-        Self::FsyncBegins,
-        Self::FsyncEnded,
-        Self::MessageLeaves,
-        Self::MessageComes,
-        Self::AnswerLeaves,
-        Self::VoteLeaves,
-        Self::SignerAsked,
-        Self::SignerSigned,
-        Self::SignatureReleased,
-        Self::ReplyLeaves,
+        Self::BeforeFsync,
+        Self::AfterFsync,
+        Self::SendingMessage,
+        Self::ReceivingMessage,
+        Self::SendingResponse,
+        Self::SendingVote,
+        Self::BeforeSigning,
+        Self::AfterSigning,
+        Self::ReleasingSignature,
+        Self::ReplyingToBaker,
     ];
 
-    /// Returns its name in the coverage counts.
+    /// Returns the coverage key.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::FsyncBegins => "fault point: before fsync",
-            Self::FsyncEnded => "fault point: after fsync",
-            Self::MessageLeaves => "fault point: sending a message",
-            Self::MessageComes => "fault point: receiving a message",
-            Self::AnswerLeaves => "fault point: sending a response",
-            Self::VoteLeaves => "fault point: sending a vote",
-            Self::SignerAsked => "fault point: before signing",
-            Self::SignerSigned => "fault point: after signing",
-            Self::SignatureReleased => "fault point: releasing a signature",
-            Self::ReplyLeaves => "fault point: replying to the baker",
+            Self::BeforeFsync => "fault point: before fsync",
+            Self::AfterFsync => "fault point: after fsync",
+            Self::SendingMessage => "fault point: sending a message",
+            Self::ReceivingMessage => "fault point: receiving a message",
+            Self::SendingResponse => "fault point: sending a response",
+            Self::SendingVote => "fault point: sending a vote",
+            Self::BeforeSigning => "fault point: before signing",
+            Self::AfterSigning => "fault point: after signing",
+            Self::ReleasingSignature => "fault point: releasing a signature",
+            Self::ReplyingToBaker => "fault point: replying to the baker",
         }
     }
 }
@@ -205,21 +213,21 @@ mod tests {
     #[test]
     fn an_ended_process_passes_no_fault_point() {
         let process = ProcessRun::new();
-        assert_eq!(process.pass(FaultPoint::ReplyLeaves), Ok(()));
+        assert_eq!(process.pass(FaultPoint::ReplyingToBaker), Ok(()));
         assert!(process.end());
         assert!(!process.end());
-        assert_eq!(process.pass(FaultPoint::ReplyLeaves), Err(ProcessEnded));
+        assert_eq!(process.pass(FaultPoint::ReplyingToBaker), Err(ProcessEnded));
     }
 
     #[test]
     fn an_armed_fault_hits_once_at_the_chosen_pass() {
         let process = Arc::new(ProcessRun::new());
         let hit = Arc::clone(&process);
-        process.arm(FaultPoint::SignerSigned, 2, move || {
+        process.arm(FaultPoint::AfterSigning, 2, move || {
             hit.end();
         });
-        assert_eq!(process.pass(FaultPoint::SignerSigned), Ok(()));
-        assert_eq!(process.pass(FaultPoint::SignerAsked), Ok(()));
-        assert_eq!(process.pass(FaultPoint::SignerSigned), Err(ProcessEnded));
+        assert_eq!(process.pass(FaultPoint::AfterSigning), Ok(()));
+        assert_eq!(process.pass(FaultPoint::BeforeSigning), Ok(()));
+        assert_eq!(process.pass(FaultPoint::AfterSigning), Err(ProcessEnded));
     }
 }

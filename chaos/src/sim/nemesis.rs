@@ -1,4 +1,4 @@
-//! Draws which fault comes next, and which machine it hits.
+//! Injects random faults, weighted according to the theme.
 //!
 //! Each fault draws from its own stream of random numbers, so that a long fault does not change the
 //! later ones.
@@ -9,15 +9,15 @@ use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
 use super::fault_point::FaultPoint;
-use super::faults::{crashes, disks, elections, half_dead, network, restarts, signers};
+use super::faults::{crashes, disks, elections, network, partial_failure, restarts, signers};
 use super::host::Crash;
 use super::network::Machine;
-use super::operator::Operator;
-use super::plan::Theme;
-use super::traitor;
+use super::operator::{MembershipChanger, Operator};
+use super::theme::Theme;
 use super::world::World;
+use super::{traitor, upgrade};
 
-/// A fault, or a command of the operator.
+/// A fault or an operator command. [`Nemesis::start`] leads to the description of each.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Fault {
     Kill,
@@ -40,7 +40,7 @@ enum Fault {
     Lossy,
     Slow,
     SlowDisk,
-    HalfDead,
+    PartialFailure,
     FailingFsync,
     ReplaceDisk,
     Signers,
@@ -48,20 +48,21 @@ enum Fault {
     OperatorCommand,
 }
 
-/// Causes faults until their time is over.
+/// Injects faults for the plan's span.
 pub async fn run(world: Arc<World>, operator: Operator) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
-    let odds = odds(world.plan.theme);
+    let weights = weights(world.plan.theme);
     let now = Instant::now();
     let end = now.checked_add(world.plan.span).unwrap_or(now);
+
     if world.plan.theme == Theme::Operators {
         tokio::spawn(run_operator(Operator::second(&world)));
     }
     if world.plan.features.membership_changes {
-        tokio::spawn(Operator::second(&world).change_nodes());
+        tokio::spawn(MembershipChanger::new(Operator::second(&world)).run());
     }
-    if let Some(upgrade) = world.plan.upgrade.clone() {
-        tokio::spawn(upgrade.run(Arc::clone(&world)));
+    if let Some(plan) = world.plan.upgrade.clone() {
+        tokio::spawn(upgrade::run(Arc::clone(&world), plan));
     }
     if world.plan.theme == Theme::Traitor {
         tokio::spawn(traitor::run(Arc::clone(&world)));
@@ -81,18 +82,20 @@ pub async fn run(world: Arc<World>, operator: Operator) {
             break;
         }
         sleep(gap).await;
+
         count = count.saturating_add(1);
-        let Some(fault) = dice.weighted(odds).copied() else {
+        let Some(fault) = dice.weighted(weights).copied() else {
             break;
         };
         let machine = draw_machine(&world, &mut dice);
-        let own = Dice::new(world.plan.seed, RngStream::Nemesis, count);
-        nemesis.start(fault, machine, own).await;
+        let fault_dice = Dice::new(world.plan.seed, RngStream::Nemesis, count);
+        nemesis.start(fault, machine, fault_dice).await;
     }
+
     sleep(end.saturating_duration_since(Instant::now())).await;
 }
 
-/// Runs a second operator until the time of faults is over.
+/// Sends commands concurrently with the first operator until healing starts.
 async fn run_operator(mut operator: Operator) {
     while !operator.is_over() {
         operator.act().await;
@@ -106,14 +109,16 @@ fn draw_machine(world: &World, dice: &mut Dice) -> Machine {
     if !dice.chance(500) {
         return drawn;
     }
-    let leader = world.leader().filter(|leader| !leader.is_copy());
-    leader.unwrap_or(drawn)
+    world
+        .leader()
+        .filter(|leader| !leader.is_copy())
+        .unwrap_or(drawn)
 }
 
 struct Nemesis {
     world: Arc<World>,
     operator: Operator,
-    /// A disk is replaced once in a run.
+    /// At most one disk is replaced per run.
     disk_replaced: bool,
 }
 
@@ -122,17 +127,18 @@ impl Nemesis {
     async fn start(&mut self, fault: Fault, machine: Machine, mut dice: Dice) {
         let world = &self.world;
         match fault {
-            Fault::Kill => crashes::one(world, machine, Crash::Kill, &mut dice),
-            Fault::PowerCut => crashes::one(world, machine, Crash::PowerCut, &mut dice),
-            Fault::PowerCutTwo => crashes::two(world, machine, &mut dice),
-            Fault::PowerCutAll => crashes::all(world, Crash::PowerCut, &mut dice),
-            Fault::KillAll => crashes::all(world, Crash::Kill, &mut dice),
+            Fault::Kill => crashes::crash_one(world, machine, Crash::Kill, &mut dice),
+            Fault::PowerCut => crashes::crash_one(world, machine, Crash::PowerCut, &mut dice),
+            Fault::PowerCutTwo => crashes::crash_all_but_one(world, machine, &mut dice),
+            Fault::PowerCutAll => crashes::crash_all(world, Crash::PowerCut, &mut dice),
+            Fault::KillAll => crashes::crash_all(world, Crash::Kill, &mut dice),
             Fault::KillThenPowerCut => restarts::kill_then_cut(world, machine, dice),
             Fault::SlowThenPowerCut => restarts::slow_then_cut(world, machine, dice),
             Fault::RestartOnPageCache => restarts::restart_on_page_cache(world, dice).await,
             Fault::AtFaultPoint => {
-                let point = dice.one_of(&FaultPoint::ALL);
-                let point = *point.unwrap_or(&FaultPoint::FsyncEnded);
+                let point = *dice
+                    .one_of(&FaultPoint::ALL)
+                    .unwrap_or(&FaultPoint::AfterFsync);
                 restarts::at_fault_point(world, machine, point, dice);
             }
             Fault::VoterLosesPower => elections::voter_loses_power(world, dice),
@@ -146,10 +152,11 @@ impl Nemesis {
             Fault::Lossy => network::lossy(world, &mut dice),
             Fault::Slow => network::slow(world, machine, &mut dice),
             Fault::SlowDisk => disks::slow(world, machine, &mut dice),
-            Fault::HalfDead => half_dead::for_a_while(world, machine, &mut dice),
+            Fault::PartialFailure => partial_failure::inject(world, machine, &mut dice),
             Fault::FailingFsync => disks::failing_fsync(world, machine, &mut dice),
             Fault::ReplaceDisk => {
-                if !std::mem::replace(&mut self.disk_replaced, true) {
+                if !self.disk_replaced {
+                    self.disk_replaced = true;
                     disks::replace(world, machine, dice).await;
                 }
             }
@@ -161,7 +168,7 @@ impl Nemesis {
 }
 
 /// Returns the faults of a theme with their weights.
-const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
+const fn weights(theme: Theme) -> &'static [(u64, Fault)] {
     match theme {
         Theme::Mixed | Theme::Shares | Theme::Bakers | Theme::Combined => MIXED,
         Theme::Elections => ELECTIONS,
@@ -200,7 +207,7 @@ const MIXED: &[(u64, Fault)] = &[
     (3, Fault::ClockJump),
     (12, Fault::OperatorCommand),
     (3, Fault::IsolateUntilPurged),
-    (6, Fault::HalfDead),
+    (6, Fault::PartialFailure),
 ];
 
 const ELECTIONS: &[(u64, Fault)] = &[
@@ -215,7 +222,7 @@ const ELECTIONS: &[(u64, Fault)] = &[
     (8, Fault::Isolate),
     (4, Fault::Slow),
     (4, Fault::SlowDisk),
-    (6, Fault::HalfDead),
+    (6, Fault::PartialFailure),
 ];
 
 const RESTARTS: &[(u64, Fault)] = &[
@@ -279,7 +286,7 @@ const MEMBERS: &[(u64, Fault)] = &[
     (10, Fault::Isolate),
     (3, Fault::Lossy),
     (3, Fault::SlowDisk),
-    (3, Fault::HalfDead),
+    (3, Fault::PartialFailure),
 ];
 
 const SNAPSHOTS: &[(u64, Fault)] = &[

@@ -1,4 +1,7 @@
-//! A stranger that reaches the peer ports. It lies, and replays the signatures that the nodes show to it.
+//! An outsider who can reach the peer ports and pretends to be a competing cluster.
+//!
+//! It doesn't have the consensus key, so it forges signatures or replays those that it finds in the
+//! nodes' own announcements.
 
 use std::sync::Arc;
 
@@ -13,59 +16,70 @@ use tezos::{Curve, Kind, Level};
 use tokio::time::sleep;
 
 use crate::sim::dice::{Dice, RngStream};
-use crate::sim::drills::ms;
 use crate::sim::host::Host;
 use crate::sim::keys::pair;
 use crate::sim::plan::{MAINNET, level_round};
+use crate::sim::time::ms;
 use crate::sim::world::World;
 
-/// Shows ten cards a second to each node, until it is dropped. It has the `stolen` key, or a new one for each card.
-pub(super) async fn lie(world: &Arc<World>, hosts: &[Arc<Host>], stolen: Option<Fingerprint>) {
+/// Sends each node ten forged announcements per second, until the future is dropped. They come from
+/// the `stolen` node key, or else from a new key each time.
+pub(super) async fn send_forgeries(
+    world: &Arc<World>,
+    hosts: &[Arc<Host>],
+    stolen: Option<Fingerprint>,
+) {
     let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 7);
-    let mut heard = vec![Card::default()];
+    let mut received = vec![Card::default()];
     loop {
         for host in hosts {
             let key = stolen.unwrap_or_else(|| Fingerprint(dice.bytes()));
-            // Mostly the newest card, whose signature another node may not have applied yet.
+            // Favor the newest announcement, whose signature other nodes may not have applied yet.
             let known = if dice.chance(700) {
-                heard.last()
+                received.last()
             } else {
-                dice.one_of(&heard)
+                dice.one_of(&received)
             };
-            let card = twist(known.cloned().unwrap_or_default(), key, &mut dice);
-            heard.extend(show(world, host, key, &card).await);
+            let announcement = forge(known.cloned().unwrap_or_default(), key, &mut dice);
+            received.extend(exchange(world, host, key, &announcement).await);
         }
         sleep(ms(100)).await;
     }
 }
 
-/// Makes a card of the cluster that of a rival which was there first.
-fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
-    let target = card.cluster.unwrap_or_default();
-    card.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
-    card.majority = [key].into();
-    card.members.clear();
+/// Rewrites the cluster's own announcement into one from a competitor that had the key first.
+fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
+    let target = announcement.cluster.unwrap_or_default();
+    announcement.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
+    announcement.majority = [key].into();
+    announcement.members.clear();
     if dice.chance(500) {
-        card.cluster = Some([0; 16]);
+        announcement.cluster = Some([0; 16]);
     }
-    card.stopped.extend(dice.chance(100).then_some(key));
-    for claim in &mut card.claims {
+    if dice.chance(100) {
+        announcement.stopped.insert(key);
+    }
+
+    for claim in &mut announcement.claims {
         claim.is_new = false;
         let level = claim.highest.unwrap_or(claim.first).get().saturating_add(5);
-        let (curve, hash) = (claim.key.curve(), claim.key);
-        let Some((other, at)) = pair(curve, 2)
-            .zip(level_round(level, 0))
-            .filter(|_| dice.chance(300))
-        else {
+        let hash = claim.key;
+        let curve = hash.curve();
+        let (Some(wrong_key), Some(at)) = (pair(curve, 2), level_round(level, 0)) else {
             continue;
         };
-        // BLS takes real time.
+        if !dice.chance(300) {
+            continue;
+        }
+
+        // Any wrong signature will do, so reuse an old one rather than spend CPU time on BLS.
         let sign = |bytes: &[u8]| match (&claim.last, curve) {
             (Some(last), Curve::Bls12_381) => last.signature.clone(),
-            _ => other.sign(bytes),
+            _ => wrong_key.sign(bytes),
         };
         let order = sign(StopOrder::new(target).bytes());
-        card.orders.insert(target, [(hash, order)].into());
+        announcement.orders.insert(target, [(hash, order)].into());
+
         let bytes = consensus(curve, Kind::Attestation, MAINNET, at, 9);
         let signature = sign(&bytes);
         claim.last = Some(LastSigned {
@@ -75,29 +89,27 @@ fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
         });
         claim.highest = Level::new(level);
     }
-    card
+    announcement
 }
 
-async fn show(world: &World, host: &Host, key: Fingerprint, card: &Card) -> Option<Card> {
+/// Hands an announcement directly to a node, and returns the one that it responds with.
+async fn exchange(
+    world: &World,
+    host: &Host,
+    key: Fingerprint,
+    announcement: &Card,
+) -> Option<Card> {
     let listener = world.network.listener(&host.address())?;
     let message = PeerMessage {
         boot: Boot::default(),
-        body: codec::encode(card).ok()?,
+        body: codec::encode(announcement).ok()?,
     };
     let request = PeerRequest {
         kind: RequestKind::Card,
         message,
     };
-    let answering = listener
-        .process
-        .tasks()
-        .spawn(listener.service.meet((key, None), request));
-    let answer = listener
-        .process
-        .outlives(answering)
-        .await
-        .ok()?
-        .ok()?
-        .ok()?;
+
+    let handler = listener.service.meet((key, None), request);
+    let answer = listener.process.run(handler).await?.ok()?;
     codec::decode(&answer.body).ok()
 }

@@ -1,4 +1,4 @@
-//! Answers an honest leader's requests for the traitor's parts: it signs anything, or sends wrong parts.
+//! Makes the Byzantine node grant every request for a partial signature, or return an invalid one.
 
 use std::sync::Arc;
 
@@ -14,23 +14,23 @@ use tokio::time::Instant;
 use crate::sim::host::Running;
 use crate::sim::shares;
 
-struct Hacked {
-    /// The one before, which ends in the real sign path.
+struct CompromisedKeyHolder {
+    /// The previous key holder, which leads to the real signing path.
     real: Arc<dyn KeyHolder>,
     node: u64,
     lies: bool,
 }
 
-/// Replaces the part of a process that has its keys.
+/// Wraps the node's key holder. If `lies` is set, its partial signatures are for the wrong message.
 pub(super) fn take_over(running: &Running, node: u64, lies: bool) {
     if let Some(real) = running.cluster.key_holder() {
         running
             .cluster
-            .set_key_holder(Arc::new(Hacked { real, node, lies }));
+            .set_key_holder(Arc::new(CompromisedKeyHolder { real, node, lies }));
     }
 }
 
-impl KeyHolder for Hacked {
+impl KeyHolder for CompromisedKeyHolder {
     fn sign(
         self: Arc<Self>,
         request: SignerRequest,
@@ -49,11 +49,12 @@ impl KeyHolder for Hacked {
         asked: PartRequest,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {
-        let message = match self.lies {
-            true => b"another message".as_slice(),
-            false => &asked.request.bytes,
+        let message = if self.lies {
+            b"another message".as_slice()
+        } else {
+            &asked.request.bytes
         };
-        let part = shares::of(asked.request.key).and_then(|split| {
+        let part = shares::split_of(asked.request.key).and_then(|split| {
             Some((
                 split.sharing.id(),
                 split.secrets.get(&self.node)?.sign(message),
