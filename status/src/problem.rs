@@ -68,6 +68,15 @@ impl Problem {
     pub fn stops_baking(&self) -> bool {
         self.cost <= Cost::Now
     }
+
+    /// Returns the cost by which to rank and label this problem on a screen.
+    pub fn urgency(&self) -> Cost {
+        // No alert fires during the first minutes, but whoever is looking should act now.
+        if self.code == Code::BakerSilent && self.cost == Cost::Later {
+            return Cost::Now;
+        }
+        self.cost
+    }
 }
 
 /// Formats the problem compactly, for JSON and the log.

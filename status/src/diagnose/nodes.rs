@@ -300,7 +300,8 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
         None => {
             let mut fix = String::new();
             if let Some(error) = &node.error {
-                fix.push_str(&format!("The last connection attempt failed: {error}.\n"));
+                let cause = error.split(" (os error").next().unwrap_or(error);
+                fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
             }
             fix.push_str(
                 "Start its machine, and run `quorate check` there. If it is permanently lost, \

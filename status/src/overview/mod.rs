@@ -57,10 +57,13 @@ impl Overview {
     /// Builds the public overview, which reveals no more than the status page.
     pub fn new(status: &Status) -> Self {
         let keys = keys::rows(status);
+        let mut problems = status.problems();
+        problems.sort_by_key(Problem::urgency);
+
         Self {
             headline: status.signing.clone(),
             fault_tolerance: fault_tolerance(status),
-            problems: status.problems(),
+            problems,
             settling: status.settling,
             is_partial: is_partial(status),
             omitted_keys: status.keys.len().saturating_sub(keys.len()),
@@ -137,7 +140,7 @@ impl Overview {
     pub fn add_problem(&mut self, problem: Problem) {
         self.headline.include(&problem);
         self.problems.push(problem);
-        self.problems.sort_by_key(|problem| problem.cost);
+        self.problems.sort_by_key(Problem::urgency);
     }
 
     pub(crate) fn reason(&self) -> Option<String> {
@@ -147,7 +150,7 @@ impl Overview {
 
 /// Returns how a problem should look, and a label that says the same without color.
 pub fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
-    match problem.cost {
+    match problem.urgency() {
         Cost::Stake => (Some(Outlook::Bad), "slashing risk"),
         Cost::Now
             if matches!(
@@ -159,8 +162,6 @@ pub fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
         }
         Cost::Now => (Some(Outlook::Bad), "urgent"),
         Cost::Soon => (Some(Outlook::Warning), "fix soon"),
-        // No alert fires during the first minutes, but whoever is looking should act now.
-        Cost::Later if problem.code == Code::BakerSilent => (Some(Outlook::Bad), "urgent"),
         Cost::Later => (Some(Outlook::Warning), "warning"),
         Cost::Little | Cost::Nothing => (None, "note"),
     }

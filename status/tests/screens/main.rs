@@ -104,6 +104,16 @@ fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
 }
 
 #[test]
+fn a_silent_baker_is_listed_before_an_unreachable_node() {
+    let mut facts = facts("baker off for a moment");
+    dead(&mut facts, 3);
+
+    let overview = status::Overview::new(&Status::new(facts));
+    assert_eq!(overview.problems[0].code, Code::BakerSilent);
+    assert_eq!(overview.problems[1].code, Code::NodeSilent);
+}
+
+#[test]
 fn green_has_no_problem_that_costs_rewards() {
     for (name, _) in SITUATIONS {
         let status = Status::new(facts(name));

@@ -117,7 +117,7 @@ impl Report {
 
         self.findings.push(finding);
         self.findings
-            .sort_by_key(|finding| (finding.problem.cost, finding.problem.code));
+            .sort_by_key(|finding| (finding.problem.urgency(), finding.problem.code));
     }
 
     /// Fails if any finding does. The error has no message, because the report explains it.
