@@ -12,10 +12,17 @@ use crate::ui::{Screen, Style, Text, output};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate check                        Check this node or baker host
-  quorate check --all                  Also list the checks that passed
-  quorate check --json                 Print the findings for a script
-  quorate check http://127.0.0.1:6732  Check your own load balancer";
+  # Check this node or baker host
+  quorate check
+
+  # Also list the checks that passed
+  quorate check --all
+
+  # Print the findings for a script
+  quorate check --json
+
+  # Check your own load balancer
+  quorate check http://127.0.0.1:6732";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -18,10 +18,17 @@ use crate::ui::Prompt;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate connect 10.0.0.1                 Connect through any node's address
-  quorate connect 10.0.0.1 --base-dir DIR  Connect a specific wallet
-  quorate connect                          Pick up new keys or nodes
-  quorate connect --request-key            Create the baker's authorized key";
+  # Connect through any node's address
+  quorate connect 10.0.0.1
+
+  # Connect a specific wallet
+  quorate connect 10.0.0.1 --base-dir DIR
+
+  # Pick up new keys or nodes
+  quorate connect
+
+  # Create the baker's authorized key
+  quorate connect --request-key";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -21,9 +21,14 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate status            See whether your baker is getting signatures
-  quorate status --watch    Follow a restart or a failover
-  quorate status --verbose  Include Raft details and the member string";
+  # See whether your baker is getting signatures
+  quorate status
+
+  # Follow a restart or a failover
+  quorate status --watch
+
+  # Include Raft details and the member string
+  quorate status --verbose";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

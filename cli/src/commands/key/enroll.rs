@@ -26,21 +26,17 @@ pub(in crate::commands) struct EnrollArgs {
     /// Companion key to enroll along with a tz4 key, at the same first level
     #[arg(long, value_name = "KEY")]
     companion: Option<KeyRef>,
-    /// Take the first level from an octez-node: 30 levels above its head. Stop the old signer first
-    ///
-    /// The octez-node must be on Mainnet, or on the chain before the URL:
-    /// `--head NetX...=http://127.0.0.1:8732`
-    #[arg(
-        long,
-        value_name = "[CHAIN=]URL",
-        conflicts_with_all = ["chains", "any_chain_from"]
-    )]
     /// Start signing 30 levels above the head of this octez-node
     ///
     /// Stop the old signer first. For a chain other than Mainnet, put its ID before the URL:
     /// `--head NetX...=http://127.0.0.1:8732`.
     ///
     /// Default: `octez_node` in node.toml, unless another option sets the first level.
+    #[arg(
+        long,
+        value_name = "[CHAIN=]URL",
+        conflicts_with_all = ["chains", "any_chain_from"]
+    )]
     head: Option<OctezNode>,
     /// Import the previous signer's high watermarks. Can be repeated
     ///
