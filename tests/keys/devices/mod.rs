@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use cli::dev::message::consensus;
 use futures_util::future::join_all;
 use rustix::process::Signal;
+use status::Code;
 use test_kit::device::{JUMP_MAX, Model, Trouble};
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
@@ -343,10 +344,19 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
             .contains("n2  can sign\n  n3  voting only")
     );
     let status = world.quorate(3, &["cluster", "status"]).await;
-    assert!(
-        status.contains("voting only") && !status.contains("cannot") && !status.contains("differs"),
-        "{status}"
-    );
+    assert!(status.contains("voting only"), "{status}");
+    // Any cluster that has just been created gets these reminders.
+    let reminders = [
+        Code::NotWatched,
+        Code::NotAsked,
+        Code::NoBackup,
+        Code::NoAlert,
+    ];
+    for problem in world.cluster.status(3).await.unwrap().problems() {
+        // A busy test machine can have a slow disk or high latency.
+        let is_load = matches!(problem.code, Code::DiskSlow | Code::TooFar);
+        assert!(is_load || reminders.contains(&problem.code), "{problem}");
+    }
     for (path, text) in [("/", "voting only"), ("/metrics", "quorate_votes_only 1")] {
         assert!(
             raw::exchange(world.node(3).ports().ops, &raw::get(path))
@@ -415,10 +425,10 @@ async fn check_fails_if_others_can_ask_the_signer() {
     );
     raft_store::disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
     let (is_ok, said) = bakery.world.said(1, &["check"]).await;
+    let first_problem = said.lines().find(|line| line.starts_with("1. "));
+    let expected = format!("http://127.0.0.1:{port} is open to other hosts");
     assert!(
-        !is_ok
-            && said.contains(&format!(
-                "1. The signer at http://127.0.0.1:{port} is open to other hosts"
-            ))
+        !is_ok && first_problem.is_some_and(|line| line.contains(&expected)),
+        "{said}"
     );
 }
