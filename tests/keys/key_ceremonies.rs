@@ -129,7 +129,7 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
     // Every node shows the reason.
     let compared = || async {
         let (_done, said) = world.said(1, &["key", "check"]).await;
-        let file = format!("{}.sealed: the key", companion.hash());
+        let file = format!("{}.sealed: decryption", companion.hash());
         match said.contains("  n2: ") && said.contains(&file) {
             true => Ok(()),
             false => Err(said),

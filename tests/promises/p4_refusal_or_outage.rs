@@ -96,7 +96,7 @@ fn malformed(key: &PublicKey, good: &[u8]) -> Vec<Row> {
             400,
             "invalid hexadecimal digit",
         ),
-        row("0x", body(&format!("\"0x{digits}\"")), 400, "without 0x"),
+        row("0x", body(&format!("\"0x{digits}\"")), 400, "0x prefix"),
         row(
             "too large",
             body(&format!("\"{}\"", "00".repeat(70_000))),
