@@ -15,9 +15,18 @@ pub fn duration(seconds: u64) -> String {
 
 /// Formats a list as "a, b and c".
 pub fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
+    list(names, "and")
+}
+
+/// Joins names as "a, b or c".
+pub fn or(names: impl IntoIterator<Item = impl ToString>) -> String {
+    list(names, "or")
+}
+
+fn list(names: impl IntoIterator<Item = impl ToString>, conjunction: &str) -> String {
     let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
     match names.split_last() {
-        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        Some((last, others @ [_, ..])) => format!("{} {conjunction} {last}", others.join(", ")),
         Some(_) | None => names.concat(),
     }
 }

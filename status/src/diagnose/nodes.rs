@@ -4,7 +4,7 @@ use rules::state::NodeStatus;
 use tezos::printed::shell;
 
 use super::{balancers, hosts};
-use crate::words::{NEEDS_DEVICE, and, capital};
+use crate::words::{NEEDS_DEVICE, and, capital, or};
 use crate::{Code, Cost, Facts, Fault, NodeReport, Problem, Role, Silence, Stuck};
 
 const KEEP_RUNNING: &str = "Keep the other nodes running.";
@@ -121,7 +121,7 @@ fn no_quorum(facts: &Facts) -> Problem {
         );
     }
 
-    let missing = and(missing.iter().map(|node| node.describe()));
+    let missing = or(missing.iter().map(|node| node.describe()));
     let diagnosis = format!("No quorum: {own_name} cannot reach {missing}");
 
     // The fixes go from safest to most dangerous. Recovery is never offered as a command to copy.

@@ -137,7 +137,7 @@ fn the_last_machine_or_its_backup_continues() {
     site.kill(3);
     site.wait_for_quorum_loss(1);
     let silent = "
-        No quorum: this node cannot reach n2 (10.0.0.2) and n3 (10.0.0.3), so it is not signing.
+        No quorum: this node cannot reach n2 (10.0.0.2) or n3 (10.0.0.3), so it is not signing.
         Check those nodes first, because they may still be signing if only the network is down.
         If you can restart them, do that instead of a recovery, and signing will resume.
         Checking whether ... seconds.";

@@ -11,7 +11,7 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::peers::tls_transport::key_at;
 use status::Status;
-use status::words::and;
+use status::words::{and, or};
 use tezos::PublicKeyHash;
 
 use super::restore::{describe_age, restore};
@@ -43,7 +43,7 @@ pub(crate) async fn from_survivor(
         "No quorum: this node cannot reach {}, so it is not signing.\n\
          Check those nodes first, because they may still be signing if only the network is down. \
          If you can restart them, do that instead of a recovery, and signing will resume.",
-        and(unreachable.map(|node| node.describe()))
+        or(unreachable.map(|node| node.describe()))
     ));
     if !options.prompt.is_attended() {
         return Err(ExitError::failed(
