@@ -314,8 +314,11 @@ mod tests {
         let key = random_key();
         for (settings, expected) in [
             ("", "no chain"),
-            ("role = “baker”", "line 3: has the character “"),
-            ("\u{a0}role = 'baker'", "line 3: has the character U+00A0"),
+            ("role = “baker”", "line 3: contains the character “"),
+            (
+                "\u{a0}role = 'baker'",
+                "line 3: contains the character U+00A0",
+            ),
             (
                 "chains = { NetXdQprcVkpaWU = 0 }",
                 "first level cannot be 0",

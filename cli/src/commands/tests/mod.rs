@@ -279,7 +279,7 @@ fn every_path_expands_a_tilde_and_rejects_shell_variables() {
             read(&format!("{}/a", env::var("HOME").unwrap()))
         );
         assert_eq!(read("~root/a"), read(&format!("{}/a", home.trim())));
-        assert!(read("$HOME/a").contains("only in a shell"), "{line}");
+        assert!(read("$HOME/a").contains("shell variable"), "{line}");
     }
 }
 
