@@ -57,6 +57,22 @@ async fn enroll_needs_a_first_level_if_no_octez_node_is_configured() {
     assert_eq!(first_level(&world, &key).await, None);
 }
 
+#[tokio::test]
+async fn enroll_without_a_first_level_leaves_a_disabled_key_alone() {
+    let configured = MockOctezNode::start(CHAIN, 500);
+    let world = start(&configured.url).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let hash = key.hash().to_string();
+
+    let chain = format!("--chain={CHAIN}=505");
+    enroll(&world, &key, &[&chain]).await.unwrap();
+    world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
+
+    let error = enroll(&world, &key, &[]).await.unwrap_err();
+    assert!(error.contains("quorate key enable"), "{error}");
+    assert_eq!(first_level(&world, &key).await, Some(505));
+}
+
 async fn start(octez_node_url: &str) -> World {
     let settings = format!("octez_node = \"{CHAIN}={octez_node_url}\"");
     World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await

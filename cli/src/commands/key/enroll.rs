@@ -31,7 +31,7 @@ pub(in crate::commands) struct EnrollArgs {
     /// Stop the old signer first. For a chain other than Mainnet, put its ID before the URL:
     /// `--head NetX...=http://127.0.0.1:8732`.
     ///
-    /// Default: `octez_node` in node.toml, unless another option sets the first level.
+    /// Default for new keys: `octez_node` in node.toml, unless another option sets the first level.
     #[arg(
         long,
         value_name = "[CHAIN=]URL",
@@ -73,21 +73,13 @@ pub(in crate::commands) struct EnrollArgs {
 impl EnrollArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let config = Config::load(file)?;
-        let policy = self.policy.into_edit();
-        let head = match self.head {
-            None if policy.chains.is_none() && self.watermarks.is_empty() => {
-                config.octez_node.clone()
-            }
-            head => head,
-        };
-
         let enroll = Enroll {
             keys: self.keys,
             companion: self.companion,
-            head,
+            head: self.head,
             watermarks: self.watermarks,
             old_signer: self.old_signer,
-            policy,
+            policy: self.policy.into_edit(),
             generation: self.generation,
             prompt: Prompt::new(self.yes),
         };

@@ -48,8 +48,12 @@ pub(crate) struct Enrolled {
 }
 
 impl Enroll {
-    pub(crate) async fn run(&self, config: &Config, node: &AdminClient) -> Result<Enrolled> {
+    pub(crate) async fn run(mut self, config: &Config, node: &AdminClient) -> Result<Enrolled> {
         let reports = node.keys().await?;
+        if self.head.is_none() && self.policy.chains.is_none() && self.watermarks.is_empty() {
+            self.head = self.default_head(config, &reports)?;
+        }
+
         let mut enrollments = self.enrollments(&reports).await?;
         let keys: Vec<_> = enrollments
             .iter()
@@ -79,6 +83,29 @@ impl Enroll {
             enrollments,
             committed,
         })
+    }
+
+    /// Only new keys get a default. Otherwise, rerunning a script would enable a key that was
+    /// disabled on purpose, and reset its policy.
+    fn default_head(&self, config: &Config, reports: &KeyReports) -> Result<Option<OctezNode>> {
+        let Some(octez_node) = &config.octez_node else {
+            return Ok(None);
+        };
+
+        for public_key in self.public_keys(reports)? {
+            let key = public_key.hash();
+            if reports.enrolled(key).is_some() {
+                return Err(ExitError::new(
+                    Exit::Config,
+                    format!(
+                        "{key} is already enrolled; use `quorate key enable` to resume signing, \
+                         or `quorate key edit` to change its policy. To enroll it again and \
+                         replace its policy, pass `--head`, `--watermarks` or `--chain`"
+                    ),
+                ));
+            }
+        }
+        Ok(Some(octez_node.clone()))
     }
 
     /// Resolves the requested keys. The companion key, if any, comes last.
@@ -231,8 +258,14 @@ impl Enroll {
         warnings::note_if_irreversible(reports, steps.iter().map(|step| &step.command));
         let warnings = warnings::caused_by(reports, steps.iter().map(|step| &step.command));
         let question = match steps {
-            [_] => "Enroll this key? Make sure that no other signer is using it.",
-            _ => "Enroll these keys? Make sure that no other signer is using them.",
+            [_] => {
+                "Enroll this key? Any other signer with this key must stay off, even after a \
+                 reboot, or you can be slashed."
+            }
+            _ => {
+                "Enroll these keys? Any other signer with these keys must stay off, even after a \
+                 reboot, or you can be slashed."
+            }
         };
         self.prompt.confirm_despite(&warnings, question)
     }
