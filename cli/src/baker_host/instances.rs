@@ -55,11 +55,17 @@ impl<'a> Instance<'a> {
             && self.authorized_key(key) == other.authorized_key(key)
     }
 
+    /// Returns whether another baker keeps a signature from showing that this one is connected.
+    pub(crate) fn is_twin_of(&self, other: &Self, key: &RosterKey) -> bool {
+        let loaded_same_wallet = self.client.wallet == other.client.wallet
+            && self.has_stale_keys() == other.has_stale_keys();
+        self.is_mistakable_for(other, key)
+            && !act_as_one(self.program, other.program, loaded_same_wallet)
+    }
+
     /// Returns whether both bakers could sign at the same level of the same chain.
     pub(crate) async fn competes_with(&self, other: &Self) -> bool {
-        if let (Some(ours), Some(theirs)) = (self.program.protocol(), other.program.protocol())
-            && ours != theirs
-        {
+        if self.program.has_other_protocol_than(other.program) {
             return false;
         }
 
@@ -81,6 +87,11 @@ impl<'a> Instance<'a> {
     }
 }
 
+/// Only one of a pair of per-protocol bakers signs at a time, so its signatures count for both.
+fn act_as_one(baker: &Program, other: &Program, loaded_same_wallet: bool) -> bool {
+    loaded_same_wallet && baker.has_other_protocol_than(other)
+}
+
 /// Leaves out a baker's forks and launchers, which repeat its command line.
 fn baking_processes<'a>(client: &Client<'a>) -> Vec<(&'a Program, Process)> {
     let mut bakers: Vec<_> = client
@@ -95,8 +106,67 @@ fn baking_processes<'a>(client: &Client<'a>) -> Vec<(&'a Program, Process)> {
 
     let launchers: Vec<_> = bakers
         .iter()
-        .flat_map(|(_, process)| process.ancestors())
+        .filter(|(candidate, candidate_process)| {
+            bakers.iter().any(|(baker, process)| {
+                !candidate.bakes_alongside(baker)
+                    && process
+                        .ancestors()
+                        .any(|ancestor| ancestor == *candidate_process)
+            })
+        })
+        .map(|(_, process)| *process)
         .collect();
     bakers.retain(|(_, process)| !launchers.contains(process));
     bakers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use nix::unistd::Uid;
+
+    use super::*;
+
+    #[test]
+    fn a_baker_that_is_the_parent_of_another_is_not_a_launcher() {
+        for (parent, child, bakes) in [
+            ("/usr/bin/octez-baker", "octez-baker", true),
+            ("octez-baker-PsRiotum", "octez-baker-PtSeouLo", true),
+            ("octez-baker", "octez-baker-PsRiotum", false),
+            ("sudo octez-baker", "octez-baker", false),
+            ("sh start-baker", "sh octez-baker", false),
+        ] {
+            assert_eq!(
+                baker(parent).bakes_alongside(&baker(child)),
+                bakes,
+                "{parent}"
+            );
+        }
+    }
+
+    #[test]
+    fn per_protocol_bakers_share_signatures_if_they_loaded_the_same_wallet() {
+        let current = baker("octez-baker-PsRiotum");
+        let next = baker("octez-baker-PtSeouLo");
+
+        assert!(act_as_one(&current, &next, true));
+        assert!(!act_as_one(&current, &next, false));
+        assert!(!act_as_one(&current, &current, true));
+        assert!(!act_as_one(&current, &baker("octez-baker"), true));
+    }
+
+    fn baker(command: &str) -> Program {
+        Program {
+            is_baker: true,
+            user: Uid::from_raw(1000),
+            wallet: None,
+            service: None,
+            container: None,
+            pid: None,
+            is_enabled: false,
+            started_by: BTreeSet::new(),
+            words: command.split(' ').map(str::to_owned).collect(),
+        }
+    }
 }

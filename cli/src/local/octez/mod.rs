@@ -261,9 +261,29 @@ impl Program {
 
     /// Returns the protocol of a baker that handles only one, such as `octez-baker-PsRiotum`.
     pub(crate) fn protocol(&self) -> Option<&str> {
-        file_name(self.words.first()?)
+        self.executable_name()?
             .strip_prefix("octez-baker-")
             .filter(|suffix| suffix.starts_with('P'))
+    }
+
+    /// Returns whether each of the two bakers handles a single protocol, and not the same one.
+    pub(crate) fn has_other_protocol_than(&self, other: &Self) -> bool {
+        self.protocol()
+            .zip(other.protocol())
+            .is_some_and(|(ours, theirs)| ours != theirs)
+    }
+
+    /// Returns whether this is a baker in its own right, rather than just the launcher of its
+    /// descendant. `octez-baker A & exec octez-baker B` makes one baker the parent of another.
+    pub(crate) fn bakes_alongside(&self, descendant: &Self) -> bool {
+        let is_same_baker = self.executable_name().is_some_and(|name| {
+            name.contains("baker") && descendant.executable_name() == Some(name)
+        });
+        is_same_baker || self.protocol().is_some()
+    }
+
+    fn executable_name(&self) -> Option<&str> {
+        Some(file_name(self.words.first()?))
     }
 
     pub(crate) fn has_own_network(&self) -> bool {

@@ -13,6 +13,7 @@ use tezos::PublicKeyHash;
 use super::connected::Evidence;
 use super::finding::{Finding, LocalCode};
 use super::other_bakers::{self, IntendedBaker};
+use super::remote_cluster::Strictness;
 use super::report::Report;
 use super::wallets::WalletCheck;
 use super::{authorization, baker_process, cluster, connected, load_balancer, remote_cluster};
@@ -44,8 +45,8 @@ pub(crate) async fn check_url(
 
     report.signer_url = Some(load_balancer::origin(&url));
     if let Some(connection) = connection {
-        // Scripts use this form to test whether the signer works, so a degraded cluster passes.
-        remote_cluster::check(report, &connection.record, Cost::Now).await;
+        // A start script may wait for this to pass, and only its baker can end missed attestations.
+        remote_cluster::check(report, &connection.record, Strictness::Advisory).await;
     }
     if !load_balancer::check_frontend(report, &url, connection.is_some()).await {
         return Ok(());
@@ -113,7 +114,7 @@ pub(crate) async fn check(
 
     let (roster, ()) = join(
         nodes::best_roster(&connection.record),
-        remote_cluster::check(report, &connection.record, Cost::Soon),
+        remote_cluster::check(report, &connection.record, Strictness::Strict),
     )
     .await;
     let is_up = load_balancer::check(report, machine, connection, roster.as_ref()).await;
@@ -236,14 +237,20 @@ impl BakerCheck<'_> {
     /// Returns whether a wallet is idle, and other bakers on this host have taken over its keys.
     fn is_superseded(&self, client: &Client<'_>) -> bool {
         let successors = || self.clients.iter().filter(|other| other.is_in_use());
-        if client.is_in_use() || successors().next().is_none() {
+        if client.is_in_use() {
             return false;
         }
 
-        self.keys
+        let wanted: Vec<_> = self
+            .keys
             .iter()
-            .filter(|key| client.wants(key.key) && connected::is_due(Some(client), key))
-            .all(|key| successors().any(|other| other.can_sign_with(key.key)))
+            .filter(|key| client.wants(key.key))
+            .map(|key| WantedKey {
+                is_due: connected::is_due(Some(client), key),
+                has_successor: successors().any(|other| other.can_sign_with(key.key)),
+            })
+            .collect();
+        are_taken_over(&wanted)
     }
 
     fn is_named(&self, client: &Client<'_>) -> bool {
@@ -261,6 +268,18 @@ impl BakerCheck<'_> {
             IntendedBaker::Missing
         }
     }
+}
+
+/// A key that an idle wallet has or needs.
+struct WantedKey {
+    is_due: bool,
+    /// Whether another baker on this host can sign with it.
+    has_successor: bool,
+}
+
+fn are_taken_over(keys: &[WantedKey]) -> bool {
+    keys.iter().any(|key| key.has_successor)
+        && keys.iter().all(|key| key.has_successor || !key.is_due)
 }
 
 /// Returns whether a wallet is meant to get its signatures through this connection.
@@ -308,4 +327,26 @@ fn no_wallet(frontend: &Frontend, keys: &[&RosterKey]) -> Finding {
          restart the baker",
         imports.collect(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unrelated_baker_does_not_supersede_a_wallet_with_only_a_pending_key() {
+        let active = |has_successor| WantedKey {
+            is_due: true,
+            has_successor,
+        };
+        let pending = |has_successor| WantedKey {
+            is_due: false,
+            has_successor,
+        };
+
+        assert!(!are_taken_over(&[pending(false)]));
+        assert!(!are_taken_over(&[active(false), pending(true)]));
+        assert!(are_taken_over(&[pending(true)]));
+        assert!(are_taken_over(&[active(true), pending(false)]));
+    }
 }

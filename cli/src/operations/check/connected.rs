@@ -121,7 +121,7 @@ impl Evidence<'_> {
         let has_twin = self
             .instances
             .iter()
-            .any(|other| instance.is_mistakable_for(other, key));
+            .any(|other| instance.is_twin_of(other, key));
         // The signature may also have been for a baker that has exited. The sign of that is a wallet
         // whose watermark keeps rising without the cluster.
         let has_moved_on = instance.has_stale_keys()

@@ -7,8 +7,15 @@ use super::report::Report;
 use crate::baker_host::health::{Health, View, unreachable_headline};
 use crate::baker_host::record::Record;
 
-/// Problems that are less serious than `threshold` are listed, but don't fail the check.
-pub(super) async fn check(report: &mut Report, record: &Record, threshold: Cost) {
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Strictness {
+    /// Serious problems and missed attestations fail the check.
+    Strict,
+    /// The cluster's problems are listed, but never fail the check.
+    Advisory,
+}
+
+pub(super) async fn check(report: &mut Report, record: &Record, strictness: Strictness) {
     let Some(health) = Health::fetch(record).await else {
         report.set_headline(unreachable_headline());
         return;
@@ -21,24 +28,24 @@ pub(super) async fn check(report: &mut Report, record: &Record, threshold: Cost)
             }
             report.set_headline(overview.headline);
             for problem in overview.problems {
-                add_problem(report, problem, threshold);
+                add_problem(report, problem, strictness);
             }
         }
         View::Legacy(legacy) => {
             report.set_headline(legacy.headline());
             if legacy.is_alerting && !report.is_connecting {
                 let diagnosis = format!("{} reports an urgent problem", health.source.name);
-                report.add(
-                    Finding::new(LocalCode::ClusterAlert, Cost::Now, diagnosis)
-                        .with_command("On a node, run", "quorate check"),
-                );
+                let mut finding = Finding::new(LocalCode::ClusterAlert, Cost::Now, diagnosis)
+                    .with_command("On a node, run", "quorate check");
+                finding.is_advisory = strictness == Strictness::Advisory;
+                report.add(finding);
             }
         }
     }
     report.note(format!("Status page: {}", health.source.page_url()));
 }
 
-fn add_problem(report: &mut Report, problem: Problem, threshold: Cost) {
+fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
     // Until the baker is connected, the cluster naturally complains about its silence.
     let prevents_signing =
         problem.stops_baking() && matches!(problem.code, Code::KeyMissing | Code::KeyDisabled);
@@ -54,14 +61,32 @@ fn add_problem(report: &mut Report, problem: Problem, threshold: Cost) {
              octez-node. `quorate status` on a node shows whether requests were refused.",
         );
     } else {
-        finding.is_advisory = finding.problem.cost > threshold;
+        finding.is_advisory = finding.problem.cost > Cost::Soon;
     }
+    finding.is_advisory |= strictness == Strictness::Advisory;
     report.add(finding);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checking_a_url_lists_cluster_problems_without_failing() {
+        for code in [Code::BakerSilent, Code::Missed, Code::KeyDisabled] {
+            for cost in [Cost::Stake, Cost::Now, Cost::Later] {
+                let mut report = Report::default();
+                add_problem(
+                    &mut report,
+                    Problem::new(code, cost, "A problem"),
+                    Strictness::Advisory,
+                );
+
+                report.outcome().unwrap();
+                assert_eq!(report.to_json()["findings"][0]["code"], code.name());
+            }
+        }
+    }
 
     #[test]
     fn missed_attestations_fail_the_check_before_they_trigger_an_alert() {
@@ -73,12 +98,12 @@ mod tests {
             let problem = Problem::new(code, Cost::Later, "A problem");
 
             let mut report = Report::default();
-            add_problem(&mut report, problem.clone(), Cost::Soon);
+            add_problem(&mut report, problem.clone(), Strictness::Strict);
             assert_eq!(report.outcome().is_err(), fails, "{code:?}");
             assert_eq!(report.to_json()["findings"][0]["code"], code.name());
 
             let mut report = Report::for_connect();
-            add_problem(&mut report, problem, Cost::Soon);
+            add_problem(&mut report, problem, Strictness::Strict);
             report.outcome().unwrap();
         }
     }
