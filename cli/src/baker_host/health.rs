@@ -1,7 +1,9 @@
 //! Fetches a cluster's health for display on the baker host, from the node that knows it best.
 //!
-//! **Invariant:** the result contains no command that a node has sent.
+//! **Invariant:** no problem in the result has a fix or a command that a node has sent. Headlines,
+//! diagnoses and summaries are the node's own text.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -40,25 +42,36 @@ pub(crate) struct LegacyView {
 impl Health {
     /// Returns `None` if no node of the cluster responds.
     pub(crate) async fn fetch(record: &Record) -> Option<Self> {
+        Self::fetch_within(record, Duration::MAX).await
+    }
+
+    /// Ignores the nodes that take longer than `limit` to respond.
+    pub(crate) async fn fetch_within(record: &Record, limit: Duration) -> Option<Self> {
         let mut pending: FuturesUnordered<_> = record
             .nodes
             .iter()
-            .map(|node| Self::fetch_from(node, record))
+            .map(|node| timeout(limit, Self::fetch_from(node, record)))
             .collect();
 
         let mut responses = Vec::new();
         let mut wait = Duration::MAX;
         while let Ok(Some(response)) = timeout(wait, pending.next()).await {
-            let Some(health) = response else { continue };
+            let Ok(Some(health)) = response else { continue };
             if !health.is_partial() {
                 wait = GRACE;
             }
             responses.push(health);
         }
 
+        // Prefer bad news, because a single node may be the only one to see a slashing risk.
         responses.into_iter().min_by_key(|health| {
             let is_legacy = matches!(health.view, View::Legacy(_));
-            (health.is_partial(), is_legacy, health.source.name.clone())
+            (
+                health.is_partial(),
+                is_legacy,
+                Reverse(health.outlook()),
+                health.source.name.clone(),
+            )
         })
     }
 
@@ -86,6 +99,13 @@ impl Health {
             source: node.clone(),
             view,
         })
+    }
+
+    fn outlook(&self) -> Outlook {
+        match &self.view {
+            View::Overview(overview) => overview.headline.outlook,
+            View::Legacy(legacy) => legacy.headline().outlook,
+        }
     }
 
     fn is_partial(&self) -> bool {

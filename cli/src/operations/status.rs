@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use node::config::Config;
-use status::{Headline, Overview, Problem, Status};
+use node::exit::ExitError;
+use status::{Cost, Headline, Overview, Problem, Status};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::check::finding::{Finding, LocalCode};
 use super::check::host::Host;
 use super::check::{load_balancer, local_node};
 use crate::Result;
@@ -31,6 +33,16 @@ pub(crate) enum Mode {
     Once,
     /// Return promptly, because another update will follow.
     Watch,
+}
+
+impl Mode {
+    /// Applies in addition to each request's own timeout.
+    const fn time_limit(self) -> Duration {
+        match self {
+            Self::Once => Duration::MAX,
+            Self::Watch => WATCH_TIMEOUT,
+        }
+    }
 }
 
 pub(crate) struct HostStatus {
@@ -63,7 +75,9 @@ impl HostStatus {
         // error.
         let mut node = None;
         if host.expects_node || !host.is_baker_host() {
-            let config = machine.config()?;
+            let config = machine
+                .config()
+                .map_err(|error| with_baker_advice(error, &host))?;
             let mut status = node_status(machine, &config, mode).await?;
 
             // A running node shows its own cluster, so only the load balancer is left to test.
@@ -73,7 +87,7 @@ impl HostStatus {
                     .extract_if(.., |connection| includes_node(connection, &config))
                 {
                     if let Err(finding) =
-                        load_balancer::probe(&connection.frontend().url, true).await
+                        probe_load_balancer(&connection.frontend().url, mode).await
                     {
                         overview.add_problem(finding.problem);
                     }
@@ -85,7 +99,7 @@ impl HostStatus {
         let clusters = host
             .connections
             .iter()
-            .map(|connection| cluster_status(machine, connection));
+            .map(|connection| cluster_status(machine, connection, mode));
         Ok(Self {
             node,
             clusters: join_all(clusters).await,
@@ -121,6 +135,26 @@ pub(crate) async fn settled(node: &AdminClient) -> Result<Status> {
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A host without a node or a connection may still bake through the operator's own load balancer.
+fn with_baker_advice(error: ExitError, host: &Host) -> ExitError {
+    if host.expects_node {
+        return error;
+    }
+
+    let mut lines = vec![error.what];
+    for reason in &host.unrecognized {
+        lines.push(format!(
+            "The load balancer was not recognized, because {reason}."
+        ));
+    }
+    lines.push(
+        "On a baker host, test your own load balancer with `quorate check URL`, or create one \
+         with `quorate connect ADDRESS`."
+            .to_owned(),
+    );
+    ExitError::new(error.exit, lines.join("\n"))
 }
 
 async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<NodeStatus> {
@@ -168,18 +202,23 @@ fn includes_node(connection: &Connection, config: &Config) -> bool {
         .any(|node| node.signer == config.signer_address())
 }
 
-async fn cluster_status(machine: &Machine, connection: &Connection) -> ClusterStatus {
+async fn cluster_status(machine: &Machine, connection: &Connection, mode: Mode) -> ClusterStatus {
+    let started = Instant::now();
+
     // A healthy cluster is of no use to this host's baker if the load balancer is down.
     let signer_url = connection.frontend().url;
     let (health, probe) = join(
-        Health::fetch(&connection.record),
-        load_balancer::probe(&signer_url, true),
+        Health::fetch_within(&connection.record, mode.time_limit()),
+        probe_load_balancer(&signer_url, mode),
     )
     .await;
 
     let mut problems = Vec::new();
     if health.is_none() {
-        let roster = nodes::best_roster(&connection.record).await;
+        let remaining = mode.time_limit().saturating_sub(started.elapsed());
+        let roster = timeout(remaining, nodes::best_roster(&connection.record))
+            .await
+            .unwrap_or(Err(NoRoster::Unreachable));
         let reason = roster.err().unwrap_or(NoRoster::Unusable);
         let finding =
             load_balancer::cluster_unreachable(machine, connection, &reason, probe.is_ok());
@@ -193,4 +232,14 @@ async fn cluster_status(machine: &Machine, connection: &Connection) -> ClusterSt
         health,
         problems,
     }
+}
+
+async fn probe_load_balancer(url: &str, mode: Mode) -> Result<(), Finding> {
+    if let Ok(outcome) = timeout(mode.time_limit(), load_balancer::probe(url, true)).await {
+        return outcome;
+    }
+
+    let diagnosis = format!("No signer is responding at {url} (timed out)");
+    Err(Finding::new(LocalCode::BalancerDown, Cost::Now, diagnosis)
+        .with_command("For a full diagnosis, run", "quorate check"))
 }
