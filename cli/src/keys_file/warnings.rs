@@ -152,7 +152,9 @@ fn incomplete_voting_policy(key: &EnrolledKey) -> Option<String> {
         return None;
     }
     Some(format!(
-        "{} cannot vote; it needs both `--operation ballot` and `--ballot yay,nay,pass`",
+        "{} cannot vote; it needs both `--operation ballot` and `--ballot yay,nay,pass`. With \
+         `key edit`, use `--add-operation ballot --add-ballot yay,nay,pass` instead, which keeps \
+         its other operations",
         key.public_key.hash()
     ))
 }

@@ -170,8 +170,9 @@ async fn check_not_signing(machine: &Machine, status: &Status) -> Result<()> {
 fn ask_if_unneeded(state: &str) -> Result<()> {
     require_in_person(&format!(
         "This node {state}, and its cluster may still need it. To find out, run `quorate status` \
-         on a working node. If this is your last node and you want to keep baking, answer no and \
-         run `quorate recover` instead.\n\
+         on a working node. If this node is listed there, even as unreachable, answer no. If \
+         this is your last node and you want to keep baking, answer no and run `quorate \
+         recover` instead.\n\
          Has this node been removed, or is its cluster gone for good?"
     ))
 }

@@ -53,7 +53,7 @@ pub(crate) async fn forget(
     let description = describe(&old_nodes);
     prompt.confirm(&format!(
         "If an old node ever starts again, you can be slashed for double signing. Have you \
-         destroyed, erased or reinitialized {description}?"
+         destroyed or erased the disk of {description}, or created a new node on it?"
     ))?;
 
     for old in old_nodes {

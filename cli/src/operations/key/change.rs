@@ -145,8 +145,10 @@ impl KeyChange {
 
             let warnings =
                 warnings::caused_by(&reports, [&OperatorCommand::Enable { key, generation }]);
-            let question =
-                format!("Resume signing with {key}? Make sure that no other signer is using it.");
+            let question = format!(
+                "Resume signing with {key}? Any other signer with this key must stay off, even \
+                 after a reboot, or you can be slashed."
+            );
             let clearance =
                 Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, self.prompt)?
                     .with_octez_nodes(head.as_slice())

@@ -95,8 +95,8 @@ impl ObservationPeriod {
 
         Ok(match (raised, &self.monitor_error) {
             (Ok(level), None) => Notice::Info(format!(
-                "{key} starts signing at level {level}. If another signer is still using the key, \
-                 Quorate will disable it again."
+                "{key} starts signing at level {level}. If Quorate detects another signer before \
+                 then, it disables the key again."
             )),
             (Ok(level), Some(reason)) => Notice::Warning(format!(
                 "{key} starts signing at level {level}, but Quorate cannot detect other signers: \

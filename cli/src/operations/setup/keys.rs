@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use node::admin::KeyReports;
 use node::exit::ExitError;
 use rules::state::{KeyRole, Policy};
 
@@ -37,7 +38,7 @@ pub(super) async fn enroll_or_defer<'a>(
         .filter_map(|key| key.enrolled.as_ref())
         .map(|enrolled| &enrolled.policy)
         .collect();
-    check_authorized_keys(setup, &policies)?;
+    check_authorized_keys(setup, &reports, &policies)?;
 
     // Companion keys are enrolled first, so only another role shows that enrollment has finished.
     let is_enrolled = policies
@@ -77,17 +78,32 @@ pub(super) async fn enroll_or_defer<'a>(
 }
 
 /// Setup never edits a policy, so it refuses an `--authorized-key` that it would have to ignore.
-fn check_authorized_keys(setup: &Setup, policies: &[&Policy]) -> Result<()> {
+fn check_authorized_keys(setup: &Setup, reports: &KeyReports, policies: &[&Policy]) -> Result<()> {
+    let has_threshold_key = reports
+        .keys
+        .iter()
+        .any(|key| key.enrolled.is_some() && reports.is_shared(key.public_key_hash));
+
     for key in setup.add.authorized_keys.iter().flatten() {
         if policies
             .iter()
-            .any(|policy| !policy.authorized_keys.contains(key))
+            .all(|policy| policy.authorized_keys.contains(key))
         {
+            continue;
+        }
+
+        if has_threshold_key {
             return Err(ExitError::failed(format!(
-                "your keys are already enrolled. To add this authorized key, run `quorate \
-                 key edit KEY --add-authorized-key {key}` for each."
+                "your keys are already enrolled, and a threshold key must have only one baker. To \
+                 replace that baker, stop it and run `quorate key trust KEY --authorized-key \
+                 {key}` on every node. Then run `quorate key edit KEY --authorized-key {key}` for \
+                 each of its keys."
             )));
         }
+        return Err(ExitError::failed(format!(
+            "your keys are already enrolled. To add this authorized key, run `quorate key edit \
+             KEY --add-authorized-key {key}` for each."
+        )));
     }
     Ok(())
 }
