@@ -50,7 +50,7 @@ impl From<CommitError> for ApiError {
     fn from(unavailable: CommitError) -> Self {
         let advice = match &unavailable {
             CommitError::NotLeader { .. } => {
-                "nothing was changed; check `quorate cluster status` and try again"
+                "nothing was changed; check `quorate status` and try again"
             }
             CommitError::LostLeadership { .. } | CommitError::TimedOut => {
                 "run `quorate key list` to see whether the change was applied; it is safe to run \
@@ -106,7 +106,7 @@ impl From<Refusal> for ApiError {
                  once"
             }
             Refusal::ClusterSize { .. } => {
-                "; another change is in progress: see `quorate cluster status`. If a new node will \
+                "; another change is in progress: see `quorate status`. If a new node will \
                  never join, replace it too"
             }
             _ => "",

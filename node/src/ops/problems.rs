@@ -55,6 +55,6 @@ fn encode_problems(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt:
         )
     });
 
-    let help = "1 while `quorate cluster status` lists a problem with this code";
+    let help = "1 while `quorate status` lists a problem with this code";
     family(encoder, "problem", help, samples)
 }

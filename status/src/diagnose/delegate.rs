@@ -92,12 +92,7 @@ fn needed_key(
         return None;
     }
 
-    // `--chain` replaces the whole list, so the command must repeat the existing chains.
-    let mut command = format!("quorate key edit {hash}");
-    for (existing, first_level) in listed {
-        command.push_str(&format!(" --chain {existing}={first_level}"));
-    }
-    command.push_str(&format!(" --chain {chain}=LEVEL"));
+    let command = format!("quorate key edit {hash} --add-chain {chain}=LEVEL");
     Some(problem(&format!("is not allowed to sign on {chain}")).run(IF_SAFE, command))
 }
 

@@ -18,7 +18,7 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
         return Some(problem(Code::Removed, &state).run(
             "This node cannot verify the report. If that machine is not yours, block it and \
              start your other nodes.\n\
-             If it is yours, run `quorate cluster status` there. If this node is no longer \
+             If it is yours, run `quorate status` there. If this node is no longer \
              listed, run here",
             "quorate erase",
         ));

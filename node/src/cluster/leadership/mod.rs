@@ -31,7 +31,7 @@ use crate::peers::peer_table::Liveness;
 pub enum TransferError {
     #[error("this node is not the leader")]
     NotLeader,
-    #[error("no node can take over now; check the nodes with `quorate cluster status`")]
+    #[error("no node can take over now; check the nodes with `quorate status`")]
     Nobody,
     #[error("node {0} did not take over in time")]
     OutOfTime(u64),

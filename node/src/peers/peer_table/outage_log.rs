@@ -25,7 +25,7 @@ impl OutageLog {
             self.logged = true;
             tracing::warn!(
                 peer,
-                "the peer is unreachable: {reason}; see `quorate cluster status`"
+                "the peer is unreachable: {reason}; see `quorate status`"
             );
         }
     }
