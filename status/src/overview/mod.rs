@@ -103,8 +103,9 @@ impl Overview {
 
     /// Adapts an overview that was fetched from the node at `page_url` for display on a baker host.
     ///
-    /// **Invariant:** the baker host never suggests a command that a node has sent, because that
-    /// node could be compromised. The node's fixes and quoted replies are therefore dropped.
+    /// **Invariant:** the baker host never shows a node's fixes or their commands, because that
+    /// node could be compromised. Quoted replies are dropped too. The headline, diagnoses, key
+    /// summaries and footer remain the node's own text.
     #[must_use]
     pub fn for_baker_host(mut self, page_url: String) -> Self {
         for problem in &mut self.problems {

@@ -11,6 +11,9 @@ use crate::overview::{Internals, KeyRow, Mark, NodeRow, Strip, severity};
 use crate::words::{capital, duration};
 use crate::{Outlook, Overview, Problem};
 
+/// A remote node can send any number of marks, and padding to a width above 65,535 panics.
+const MARKS_MAX: usize = 100;
+
 const PLAIN: Style = Style::new();
 const BOLD: Style = Style::new().bold();
 const DIM: Style = Style::new().dimmed();
@@ -152,7 +155,7 @@ fn key(out: &mut Layout, key: &KeyRow) {
 }
 
 fn strip(out: &mut Layout, strip: &Strip) {
-    let room = out.width().saturating_sub(INDENT.len());
+    let room = out.width().saturating_sub(INDENT.len()).min(MARKS_MAX);
     let (_, marks) = strip.marks.split_at(strip.marks.len().saturating_sub(room));
 
     let mut spans = vec![Span::plain(INDENT)];
