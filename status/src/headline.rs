@@ -8,7 +8,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnose::activation_notice;
-use crate::diagnose::attestations::{Activity, THREE_LEVELS_S, describe_pause, is_checked};
+use crate::diagnose::attestations::{
+    Activity, THREE_LEVELS_S, describe_pause, is_checked, quiet_s,
+};
 use crate::words::{capital, duration};
 use crate::{Code, Cost, Facts, KeyFacts, Problem};
 
@@ -246,9 +248,9 @@ impl Evidence<'_> {
             *activity == Activity::Unconfirmed && key.attests_most_levels()
         })?;
         Some(format!(
-            "{} last signed {} ago",
+            "{} last attested {} ago",
             key.hash,
-            duration(key.signed_s()?)
+            duration(quiet_s(key))
         ))
     }
 
@@ -266,7 +268,14 @@ impl Evidence<'_> {
             } else {
                 "nothing has been missed since Quorate began monitoring this key"
             };
-            return warning(&format!("no signature for {}", duration(age_s)), reason);
+
+            // The key might still be signing other kinds of messages, or on another chain.
+            let title = if age_s < THREE_LEVELS_S {
+                format!("no attestation for {}", duration(quiet_s(key)))
+            } else {
+                format!("no signature for {}", duration(age_s))
+            };
+            return warning(&title, reason);
         }
 
         if let Some(reason) = self

@@ -59,6 +59,16 @@ impl Sources<'_> {
             .or(last_signed_chain)
             .or(listed_chain);
 
+        let signed_on_chain: BTreeMap<_, _> = signed
+            .iter()
+            .filter(|(signed_chain, ..)| Some(*signed_chain) == chain)
+            .map(|&(_, kind, level, age_s)| (kind, (level, age_s)))
+            .collect();
+        let signs_elsewhere = signed_on_chain.len() < signed.len();
+        // A key that is merely allowed on the monitored chain isn't expected to attest there.
+        let is_used_on_chain =
+            !signed_on_chain.is_empty() || tally.is_some_and(|tally| tally.delegate.is_some());
+
         let granted_levels = |kind| match chain {
             Some(chain) => self.state.granted_levels(hash, chain, kind),
             None => Vec::new(),
@@ -74,6 +84,7 @@ impl Sources<'_> {
         let missed = tally
             .and_then(|tally| tally.missed)
             .filter(|missed| self.is_current(missed.at_s));
+        let is_stalled = tally.is_some_and(|tally| tally.is_stalled);
         let baker = tally.and_then(|tally| {
             let mut baker = tally.baker.clone()?;
             baker.is_deactivated &= self.is_current(tally.head_at_s);
@@ -93,6 +104,7 @@ impl Sources<'_> {
                 .into_iter()
                 .map(|(_, kind, level, age_s)| (kind, (level, age_s)))
                 .collect(),
+            signed_on_chain: (signs_elsewhere && is_used_on_chain).then_some(signed_on_chain),
             attested: granted_levels(Kind::Attestation),
             baked: granted_levels(Kind::Block),
             bakers,
@@ -101,7 +113,9 @@ impl Sources<'_> {
             blocks_due: tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks)),
             is_partial: tally.is_some_and(|tally| tally.is_partial),
             missed: missed.map(|missed| missed.levels),
-            checked_s: missed.map(|missed| self.age_s(missed.at_s)),
+            checked_s: missed
+                .filter(|_| !is_stalled)
+                .map(|missed| self.age_s(missed.at_s)),
             recent_misses: tally
                 .map(|tally| tally.recent_misses.clone())
                 .unwrap_or_default(),

@@ -56,6 +56,10 @@ pub(crate) struct Tally {
     /// Versions up to 0.7.0 neither send nor keep this.
     #[serde(default)]
     pub(crate) recent_misses: RecentMisses,
+    /// Whether octez-node's head has stopped advancing, so that an unchanged `missed` proves
+    /// nothing. Versions up to 0.7.0 neither send nor keep this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_stalled: bool,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -135,6 +139,7 @@ impl Tally {
             baker: None,
             adoption: None,
             recent_misses: RecentMisses::default(),
+            is_stalled: false,
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft_store::replica::Replica;
 use raft_store::state_machine::StateRef;
 use rules::state::{EnrolledKey, KeyRole};
-use tezos::{ChainId, Kind, PublicKeyHash};
+use tezos::{ChainId, Kind, Level, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::Witness;
@@ -157,6 +157,11 @@ impl<'a> Counter<'a> {
             return;
         }
 
+        let polled_head = poll.map(|poll| poll.position.level);
+        tracker
+            .detect_stall(node, tally, polled_head, self.config.times.witness_interval)
+            .await;
+
         let day = tally.day;
         let now_s = self.cluster.now().as_secs();
         let missed = tracker.check(node, tally, key, now_s).await;
@@ -184,7 +189,7 @@ impl<'a> Counter<'a> {
             hash,
             bakes: key.enabled && key.policy.role != KeyRole::Companion,
             first_level: key.policy.chains.first_level(chain),
-            highest_level: key.highest(chain).map(|highest| highest.level),
+            highest_level: highest_level(key, chain),
             attestations: state.granted_levels(hash, chain, Kind::Attestation),
             blocks: state.granted_levels(hash, chain, Kind::Block),
         };
@@ -221,6 +226,16 @@ impl<'a> Counter<'a> {
             tallies.insert(hash, tally);
         }
     }
+}
+
+/// Prefers the last attestation, so that a baker that now only preattests counts as quiet.
+fn highest_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
+    key.watermarks
+        .get(&(chain, Kind::Attestation))
+        .filter(|watermark| watermark.granted().0.is_some())
+        .map(|watermark| watermark.level_round)
+        .or_else(|| key.highest(chain))
+        .map(|highest| highest.level)
 }
 
 /// Picks octez-node's chain if the key can sign on it, and otherwise the most recently used chain.

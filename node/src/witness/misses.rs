@@ -5,8 +5,9 @@
 //! attestation is absent. A delegate without rights therefore never raises a false alarm, and a
 //! lagging octez-node only delays the news.
 //!
-//! The count is read once a minute while the key is signing, and every ten seconds while it is
-//! quiet. Any further RPCs are made only when the count changes.
+//! The count is read once a minute while the key is attesting, and every ten seconds while it is
+//! quiet. Every second check also reads the head, because a stalled octez-node counts no misses.
+//! Any further RPCs are made only when the count changes.
 
 use std::time::Duration;
 
@@ -24,13 +25,16 @@ const SEARCH_DEPTH: usize = 12;
 /// The leader's polling state for one key.
 pub(super) struct MissTracker {
     highest_level: Option<Level>,
-    /// When the key last signed a new level, or the count was last requested.
+    /// When the key last attested a new level, or the count was last requested.
     quiet_since: Instant,
     /// After a failure, only the regular poll retries, in case the RPC is blocked.
     has_failed: bool,
     /// Whether new misses could belong to the key's observation period.
     was_observing: bool,
     missed_this_minute: u32,
+    /// The head at the last reading, and when it was first seen.
+    head: Option<(Level, Instant)>,
+    head_read_at: Instant,
 }
 
 impl MissTracker {
@@ -41,6 +45,8 @@ impl MissTracker {
             has_failed: false,
             was_observing: false,
             missed_this_minute: 0,
+            head: None,
+            head_read_at: Instant::now(),
         }
     }
 
@@ -62,6 +68,41 @@ impl MissTracker {
     pub(super) fn is_due(&self, witness_interval: Duration) -> bool {
         // Just under two intervals, so that timer jitter can't postpone the check by a whole tick.
         !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(1.9)
+    }
+
+    /// Records whether the head has stopped advancing. A stalled octez-node still claims to be
+    /// synced for up to 90 seconds.
+    pub(super) async fn detect_stall(
+        &mut self,
+        node: &OctezNode,
+        tally: &mut Tally,
+        polled_head: Option<Level>,
+        witness_interval: Duration,
+    ) {
+        // About three levels. Reading the head at every check would cost over 2 MB a day.
+        let patience = witness_interval.mul_f64(3.5);
+        let should_read = tally.missed.is_some() && self.head_read_at.elapsed() >= patience;
+        let head = if polled_head.is_none() && should_read {
+            node.position().await.ok().map(|position| position.level)
+        } else {
+            polled_head
+        };
+        let Some(head) = head else {
+            return;
+        };
+
+        self.head_read_at = Instant::now();
+        match self.head {
+            Some((previous, seen_at)) if previous == head => {
+                tally.is_stalled |= seen_at.elapsed() >= patience;
+            }
+            Some(_) => {
+                tally.is_stalled = false;
+                self.head = Some((head, self.head_read_at));
+            }
+            // A new leader keeps its predecessor's verdict until it has two readings.
+            None => self.head = Some((head, self.head_read_at)),
+        }
     }
 
     /// Updates the tally's misses, and returns the number of new ones that weren't intended.
@@ -137,6 +178,11 @@ async fn refresh(
 
     let mut levels = locate(node, delegate, head, count.saturating_sub(new_misses)).await;
     let is_exact = !levels.is_empty();
+    if !is_exact {
+        // The misses could be at any earlier level, so we can no longer vouch for those.
+        tally.recent_misses.tracked_since = Some(head);
+    }
+
     levels.retain(|level| Some(*level) >= key.first_level);
     tally.recent_misses.record(levels, is_exact);
     Some(new_misses)
@@ -165,4 +211,61 @@ async fn locate(node: &OctezNode, delegate: PublicKeyHash, head: Level, known: u
         next_count = Some(count);
     }
     missed
+}
+
+#[cfg(test)]
+mod tests {
+    use test_kit::octez_node::MockOctezNode;
+    use tezos::ChainId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stall_lasts_until_the_head_advances() {
+        let chain = MockOctezNode::start(ChainId::MAINNET, 100);
+        let node: OctezNode = chain.head().parse().unwrap();
+        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
+        tally.set_missed(0, 0);
+        let mut tracker = MissTracker::new();
+
+        for (level, is_stalled) in [(100, false), (100, true), (101, false)] {
+            chain.facts().level = level;
+            tracker
+                .detect_stall(&node, &mut tally, None, Duration::ZERO)
+                .await;
+            assert_eq!(tally.is_stalled, is_stalled, "at level {level}");
+        }
+
+        // A regular poll can follow a check before the next block is due.
+        tracker
+            .detect_stall(&node, &mut tally, Level::new(101), Duration::from_secs(5))
+            .await;
+        assert!(!tally.is_stalled);
+    }
+
+    #[tokio::test]
+    async fn tracking_restarts_when_a_miss_is_too_old_to_locate() {
+        let hash = PublicKeyHash::from_bytes(&[0; PublicKeyHash::LEN]).unwrap();
+        let chain = MockOctezNode::start(ChainId::MAINNET, 100);
+        chain.facts().baker = Some((hash, hash));
+        let node: OctezNode = chain.head().parse().unwrap();
+        let key = KeyActivity {
+            hash,
+            bakes: true,
+            first_level: None,
+            highest_level: None,
+            attestations: Vec::new(),
+            blocks: Vec::new(),
+        };
+
+        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
+        tally.head = Level::new(100);
+        assert_eq!(refresh(&node, hash, &mut tally, &key, 0).await, Some(0));
+        assert_eq!(tally.recent_misses.tracked_since, Level::new(100));
+
+        chain.facts().missed_at.push(105);
+        chain.facts().level = 150;
+        assert_eq!(refresh(&node, hash, &mut tally, &key, 300).await, Some(1));
+        assert_eq!(tally.recent_misses.tracked_since, Level::new(150));
+    }
 }

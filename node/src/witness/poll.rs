@@ -30,7 +30,7 @@ pub(super) struct KeyActivity {
     /// Whether the key is enabled and isn't a companion key.
     pub(super) bakes: bool,
     pub(super) first_level: Option<Level>,
-    /// The level of the key's highest watermark.
+    /// The last attested level, or the highest watermark of a key that has never attested.
     pub(super) highest_level: Option<Level>,
     /// Recently attested levels.
     pub(super) attestations: Vec<Level>,

@@ -56,7 +56,7 @@ fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
         .enrolled
         .values()
         .filter(|other| other.chain == key.chain)
-        .flat_map(|other| other.signed.values().copied());
+        .flat_map(|other| other.monitored_signatures().values().copied());
     let requested_early = facts
         .unsigned_for(key.hash)
         .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)

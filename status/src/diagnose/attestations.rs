@@ -33,7 +33,7 @@ pub(crate) enum Activity {
     Stopped,
     /// The baker is sending requests, but recent attestations weren't signed or included.
     Degraded,
-    /// The key has signed recently.
+    /// The key has attested recently, or has signed anything if it never attests.
     Signing,
     /// The chain confirms that the key has had no rights since its last signature.
     BetweenRights,
@@ -60,7 +60,7 @@ impl Activity {
         // believe that a key which normally attests every level has suddenly run out of rights.
         let is_busy = key.attests_most_levels();
         let recent_s = if is_busy { THREE_LEVELS_S } else { RECENT_S };
-        match key.signed_s() {
+        match last_attestation(key).map(|(_, age_s)| age_s) {
             Some(age_s) if age_s < recent_s => Self::Signing,
             Some(_) if !is_busy && is_tracked_since_attesting(key) => Self::BetweenRights,
             Some(_) | None => Self::Unconfirmed,
@@ -158,12 +158,14 @@ fn stopped(facts: &Facts, key: &KeyFacts, cost: Cost) -> Problem {
     )
 }
 
-/// Returns the level and age of the last attestation. A key that has never attested might be meant
-/// only for blocks, so any signature counts for it.
+/// Returns the level and age of the last attestation on the monitored chain. A key that can't
+/// attest, or never has, might be meant only for blocks, so any signature counts for it.
 fn last_attestation(key: &KeyFacts) -> Option<(Level, u64)> {
-    key.signed
+    let signatures = key.monitored_signatures();
+    signatures
         .get(&Kind::Attestation)
-        .or_else(|| key.signed.values().min_by_key(|(_, age_s)| *age_s))
+        .filter(|_| key.policy.kinds.contains(&Kind::Attestation))
+        .or_else(|| signatures.values().min_by_key(|(_, age_s)| *age_s))
         .copied()
 }
 
@@ -171,7 +173,8 @@ fn last_level(key: &KeyFacts) -> Option<Level> {
     last_attestation(key).map(|(level, _)| level)
 }
 
-fn quiet_s(key: &KeyFacts) -> u64 {
+/// Returns how long a key has gone without attesting.
+pub(crate) fn quiet_s(key: &KeyFacts) -> u64 {
     last_attestation(key).map_or(key.enrolled_s, |(_, age_s)| age_s)
 }
 

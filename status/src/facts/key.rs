@@ -27,6 +27,8 @@ pub struct KeyFacts {
     pub head: Option<(Level, u64)>,
     /// For each kind of message, the last level signed and how many seconds ago.
     pub signed: BTreeMap<Kind, (Level, u64)>,
+    /// The same for `chain` alone, if the key also signs on other chains.
+    pub signed_on_chain: Option<BTreeMap<Kind, (Level, u64)>>,
     /// Recently attested levels, in ascending order.
     pub attested: Vec<Level>,
     /// The levels of recently signed blocks, in ascending order.
@@ -43,7 +45,7 @@ pub struct KeyFacts {
     pub is_partial: bool,
     /// The chain's count of attestations missed today, if octez-node has reported it recently.
     pub missed: Option<u32>,
-    /// The time since octez-node reported that count.
+    /// The time since octez-node reported that count, unless its head has stopped advancing.
     pub checked_s: Option<u64>,
     pub recent_misses: RecentMisses,
     /// An upper bound on the age of the last missed attestation.
@@ -60,6 +62,11 @@ pub struct KeyFacts {
 }
 
 impl KeyFacts {
+    /// Returns the signatures whose levels can be compared with the monitored chain's.
+    pub(crate) fn monitored_signatures(&self) -> &BTreeMap<Kind, (Level, u64)> {
+        self.signed_on_chain.as_ref().unwrap_or(&self.signed)
+    }
+
     /// Returns the seconds since the last consensus signature of any kind.
     pub(crate) fn signed_s(&self) -> Option<u64> {
         self.signed.values().map(|(_, age_s)| *age_s).min()

@@ -97,7 +97,12 @@ impl Strip {
     fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
         let missed: BTreeSet<Level> = key.recent_misses.levels().collect();
         let mut unsigned = BTreeSet::<Level>::new();
-        let mut sightings: Vec<_> = key.signed.values().copied().chain(key.head).collect();
+        let mut sightings: Vec<_> = key
+            .monitored_signatures()
+            .values()
+            .copied()
+            .chain(key.head)
+            .collect();
         for requests in status.unsigned_for(key.hash) {
             if let Some(level) = requests.levels.last() {
                 sightings.push((*level, requests.last.age_s));

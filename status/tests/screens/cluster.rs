@@ -46,6 +46,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
             (Kind::Block, (level(HEAD - 9), 56)),
         ]
         .into(),
+        signed_on_chain: None,
         attested: (HEAD - 200..=HEAD)
             .filter(|level| level % 17 != 3)
             .map(level)

@@ -191,3 +191,24 @@ proptest! {
         prop_assert!(status.signing.title.starts_with(HEALTHY));
     }
 }
+
+#[test]
+fn preattestations_do_not_hide_a_pause_in_attestations() {
+    let mut key = key(7);
+    key.signed.insert(Kind::Attestation, (level(HEAD - 4), 24));
+    key.signed.insert(Kind::Preattestation, (level(HEAD), 1));
+
+    let status = status_with_only(key);
+    assert_no_screen_reports_health(&status);
+    assert!(status.signing.title.starts_with("no attestation for 24"));
+}
+
+#[test]
+fn a_key_restricted_to_blocks_is_judged_by_its_blocks() {
+    let mut key = key(7);
+    key.policy.kinds = [Kind::Block].into();
+    key.signed.insert(Kind::Attestation, (level(HEAD - 4), 24));
+    key.signed.insert(Kind::Block, (level(HEAD), 1));
+
+    assert!(status_with_only(key).signing.title.starts_with(HEALTHY));
+}

@@ -1,11 +1,14 @@
 //! The headline follows the chain: it reports missed rights promptly, and nothing else as a miss.
 
+use std::time::Duration;
+
+use cli::dev::message::consensus;
 use serde_json::Value;
 use status::{Code, Outlook, Overview, Status, TextOptions};
-use tezos::{Curve, Kind};
+use tezos::{ChainId, Curve, Kind};
 
 use super::bakery::Bakery;
-use crate::support::world::CHAIN;
+use crate::support::world::{CHAIN, level_round};
 
 const UNKNOWN_PROTOCOL: &str = "PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY";
 
@@ -125,4 +128,66 @@ async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
     bakery
         .status(1, |status| !has(status, Code::NewProtocol))
         .await;
+}
+
+#[tokio::test]
+async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
+    let other = ChainId([1, 2, 3, 4]);
+    let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    let hash = bakery.key.hash();
+    bakery.chain.facts().baker = Some((hash, hash));
+    bakery
+        .enroll(&[
+            "--chain",
+            &format!("{CHAIN}=90"),
+            "--chain",
+            &format!("{other}=1"),
+        ])
+        .await;
+    counted(&bakery, 1, 0).await;
+
+    let attest_elsewhere = async |level: u32| {
+        // Ages are in whole seconds, so let one pass to make this the newest signature.
+        bakery.chain.asked("denunciations", 2).await;
+        let bytes = consensus(
+            Curve::Ed25519,
+            Kind::Attestation,
+            other,
+            level_round(level, 0),
+            0,
+        );
+        bakery
+            .world
+            .insist(&[1], &bakery.key, &bytes)
+            .await
+            .signature();
+        bakery.chain.asked("participation", 2).await;
+    };
+
+    miss(&bakery, 101);
+    bakery.bake(102, &[Kind::Attestation]).await;
+    attest_elsewhere(5).await;
+    assert!(!has(&counted(&bakery, 1, 1).await, Code::BakerSilent));
+
+    attest_elsewhere(500).await;
+    miss(&bakery, 103);
+    assert!(has(&counted(&bakery, 1, 2).await, Code::BakerSilent));
+}
+
+#[tokio::test]
+async fn a_key_that_now_only_preattests_is_checked_between_the_regular_polls() {
+    let bakery = monitored_bakery(90).await;
+    bakery.bake(100, &[Kind::Attestation]).await;
+    let checks = bakery.chain.requests("participation");
+    let polls = bakery.chain.requests("denunciations");
+
+    let mut levels = tokio::time::interval(Duration::from_millis(100));
+    for level in 101..160 {
+        levels.tick().await;
+        bakery.bake(level, &[Kind::Preattestation]).await;
+    }
+
+    let checks = bakery.chain.requests("participation") - checks;
+    let polls = bakery.chain.requests("denunciations") - polls;
+    assert!(checks > 2 * polls, "{checks} checks in {polls} polls");
 }
