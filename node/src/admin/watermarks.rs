@@ -1,6 +1,7 @@
 //! Exports the high watermarks of all keys, as a backup or for migration to another signer.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -157,6 +158,14 @@ impl WatermarkExport {
 
     /// Writes a backup into `dir` and returns its path. File names sort by log index.
     pub fn write_into(&self, dir: &Path) -> io::Result<PathBuf> {
+        // The node and a command can back up the same entry at once, and would then share one
+        // temporary file. Some network file systems can't lock a directory, which must not prevent
+        // the backup.
+        let lock = File::open(dir);
+        if let Ok(lock) = &lock {
+            lock.lock().ok();
+        }
+
         let file = dir.join(format!("{}{:012}.json", self.prefix(), self.applied));
         let text = serde_json::to_vec_pretty(self)?;
         disk::write_atomically(&file, &[&text, b"\n"])?;
@@ -223,5 +232,29 @@ fn back_up(admin: &Admin) {
             "cannot write a backup after the membership change; run `quorate watermarks export \
              --out DIR`"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn concurrent_backups_of_the_same_entry_all_succeed() {
+        let dir = tempfile::tempdir().unwrap();
+        let peers = PeerRecords::default();
+        let export = WatermarkExport::of(&State::default(), 8, ([0; 16], 1), &peers);
+
+        thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for _ in 0..10 {
+                        export.write_into(dir.path()).unwrap();
+                    }
+                });
+            }
+        });
     }
 }
