@@ -263,7 +263,7 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     has(
         &bakery.paste(&format!(
             "{} --yes",
-            advice(&said, &format!("quorate key edit {hash} --auth"))
+            advice(&said, &format!("quorate key edit {hash} --add-auth"))
         )),
         &["`BindsTo=`"],
     );
