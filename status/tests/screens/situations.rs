@@ -206,7 +206,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         silent(facts, 9);
         refuse(facts, Reason::KindNotAllowed, 1, KIND_REFUSAL);
     }),
-    ("refusal mended by a command", |facts| {
+    ("refusal fixed by a command", |facts| {
         silent(facts, 30);
         refuse(facts, Reason::KindNotAllowed, 5, KIND_REFUSAL);
         the_key(facts).generation = 2
