@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use hex::FromHex as _;
 use node::admin::{ExportedKey, KeyReports, WatermarkExport};
 use node::exit::{Exit, ExitError};
 use raft_store::audit::Auditor;
@@ -22,6 +21,7 @@ use rules::lost_cluster::{LostCluster, LostNode};
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{Chains, Policy, SignatureMode};
+use rules::{ClusterId, NodeId};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::{Result, migrate};
@@ -36,12 +36,12 @@ pub struct OldCluster {
     pub(crate) id: String,
     /// The Unix time of the newest backup.
     pub(crate) backed_up_at_s: u64,
-    pub(crate) voters: BTreeMap<u64, Member>,
+    pub(crate) voters: BTreeMap<NodeId, Member>,
     /// The nodes that could come back and sign, by cluster ID. This covers the lost cluster and any
     /// earlier clusters that it had replaced.
-    pub lost: BTreeMap<[u8; 16], LostCluster>,
+    pub lost: BTreeMap<ClusterId, LostCluster>,
     /// The IDs of the voters whose disks were exported.
-    surviving_disks: BTreeSet<u64>,
+    surviving_disks: BTreeSet<NodeId>,
     /// Each key with its newest policy.
     pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
     /// The highest watermarks in any export.
@@ -272,7 +272,7 @@ fn check_disk_exports(exports: &[WatermarkExport]) -> Result<()> {
 }
 
 /// Collects the nodes of the backup's cluster, and those of the clusters that it had replaced.
-fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>> {
+fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<ClusterId, LostCluster>> {
     let mut clusters = BTreeMap::<_, LostCluster>::new();
     for (id, member) in &backup.voters {
         let node = LostNode {
@@ -300,8 +300,8 @@ fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostClus
     Ok(clusters)
 }
 
-fn parse_cluster_id(text: &str) -> Result<[u8; 16]> {
-    <[u8; 16]>::from_hex(text).map_err(|_invalid| {
+fn parse_cluster_id(text: &str) -> Result<ClusterId> {
+    text.parse().map_err(|_invalid| {
         ExitError::failed(format!(
             "the backup contains an invalid cluster ID: {text:?}"
         ))

@@ -11,6 +11,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use openraft::LogIdOptionExt as _;
+use rules::NodeId;
 use rules::member::Fingerprint;
 use serde::{Serialize, Serializer};
 use tezos::{ChainId, Digest, Kind, LevelRound, PublicKeyHash, Signature};
@@ -20,7 +21,7 @@ use crate::types::{Entry, EntryId, EntryPayload, LogId, Vote};
 /// A receiver of audit events. It must be fast and must not panic, because both Raft and signing
 /// wait for it.
 pub trait AuditSink: Debug + Send + Sync {
-    fn emit(&self, node: u64, event: AuditEvent<'_>);
+    fn emit(&self, node: NodeId, event: AuditEvent<'_>);
 }
 
 /// An action of a node. The serialized names are part of the audit file's format.
@@ -36,7 +37,7 @@ pub enum AuditEvent<'a> {
         counter: u64,
     },
     /// The node is about to send a vote that it granted, or has stored its own vote.
-    Vote { term: u64, candidate: u64 },
+    Vote { term: u64, candidate: NodeId },
     /// The node has won an election, and is about to store the result.
     BecameLeader { term: u64 },
     /// A log entry has been synced and is about to be acknowledged, or was found at startup.
@@ -59,9 +60,9 @@ pub enum AuditEvent<'a> {
     Membership {
         entry: EntryId,
         /// One set of voters, or two during joint consensus.
-        voters: Vec<BTreeSet<u64>>,
+        voters: Vec<BTreeSet<NodeId>>,
         /// The key of each node.
-        keys: Vec<(u64, Fingerprint)>,
+        keys: Vec<(NodeId, Fingerprint)>,
     },
     /// A key has signed a message. The signature is valid, but may never be released.
     Signed {
@@ -78,7 +79,7 @@ pub enum AuditEvent<'a> {
         #[serde(serialize_with = "as_hex")]
         bytes: &'a [u8],
         /// The node that combines the partial signatures.
-        asked_by: u64,
+        asked_by: NodeId,
     },
     /// A signature is about to leave the node that decided the request.
     Released {
@@ -93,7 +94,7 @@ pub enum AuditEvent<'a> {
         /// The entry that was committed for this request.
         decided: EntryId,
         /// The node that forwarded the request, if one did.
-        forwarded_by: Option<u64>,
+        forwarded_by: Option<NodeId>,
     },
     /// A proof of possession is about to leave the node that decided the request.
     Proved {
@@ -102,7 +103,7 @@ pub enum AuditEvent<'a> {
         key: PublicKeyHash,
         signature: &'a Signature,
         /// The node that forwarded the request, if one did.
-        forwarded_by: Option<u64>,
+        forwarded_by: Option<NodeId>,
     },
     /// The mempool contains a preattestation that this cluster didn't sign, so the key is about to
     /// be disabled.
@@ -125,7 +126,7 @@ pub enum AuditEvent<'a> {
         /// The requested level and round of a consensus message.
         asked: Option<AuditedWatermark>,
         /// The node that forwarded the request, if one did.
-        forwarded_by: Option<u64>,
+        forwarded_by: Option<NodeId>,
     },
 }
 
@@ -179,10 +180,10 @@ fn as_hex<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error
 /// Sends one node's events to an [`AuditSink`]. The default auditor has no sink and does nothing.
 /// Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Auditor(Option<(u64, Arc<dyn AuditSink>)>);
+pub struct Auditor(Option<(NodeId, Arc<dyn AuditSink>)>);
 
 impl Auditor {
-    pub fn new(node: u64, sink: Option<Arc<dyn AuditSink>>) -> Self {
+    pub fn new(node: NodeId, sink: Option<Arc<dyn AuditSink>>) -> Self {
         Self(sink.map(|sink| (node, sink)))
     }
 
@@ -192,7 +193,7 @@ impl Auditor {
     }
 
     /// Returns the node's ID, or `None` if auditing is disabled.
-    pub(crate) fn node(&self) -> Option<u64> {
+    pub(crate) fn node(&self) -> Option<NodeId> {
         self.0.as_ref().map(|(node, _)| *node)
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::mutant::{self, Mutant};
 use rules::names::{Address, Version};
+use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
@@ -32,7 +33,7 @@ pub struct Boot {
 /// The encoding is positional, so new information must go into [`Self::more`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    pub cluster: [u8; 16],
+    pub cluster: ClusterId,
     pub fingerprint: Fingerprint,
     pub boot: Boot,
     /// The last entry that is both committed and durable on the sender, which must never lose it.
@@ -59,12 +60,12 @@ pub struct Hello {
     /// Whether the sender is shutting down, and therefore shouldn't become the leader.
     pub draining: bool,
     /// The peers that the sender can't reach, even if they can reach the sender.
-    pub unreachable: BTreeSet<u64>,
+    pub unreachable: BTreeSet<NodeId>,
     /// The address at which the sender accepts peer connections.
     pub address: Address,
     /// The addresses that the sender uses for its peers. These let two nodes that have both moved
     /// find each other through a third.
-    pub peer_addresses: BTreeMap<u64, Address>,
+    pub peer_addresses: BTreeMap<NodeId, Address>,
     pub version: Version,
     /// The sender's time since the Unix epoch, for diagnostics only.
     pub clock: Duration,

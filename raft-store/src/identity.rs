@@ -9,6 +9,7 @@ use std::{fmt, io};
 use ring::digest::{SHA256, digest};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rules::member::{Fingerprint, Member};
+use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -98,11 +99,11 @@ pub fn fingerprint_of(spki: &[u8]) -> Fingerprint {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterBinding {
     /// A hash of the cluster's founding members.
-    pub cluster_id: [u8; 16],
+    pub cluster_id: ClusterId,
     /// The members when this node founded or joined the cluster, by node ID.
-    pub members: BTreeMap<u64, Member>,
+    pub members: BTreeMap<NodeId, Member>,
     /// This node's ID.
-    pub me: u64,
+    pub me: NodeId,
 }
 
 /// Where a node is in the life cycle of its cluster membership.

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use rules::NodeId;
 use rules::command::{ApplyOutcome, Proposal};
 use rules::member::Member;
 use serde::{Deserialize, Serialize};
@@ -12,22 +13,22 @@ openraft::declare_raft_types!(
     pub Types:
         D = Proposal,
         R = ApplyOutcome,
-        NodeId = u64,
+        NodeId = NodeId,
         Node = Member,
-        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>,
         AsyncRuntime = crate::runtime::Runtime,
 );
 
 /// A term, and the node that leads it or is a candidate in it.
-pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
+pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>;
 /// The candidate that a node supports in a term. It is *committed* once a quorum has granted it.
 pub type Vote = openraft::alias::VoteOf<Types>;
 /// The term and index of an entry.
 pub type LogId = openraft::alias::LogIdOf<Types>;
 pub type Entry = openraft::alias::EntryOf<Types>;
-pub type EntryPayload = openraft::EntryPayload<Proposal, u64, Member>;
+pub type EntryPayload = openraft::EntryPayload<Proposal, NodeId, Member>;
 /// The cluster's nodes, and which of them are voters.
-pub type Membership = openraft::Membership<u64, Member>;
+pub type Membership = openraft::Membership<NodeId, Member>;
 /// The membership and the entry that set it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 /// The last entry and the membership of a snapshot.

@@ -6,6 +6,7 @@
 
 use tezos::Digest;
 
+use crate::ClusterId;
 use crate::lost_cluster::{ORDERS_MAX, Orders};
 use crate::state::State;
 
@@ -19,10 +20,9 @@ pub struct StopOrder {
 impl StopOrder {
     /// Creates the order against the cluster with the given ID.
     #[must_use]
-    pub fn new(cluster: [u8; 16]) -> Self {
+    pub fn new(cluster: ClusterId) -> Self {
         // Nodes of other versions verify this exact text, so it must not change. Its signature is
         // useless on chain, because `Q` isn't the magic byte of any Tezos message.
-        let cluster = hex::encode(cluster);
         let text = format!("Quorate: another cluster signs with this key. Stop cluster {cluster}.");
         let digest = Digest::of(text.as_bytes());
         Self { text, digest }

@@ -13,6 +13,7 @@ pub mod command;
 pub mod fencing;
 mod format;
 pub mod health;
+mod id;
 pub mod log_format;
 pub mod lost_cluster;
 pub mod member;
@@ -22,3 +23,4 @@ pub mod policy;
 pub mod state;
 
 pub use apply::{SIZES, apply, apply_membership, check_granted};
+pub use id::{ClusterId, NodeId};

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKeyHash, Signature};
 
+use crate::NodeId;
 use crate::member::Member;
 
 pub use crate::fencing::StopOrder;
@@ -21,7 +22,7 @@ pub const ORDERS_MAX: usize = 8;
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LostCluster {
     /// The old nodes, by their IDs in the lost cluster.
-    pub nodes: BTreeMap<u64, LostNode>,
+    pub nodes: BTreeMap<NodeId, LostNode>,
     /// The signatures of the fencing order against the lost cluster.
     pub orders: Orders,
 }
@@ -40,7 +41,7 @@ pub type Orders = BTreeMap<PublicKeyHash, Signature>;
 
 impl LostCluster {
     /// Returns the nodes that haven't been fenced yet, and so might still sign.
-    pub fn missing(&self) -> impl Iterator<Item = (u64, &Member)> {
+    pub fn missing(&self) -> impl Iterator<Item = (NodeId, &Member)> {
         self.nodes
             .iter()
             .filter(|(_, node)| !node.stopped)

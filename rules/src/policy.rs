@@ -16,6 +16,7 @@ use tezos::message::{ConsensusMessage, Content, Operation, SignableMessage};
 use tezos::possession::ProofOfPossession;
 use tezos::{ChainId, Curve, Kind, Level, PublicKey, PublicKeyHash, Signature, authentication};
 
+use crate::ClusterId;
 use crate::command::{Advance, PermitSubject, Refusal};
 use crate::fencing::StopOrder;
 use crate::mutant::{self, Mutant};
@@ -55,7 +56,7 @@ pub struct StopRequest {
     /// The key that signs the order.
     pub key: PublicKeyHash,
     /// The ID of the lost cluster.
-    pub cluster: [u8; 16],
+    pub cluster: ClusterId,
 }
 
 /// The sender of a request for a proof of possession.

@@ -19,6 +19,7 @@ use tezos::{
 use crate::format::BAKERS_FORMAT;
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
+use crate::{ClusterId, NodeId};
 
 /// The maximum number of chains in one key's policy and watermarks combined.
 pub const CHAINS_MAX: usize = 4096;
@@ -37,11 +38,11 @@ pub struct State {
     /// entries, but applies that build's rate limit.
     pub format: u16,
     /// Every node that has ever been a member, so that no ID or TLS key can be reused.
-    pub nodes: BTreeMap<u64, NodeRecord>,
+    pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// The last backup of the watermarks.
     pub backup: Option<Backup>,
     /// The clusters that this one has replaced in a recovery, by cluster ID.
-    pub lost_clusters: BTreeMap<[u8; 16], LostCluster>,
+    pub lost_clusters: BTreeMap<ClusterId, LostCluster>,
 }
 
 impl Default for State {

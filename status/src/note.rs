@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use rules::NodeId;
 use rules::names::{Address, NodeName};
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
@@ -39,9 +40,9 @@ pub struct Note {
     /// The duration of the last fsync.
     pub fsync_us: Option<u64>,
     /// The median round-trip time to each peer.
-    pub trips_ms: BTreeMap<u64, u64>,
+    pub trips_ms: BTreeMap<NodeId, u64>,
     /// The peers whose recent round trips were all too slow.
-    pub far: BTreeSet<u64>,
+    pub far: BTreeSet<NodeId>,
     /// The threshold keys that the node knows about, each with its newest split.
     pub shared: BTreeMap<PublicKeyHash, Option<SplitNumber>>,
     /// A sample of the node's full keys, reported only if the cluster has threshold keys.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Deref;
 
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
@@ -34,7 +35,7 @@ pub struct Status {
     /// Recently refused or failed requests, newest first.
     pub unsigned: Vec<UnsignedRequest>,
     /// Each host that regularly sends health checks, with the running nodes that it checks.
-    pub load_balancers: BTreeMap<IpAddr, BTreeSet<u64>>,
+    pub load_balancers: BTreeMap<IpAddr, BTreeSet<NodeId>>,
 }
 
 impl Status {

@@ -7,6 +7,7 @@ use std::fmt;
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
 use rules::state::State;
+use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tezos::printed::shell;
 use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
@@ -143,7 +144,7 @@ pub struct OldNode {
     /// The lost cluster's ID, in hexadecimal.
     pub cluster_id: String,
     /// The node's ID in the lost cluster.
-    pub id: u64,
+    pub id: NodeId,
     /// The node's last known address.
     pub address: Address,
     pub fingerprint: Fingerprint,
@@ -182,9 +183,9 @@ impl OldNode {
     }
 
     /// Describes an old node that hasn't been seen running.
-    pub fn new(cluster: [u8; 16], id: u64, member: Member) -> Self {
+    pub fn new(cluster: ClusterId, id: NodeId, member: Member) -> Self {
         Self {
-            cluster_id: hex::encode(cluster),
+            cluster_id: cluster.to_string(),
             id,
             address: member.address,
             fingerprint: member.fingerprint,

@@ -202,7 +202,7 @@ impl Driver for SyncHook {
                 Synced::Vote(vote) => history.write(Event::VoteDurable {
                     node,
                     term: vote.leader_id.term,
-                    candidate: vote.leader_id.voted_for,
+                    candidate: vote.leader_id.voted_for.0,
                 }),
                 // A cloned disk must not count toward a quorum.
                 Synced::Entry(_) | Synced::Truncated(_) | Synced::Purged(_)

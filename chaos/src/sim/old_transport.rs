@@ -18,6 +18,7 @@ use node::peers::trust::PeerTrust;
 use raft_store::codec;
 use raft_store::codec::CodecError;
 use raft_store::hello::{Boot, Hello};
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 
 use super::transport::{CallResult, SimTransport};
@@ -50,7 +51,7 @@ impl Transport for OldTransport {
 
     fn call<'a>(
         &'a self,
-        to: u64,
+        to: NodeId,
         member: &'a Member,
         request: PeerRequest,
         time: Duration,

@@ -9,6 +9,7 @@ use checker::history::{Entry, Event, HighWatermark};
 use raft_store::audit::{AuditEvent, AuditSink, AuditedWatermark};
 use raft_store::types;
 use raft_store::types::EntryId;
+use rules::NodeId;
 use tezos::{ChainId, PublicKeyHash};
 
 use super::environment::Environment;
@@ -38,7 +39,7 @@ impl HistoryRecorder {
 }
 
 impl AuditSink for HistoryRecorder {
-    fn emit(&self, node: u64, event: AuditEvent<'_>) {
+    fn emit(&self, NodeId(node): NodeId, event: AuditEvent<'_>) {
         let Some(environment) = self.environment.upgrade() else {
             return;
         };
@@ -56,7 +57,10 @@ impl AuditSink for HistoryRecorder {
                 environment.set_node(self.machine, node);
                 history.write(Event::Boot { node, counter });
             }
-            AuditEvent::Vote { term, candidate } => {
+            AuditEvent::Vote {
+                term,
+                candidate: NodeId(candidate),
+            } => {
                 let vote = Event::Vote {
                     node,
                     term,
@@ -119,13 +123,13 @@ impl AuditSink for HistoryRecorder {
                 voters,
                 keys,
             } => {
-                let keys = keys.into_iter().map(|(id, key)| (id, key.to_string()));
+                let keys = keys.into_iter().map(|(id, key)| (id.0, key.to_string()));
                 history.write(Event::Membership {
                     node,
                     entry: entry(id),
                     voters: voters
                         .iter()
-                        .map(|set| set.iter().copied().collect())
+                        .map(|set| set.iter().map(|id| id.0).collect())
                         .collect(),
                     keys: keys.collect(),
                 });

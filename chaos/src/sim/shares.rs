@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use node::keys::share::Share;
 use node::request::SignRequest;
+use rules::NodeId;
 use tezos::authentication::authentication_message;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing};
 
@@ -44,7 +45,7 @@ fn split(set: usize, coefficient: usize, holders: &BTreeSet<u64>) -> Option<Spli
 
     let mut shares = BTreeMap::new();
     for (holder, secret) in copies {
-        let share = Share::new(sharing.clone(), holder, proof.clone(), secret).ok()?;
+        let share = Share::new(sharing.clone(), NodeId(holder), proof.clone(), secret).ok()?;
         shares.insert(holder, Arc::new(share));
     }
     Some(Split {

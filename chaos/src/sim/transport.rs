@@ -14,6 +14,7 @@ use node::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
 };
 use raft_store::codec::MAX_FRAME;
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
 use tokio::sync::oneshot;
@@ -69,7 +70,7 @@ impl Transport for SimTransport {
 
     fn call<'a>(
         &'a self,
-        _to: u64,
+        _to: NodeId,
         member: &'a Member,
         request: PeerRequest,
         time: Duration,
@@ -346,7 +347,7 @@ const RETRANSMIT_MIN: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
 /// The peer ID of a caller that doesn't have to be a member of the receiver's cluster.
-const STRANGER: u64 = 0;
+const STRANGER: NodeId = NodeId(0);
 
 struct Connection {
     listener: ListeningProcess,

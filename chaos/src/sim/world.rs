@@ -11,6 +11,7 @@ use raft_store::data_dir::DataDirError;
 use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::MemoryDisk;
 use raft_store::replica::Replica;
+use rules::NodeId;
 use rules::state::SignatureMode;
 use tokio::time::sleep;
 
@@ -151,7 +152,7 @@ impl World {
             return false;
         };
 
-        let leader_id = self.node_of(leader);
+        let leader_id = self.node_of(leader).map(NodeId);
         self.others(leader).into_iter().all(|machine| {
             self.running(machine)
                 .is_some_and(|running| running.cluster.view().borrow().leader == leader_id)

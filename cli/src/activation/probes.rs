@@ -4,6 +4,7 @@
 use futures_util::future::join_all;
 use node::cluster::card_at;
 use node::octez_node::OctezNode;
+use rules::NodeId;
 use rules::lost_cluster::LostCluster;
 use rules::member::Member;
 use status::{LEVEL_S, Status};
@@ -36,7 +37,12 @@ pub(super) async fn old_nodes(old: &OldCluster, status: &Status) -> Vec<Hazard> 
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -> Option<Hazard> {
+async fn old_node(
+    id: NodeId,
+    member: &Member,
+    old: &OldCluster,
+    status: &Status,
+) -> Option<Hazard> {
     let address = &member.address;
     let (fingerprint, announcement) = card_at(address).await?;
     let announcement = announcement.unwrap_or_default();
@@ -48,8 +54,8 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
         .cluster_id
         .as_ref()
         .filter(|cluster| **cluster != old.id);
-    let is_new_member =
-        new_cluster.is_some() && announcement.cluster.map(hex::encode).as_ref() == new_cluster;
+    let is_new_member = new_cluster.is_some()
+        && announcement.cluster.map(|id| id.to_string()).as_ref() == new_cluster;
     if is_this_node || is_new_member || !announcement.stopped.is_empty() {
         return None;
     }

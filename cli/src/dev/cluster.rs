@@ -125,7 +125,7 @@ impl Cluster {
 
             match leaders.first() {
                 Some(Some(leader)) if leaders.iter().all(|other| *other == Some(*leader)) => {
-                    Ok(*leader)
+                    Ok(leader.0)
                 }
                 _ => Err(format!("the nodes report {leaders:?}")),
             }

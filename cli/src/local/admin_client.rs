@@ -17,6 +17,7 @@ use node::http_client;
 use node::peers::invitation::Invitation;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
+use rules::NodeId;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use serde::Serialize;
@@ -155,7 +156,7 @@ impl AdminClient {
     pub async fn shares(
         &self,
         delete_old: bool,
-    ) -> Result<BTreeMap<u64, Result<NodeShares, String>>> {
+    ) -> Result<BTreeMap<NodeId, Result<NodeShares, String>>> {
         self.post("/keys/shares", &delete_old).await
     }
 

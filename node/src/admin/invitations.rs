@@ -151,7 +151,7 @@ impl Admin {
             ));
         }
 
-        let default_names = (last_id.unwrap_or(1)..)
+        let default_names = (last_id.map_or(1, |id| id.0)..)
             .skip(1)
             .filter_map(|id| format!("n{id}").parse().ok());
         let name = preferred_name

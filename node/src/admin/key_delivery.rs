@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use rules::NodeId;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
 use status::NodeReport;
@@ -158,7 +159,7 @@ impl Admin {
 impl KeyReceiver for Admin {
     fn receive(
         self: Arc<Self>,
-        from: u64,
+        from: NodeId,
         key: PublicKeyHash,
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>> {

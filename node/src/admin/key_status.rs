@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rules::NodeId;
 use rules::command::OperatorCommand;
 use rules::state::SignatureMode;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// One node's response to a key status query.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeKeyStatus {
-    pub node: u64,
+    pub node: NodeId,
     /// The status of each key; empty if the node did not respond.
     pub keys: Vec<KeyStatus>,
     /// Why the node did not respond.
@@ -108,15 +109,23 @@ mod tests {
             error: None,
         };
         let unreachable = NodeKeyStatus {
-            node: 3,
+            node: NodeId(3),
             keys: Vec::new(),
             error: Some("no response".to_owned()),
         };
 
-        let files = [held(1, Some(true)), held(2, None), unreachable.clone()];
+        let files = [
+            held(NodeId(1), Some(true)),
+            held(NodeId(2), None),
+            unreachable.clone(),
+        ];
         assert_eq!(check_no_token_has(key, &files), Ok(()));
 
-        let token = [held(1, Some(true)), held(2, Some(false)), unreachable];
+        let token = [
+            held(NodeId(1), Some(true)),
+            held(NodeId(2), Some(false)),
+            unreachable,
+        ];
         let refused = check_no_token_has(key, &token).unwrap_err();
         assert!(refused.contains("node 2 has"), "{refused}");
         assert!(refused.contains("--signatures recorded"), "{refused}");

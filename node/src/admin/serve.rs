@@ -15,6 +15,7 @@ use axum::{Json, Router};
 use raft_store::replica::Committed;
 use raft_store::state_machine::run_blocking;
 use raft_store::types::EntryId;
+use rules::NodeId;
 use rules::command::{AUTO_FORMAT, ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
 use rules::policy::{ProveRequest, Requester};
@@ -150,8 +151,8 @@ async fn bootstrap(
     let bootstrapped = admin.cluster.bootstrap(&members).await?;
     let binding = &bootstrapped.binding;
     tracing::info!(
-        cluster = hex::encode(binding.cluster_id),
-        me = binding.me,
+        cluster = binding.cluster_id.to_string(),
+        me = binding.me.0,
         initialized = bootstrapped.initialized,
         "bound to a cluster"
     );
@@ -159,7 +160,7 @@ async fn bootstrap(
     // If this was the last node to be bootstrapped, the first election is about to happen.
     let deadline = after(admin.config.times.leader_wait);
     let leader = admin.cluster.wait_for_leader(deadline).await;
-    let cluster_id = hex::encode(binding.cluster_id);
+    let cluster_id = binding.cluster_id.to_string();
     Ok(Json(BootstrapResponse {
         cluster_id,
         me: binding.me,
@@ -283,7 +284,7 @@ async fn key_statuses(
 async fn shares(
     State(admin): State<Arc<Admin>>,
     Json(delete_old): Json<bool>,
-) -> Json<BTreeMap<u64, Result<NodeShares, String>>> {
+) -> Json<BTreeMap<NodeId, Result<NodeShares, String>>> {
     let cluster = &admin.cluster;
     let own = cluster.own_shares(&admin.keyring, delete_old);
     let (own, mut by_node) = tokio::join!(own, cluster.shares_of_peers(delete_old));

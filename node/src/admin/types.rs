@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use rules::NodeId;
 use rules::names::Address;
 use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use crate::keys::share::Holding;
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct AddressRequest {
-    pub node: u64,
+    pub node: NodeId,
     /// The `host:port` on which the node accepts peer connections.
     pub address: Address,
 }
@@ -26,9 +27,9 @@ pub struct BootstrapResponse {
     /// The id of the cluster, in hexadecimal.
     pub cluster_id: String,
     /// The id of this node.
-    pub me: u64,
+    pub me: NodeId,
     /// The leader, if there is one yet.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
 }
 
 /// `GET /keys`: every key that is enrolled or loaded.

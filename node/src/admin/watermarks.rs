@@ -12,6 +12,7 @@ use raft_store::replica::system_clock;
 use raft_store::state_machine::run_blocking;
 use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
+use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use status::OldNode;
 use tezos::{PublicKey, PublicKeyHash};
@@ -32,11 +33,11 @@ pub struct WatermarkExport {
     /// The id of the cluster, in hexadecimal.
     pub cluster_id: String,
     /// The node that made the export.
-    pub node: u64,
+    pub node: NodeId,
     /// Whether the export was read from a stopped node's disk.
     pub from_disk: bool,
     /// The voters, by id.
-    pub voters: BTreeMap<u64, Member>,
+    pub voters: BTreeMap<NodeId, Member>,
     /// The Unix time of the export.
     pub at_s: u64,
     /// The index of the last applied entry.
@@ -110,7 +111,7 @@ impl WatermarkExport {
     pub fn of(
         state: &State,
         applied: u64,
-        (cluster_id, node): ([u8; 16], u64),
+        (cluster_id, node): (ClusterId, NodeId),
         peers: &PeerRecords,
     ) -> Self {
         let keys = state.keys.iter().map(|(hash, key)| ExportedKey {
@@ -137,7 +138,7 @@ impl WatermarkExport {
 
         Self {
             format: FORMAT,
-            cluster_id: hex::encode(cluster_id),
+            cluster_id: cluster_id.to_string(),
             node,
             from_disk: false,
             voters: voters.collect(),
@@ -245,7 +246,12 @@ mod tests {
     fn concurrent_backups_of_the_same_entry_all_succeed() {
         let dir = tempfile::tempdir().unwrap();
         let peers = PeerRecords::default();
-        let export = WatermarkExport::of(&State::default(), 8, ([0; 16], 1), &peers);
+        let export = WatermarkExport::of(
+            &State::default(),
+            8,
+            (ClusterId([0; 16]), NodeId(1)),
+            &peers,
+        );
 
         thread::scope(|scope| {
             for _ in 0..4 {

@@ -10,9 +10,9 @@ use std::str::FromStr;
 
 use raft_store::identity::ClusterBinding;
 use ring::digest::{SHA256, digest};
-use rules::SIZES;
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
+use rules::{ClusterId, NodeId, SIZES};
 use serde::{Deserialize, Serialize};
 use tezos::typed::trim;
 
@@ -165,9 +165,9 @@ pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding,
         }
     }
 
-    let members: BTreeMap<u64, Member> = (1..)
+    let members: BTreeMap<NodeId, Member> = (1..)
         .zip(&sorted)
-        .map(|(id, spec)| (id, spec.member()))
+        .map(|(id, spec)| (NodeId(id), spec.member()))
         .collect();
     let (&me, _) = members
         .iter()
@@ -181,10 +181,10 @@ pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding,
     })
 }
 
-fn cluster_id(sorted: &[&MemberSpec]) -> [u8; 16] {
+fn cluster_id(sorted: &[&MemberSpec]) -> ClusterId {
     let lines: String = sorted.iter().map(|spec| format!("{spec}\n")).collect();
     let hash = digest(&SHA256, format!("quorate cluster 1\n{lines}").as_bytes());
-    hash.as_ref().first_chunk().copied().unwrap_or_default()
+    ClusterId(hash.as_ref().first_chunk().copied().unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(&*first.members[&first.me].address, "10.0.0.9:7101");
         assert_eq!(
             (first.me, second.me),
-            (2, 3),
+            (NodeId(2), NodeId(3)),
             "names first, then addresses by number"
         );
         assert_eq!(second.members.len(), 3);

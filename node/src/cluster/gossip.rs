@@ -16,6 +16,7 @@ use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::hello::Hello;
 use raft_store::identity::ClusterState;
 use raft_store::runtime::within;
+use rules::NodeId;
 use rules::command::FORMAT;
 use rules::member::Member;
 use rules::names::Version;
@@ -64,7 +65,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
     let context = &gossip.context;
     let mut tick = context.ticker.interval(context.times.heartbeat);
     let mut tasks = JoinSet::new();
-    let mut exchanges = BTreeMap::<u64, Exchange>::new();
+    let mut exchanges = BTreeMap::<NodeId, Exchange>::new();
     let mut capabilities = context.capabilities.subscribe();
     let mut view = context.view.subscribe();
     let mut previous_status = None;
@@ -133,7 +134,7 @@ impl Gossip {
         update(&mut self.published.lock());
     }
 
-    fn interval_for(&self, peer: u64) -> Duration {
+    fn interval_for(&self, peer: NodeId) -> Duration {
         let peers = &self.context.peers;
         if peers.is_trusted(peer) && peers.trusts_this_node(peer) {
             self.context.times.hello_interval
@@ -265,7 +266,7 @@ impl Gossip {
     }
 
     /// Stops this node if a peer reports that it was rolled back or removed.
-    fn handle_distrust(&self, peer: u64, trust: &PeerTrust) {
+    fn handle_distrust(&self, peer: NodeId, trust: &PeerTrust) {
         match trust {
             PeerTrust::RolledBack(reason) => {
                 // Persist the verdict, because that peer may be down the next time we start.
@@ -283,7 +284,7 @@ impl Gossip {
     }
 
     /// Tries each known address of a peer until one answers, and records the outcome.
-    async fn exchange(&self, raft_node: &RaftNode, id: u64, member: &Member) {
+    async fn exchange(&self, raft_node: &RaftNode, id: NodeId, member: &Member) {
         let peers = &self.context.peers;
         let announced = self.rivals.address_to_confirm_removal(member.fingerprint);
         let mut addresses = peers.possible_addresses(id, member);
@@ -312,7 +313,7 @@ impl Gossip {
                 }
                 Err(error) => {
                     tracing::debug!(
-                        peer = id,
+                        peer = id.0,
                         address = %member.address,
                         "cannot exchange status messages: {error}"
                     );
@@ -328,7 +329,7 @@ impl Gossip {
     async fn send_hello(
         &self,
         raft_node: &RaftNode,
-        id: u64,
+        id: NodeId,
         member: &Member,
     ) -> Result<PeerTrust, String> {
         let times = &self.context.times;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_store::codec::{self, CodecError};
+use rules::NodeId;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -41,9 +42,9 @@ pub(super) struct HelloReply {
 pub(super) struct HelloChannel {
     context: Arc<Context>,
     /// The peers whose last exchange with this node as the caller succeeded.
-    outgoing: Mutex<BTreeMap<u64, Outgoing>>,
+    outgoing: Mutex<BTreeMap<NodeId, Outgoing>>,
     /// The last exchange that this node has answered, by peer.
-    incoming: Mutex<BTreeMap<u64, Arc<Baseline>>>,
+    incoming: Mutex<BTreeMap<NodeId, Arc<Baseline>>>,
 }
 
 struct Outgoing {
@@ -63,7 +64,7 @@ impl HelloChannel {
     /// Sends a hello to a peer and returns its reply.
     pub(super) async fn call(
         &self,
-        peer: u64,
+        peer: NodeId,
         member: &Member,
         hello: NumberedHello,
         timeout: Duration,
@@ -112,7 +113,7 @@ impl HelloChannel {
     /// the request.
     pub(super) async fn serve<F: Future<Output = HelloReply>>(
         &self,
-        peer: u64,
+        peer: NodeId,
         kind: RequestKind,
         body: Vec<u8>,
         respond: impl FnOnce(NumberedHello) -> F,
@@ -146,7 +147,7 @@ impl HelloChannel {
 
     /// A lost probe takes four round trips longer to time out on a high-latency link, so it is sent
     /// that much earlier.
-    fn is_probe_due(&self, peer: u64, probed_at: Instant) -> bool {
+    fn is_probe_due(&self, peer: NodeId, probed_at: Instant) -> bool {
         let rtt = self.context.peers.read(peer, PeerState::rtt);
         plus_round_trips(probed_at.elapsed(), 4, rtt) >= PROBE_AFTER
     }
@@ -154,7 +155,7 @@ impl HelloChannel {
     /// Decodes the reply, and keeps the exchange as the next baseline if the peer has kept it too.
     fn finish_call(
         &self,
-        peer: u64,
+        peer: NodeId,
         request: Vec<u8>,
         reply: Vec<u8>,
         probed_at: Instant,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft_store::codec;
 use raft_store::identity::ClusterBinding;
+use rules::NodeId;
 use rules::member::Member;
 use rules::state::NodeStatus;
 use tokio::time::sleep;
@@ -58,7 +59,13 @@ async fn request_binding(
     let timeout = context.times.response_timeout();
     let response = context
         .clients
-        .call(position, member, RequestKind::Join, Vec::new(), timeout)
+        .call(
+            NodeId(position),
+            member,
+            RequestKind::Join,
+            Vec::new(),
+            timeout,
+        )
         .await
         .map_err(|error| error.to_string())?;
     codec::decode(&response.body).map_err(|error| error.to_string())
@@ -67,7 +74,7 @@ async fn request_binding(
 async fn bind(cluster: &Cluster, binding: ClusterBinding) -> Result<(), ExitError> {
     let _guard = cluster.0.bootstrapping.lock().await;
     cluster.0.context.data_dir.bind(binding.clone())?;
-    tracing::info!(me = binding.me, "joined the cluster");
+    tracing::info!(me = binding.me.0, "joined the cluster");
     cluster.start_raft(binding).await
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 use tezos::printed::read_some_line;
@@ -34,7 +35,7 @@ pub trait KeyHolder: Send + Sync {
     /// Creates the partial signatures that node `from` has requested for a threshold key.
     fn parts(
         self: Arc<Self>,
-        from: u64,
+        from: NodeId,
         request: PartRequest,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>>;
@@ -48,7 +49,7 @@ pub(crate) trait KeyReceiver: Send + Sync {
     /// Handles one step of a key transfer from node `from`.
     fn receive(
         self: Arc<Self>,
-        from: u64,
+        from: NodeId,
         key: PublicKeyHash,
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>>;
@@ -57,7 +58,7 @@ pub(crate) trait KeyReceiver: Send + Sync {
 /// The origin and timeout of a forwarded request.
 #[derive(Clone, Copy, Debug)]
 pub struct Forwarded {
-    pub from: u64,
+    pub from: NodeId,
     /// How much longer the forwarding node will wait for the reply.
     pub remaining: Duration,
 }

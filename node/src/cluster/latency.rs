@@ -5,30 +5,32 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rules::NodeId;
+
 use crate::hello::Latency;
 
 /// The measurements of the voters that are running, including this node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Latencies {
-    pub(super) nodes: BTreeMap<u64, Latency>,
+    pub(super) nodes: BTreeMap<NodeId, Latency>,
     /// The number of voters in a quorum.
     pub(super) quorum: usize,
 }
 
 impl Latencies {
-    pub(super) fn disk(&self, node: u64) -> Duration {
+    pub(super) fn disk(&self, node: NodeId) -> Duration {
         self.nodes
             .get(&node)
             .map_or(Duration::ZERO, |latency| latency.disk)
     }
 
-    pub(super) fn keystore(&self, node: u64) -> Option<Duration> {
+    pub(super) fn keystore(&self, node: NodeId) -> Option<Duration> {
         self.nodes.get(&node)?.keystore
     }
 
     /// Returns the round-trip time between two nodes. If both ends have measured it, the worse
     /// result counts.
-    pub(super) fn rtt(&self, from: u64, to: u64) -> Duration {
+    pub(super) fn rtt(&self, from: NodeId, to: NodeId) -> Duration {
         if from == to {
             return Duration::ZERO;
         }
@@ -50,7 +52,7 @@ impl Latencies {
 
     /// Returns how long `leader` takes to get an entry onto the disks of a quorum, which needn't
     /// include its own.
-    pub(super) fn commit(&self, leader: u64) -> Duration {
+    pub(super) fn commit(&self, leader: NodeId) -> Duration {
         self.until_quorum(|node| self.rtt(leader, node).saturating_add(self.disk(node)))
     }
 
@@ -62,7 +64,7 @@ impl Latencies {
     /// Returns how long an election of `candidate` waits for disks before the first heartbeat. The
     /// candidate stores its vote, the voters store theirs, and the candidate then stores that it
     /// has won.
-    pub(super) fn election(&self, candidate: u64) -> Duration {
+    pub(super) fn election(&self, candidate: NodeId) -> Duration {
         let voters = self.until_quorum(|node| {
             if node == candidate {
                 Duration::ZERO
@@ -76,7 +78,7 @@ impl Latencies {
     }
 
     /// Returns when the fastest quorum has finished, given the time that each node needs.
-    fn until_quorum(&self, time: impl Fn(u64) -> Duration) -> Duration {
+    fn until_quorum(&self, time: impl Fn(NodeId) -> Duration) -> Duration {
         let mut times: Vec<Duration> = self.nodes.keys().copied().map(time).collect();
         times.sort_unstable();
         times.truncate(self.quorum);

@@ -14,6 +14,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use raft_store::types::{LogId, Types};
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
@@ -48,7 +49,7 @@ pub(super) struct LeaderMonitor {
 #[derive(Clone, Copy, Debug)]
 struct Election {
     term: u64,
-    candidate: u64,
+    candidate: NodeId,
     started: Instant,
     cause: ElectionCause,
 }
@@ -73,7 +74,7 @@ pub(super) async fn send_heartbeats(context: Arc<Context>, raft_node: Arc<RaftNo
 /// until it is aborted.
 pub(super) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
     let mut views = monitor.context.view.subscribe();
-    let mut previous = None;
+    let mut previous: Option<NodeId> = None;
     let mut previous_term = 0;
 
     while let Ok(view) = views
@@ -96,7 +97,13 @@ pub(super) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
         // Logging can block, which must not hold up the view.
         drop(view);
 
-        tracing::info!(leader, term, previous, reason, "new leader");
+        tracing::info!(
+            leader = leader.map(|id| id.0),
+            term,
+            previous = previous.map(|id| id.0),
+            reason,
+            "new leader"
+        );
         previous = leader;
         previous_term = term;
     }
@@ -141,7 +148,7 @@ impl LeaderMonitor {
     }
 
     /// Records that `candidate` is standing for election in `term`, or has been asked to.
-    pub(super) fn record_election(&self, term: u64, candidate: u64, cause: ElectionCause) {
+    pub(super) fn record_election(&self, term: u64, candidate: NodeId, cause: ElectionCause) {
         let mut election = self.election.lock();
         let is_new = match *election {
             None => true,
@@ -386,7 +393,10 @@ impl LeaderMonitor {
         };
 
         if let Some(leader) = old_leader {
-            tracing::warn!(leader, "the leader has exited or stopped responding");
+            tracing::warn!(
+                leader = leader.0,
+                "the leader has exited or stopped responding"
+            );
             give_up_lease(raft_node, old_term).await;
         }
 
@@ -442,7 +452,7 @@ impl LeaderMonitor {
     }
 
     /// Returns the candidates that should stand before this node.
-    fn earlier_candidates(&self, old_leader: Option<u64>) -> Vec<u64> {
+    fn earlier_candidates(&self, old_leader: Option<NodeId>) -> Vec<NodeId> {
         let own = self.context.own_capabilities();
         let view = self.context.view.borrow();
         let own_rank = own.rank(view.me.unwrap_or_default());
@@ -454,13 +464,13 @@ impl LeaderMonitor {
         peers.into_keys().collect()
     }
 
-    fn candidate_rank(&self, old_leader: Option<u64>) -> u32 {
+    fn candidate_rank(&self, old_leader: Option<NodeId>) -> u32 {
         u32::try_from(self.earlier_candidates(old_leader).len()).unwrap_or_default()
     }
 
     /// Returns enough time for a candidate to store its vote and get its request to the voters. A
     /// fixed delay would interrupt every attempt on a slow network or disk.
-    fn election_stagger(&self, old_leader: Option<u64>) -> Duration {
+    fn election_stagger(&self, old_leader: Option<NodeId>) -> Duration {
         let earlier = self.earlier_candidates(old_leader);
         let view = self.context.view.borrow();
         let times = &self.context.times;
@@ -485,7 +495,7 @@ async fn start_pre_vote(raft_node: &RaftNode) {
 }
 
 /// Returns the highest round-trip time to any peer other than `leader`.
-fn max_rtt_without(view: &View, leader: Option<u64>) -> Duration {
+fn max_rtt_without(view: &View, leader: Option<NodeId>) -> Duration {
     view.peers
         .iter()
         .filter(|(id, _)| Some(**id) != leader)

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use raft_store::replica::{CommitError, Committed, Replica};
+use rules::NodeId;
 use rules::command::{FORMAT, OperatorCommand, Refusal};
 use rules::log_format::{
     INITIAL_FORMAT, needed_by_command, needed_by_state, refusal_after_activation,
@@ -19,10 +20,10 @@ use super::{Cluster, Context, after};
 pub enum FormatUnavailable {
     /// This node has reported that it can't read the format.
     #[error("node {0} runs an older version; upgrade it")]
-    Outdated(u64),
+    Outdated(NodeId),
     /// This voter has sent no status message since the local node started.
     #[error("node {0} is unreachable, so its version is unknown; start or replace it")]
-    Unreported(u64),
+    Unreported(NodeId),
 }
 
 impl Cluster {
@@ -162,7 +163,7 @@ fn check_support(
 /// report, because waiting wouldn't help.
 fn check_reports(
     format: u16,
-    reports: &BTreeMap<u64, Option<&[u16]>>,
+    reports: &BTreeMap<NodeId, Option<&[u16]>>,
 ) -> Result<(), FormatUnavailable> {
     let mut support = Ok(());
     for (id, formats) in reports {
@@ -183,7 +184,7 @@ mod tests {
     #[test]
     fn a_format_needs_every_voter() {
         let check = |format, voters: [Option<&[u16]>; 3]| {
-            check_reports(format, &(1..).zip(voters).collect())
+            check_reports(format, &(1..).map(NodeId).zip(voters).collect())
         };
         assert_eq!(
             check(2, [Some(&[1, 2]), Some(&[1, 2]), Some(&[1, 2])]),
@@ -191,7 +192,7 @@ mod tests {
         );
         assert_eq!(
             check(2, [Some(&[1, 2]), Some(&[1]), Some(&[1, 2])]),
-            Err(Outdated(2))
+            Err(Outdated(NodeId(2)))
         );
         assert_eq!(
             check(2, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]),
@@ -199,15 +200,15 @@ mod tests {
         );
         assert_eq!(
             check(3, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]),
-            Err(Outdated(2))
+            Err(Outdated(NodeId(2)))
         );
         assert_eq!(
             check(2, [Some(&[1, 2]), None, Some(&[1, 2])]),
-            Err(Unreported(2))
+            Err(Unreported(NodeId(2)))
         );
         assert_eq!(
             check(2, [Some(&[1, 2]), None, Some(&[1])]),
-            Err(Outdated(3))
+            Err(Outdated(NodeId(3)))
         );
     }
 }

@@ -12,6 +12,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::Precondition;
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
 use raft_store::types::{LogId, Membership, Types};
+use rules::NodeId;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
@@ -21,7 +22,7 @@ use super::capabilities::key_fault_tolerance;
 use super::raft_node::RaftNode;
 use super::{Capabilities, Context, View};
 
-type Change = ChangeMembers<u64, Member>;
+type Change = ChangeMembers<NodeId, Member>;
 
 /// Reconciles the membership whenever this node is the leader. Runs until it is aborted.
 pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
@@ -62,7 +63,7 @@ struct Reconciler {
     /// The last committed entry as of the previous heartbeat, and the time of that heartbeat.
     previous_commit: Option<(LogId, Instant)>,
     /// When each leaving node stopped being a voter.
-    demoted_at: BTreeMap<u64, Instant>,
+    demoted_at: BTreeMap<NodeId, Instant>,
     /// Why the change is blocked, so that each reason is logged only once.
     blocked_by: Option<String>,
 }
@@ -113,8 +114,8 @@ impl Reconciler {
         Some(voters.into())
     }
 
-    fn track_demotions(&mut self, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) {
-        let demoted: BTreeSet<u64> = nodes
+    fn track_demotions(&mut self, nodes: &BTreeMap<NodeId, NodeRecord>, membership: &Membership) {
+        let demoted: BTreeSet<NodeId> = nodes
             .iter()
             .filter(|(id, node)| node.status == NodeStatus::Leaving && !is_voter(membership, **id))
             .map(|(id, _)| *id)
@@ -128,7 +129,7 @@ impl Reconciler {
 
     /// Returns the demoted nodes that can be dropped from the membership. A node that still
     /// responds gets a grace period to finish its requests and record its removal.
-    fn removable_nodes(&self, context: &Context) -> BTreeSet<u64> {
+    fn removable_nodes(&self, context: &Context) -> BTreeSet<NodeId> {
         let times = &context.times;
         let view = context.view.borrow();
 
@@ -151,16 +152,16 @@ enum Step {
     /// Make this change immediately.
     Change(Change),
     /// Make these nodes the voters, once they pass [`check_ready`].
-    ReplaceVoters(BTreeSet<u64>),
+    ReplaceVoters(BTreeSet<NodeId>),
 }
 
 /// Chooses the next step from `membership` toward `nodes`. Returns `None` if there is nothing for
 /// this leader to do yet.
 fn next_step(
-    nodes: &BTreeMap<u64, NodeRecord>,
+    nodes: &BTreeMap<NodeId, NodeRecord>,
     membership: &Membership,
-    leader: u64,
-    removable: &BTreeSet<u64>,
+    leader: NodeId,
+    removable: &BTreeSet<NodeId>,
 ) -> Option<Step> {
     let voters = match membership.get_joint_config().as_slice() {
         [voters] => voters,
@@ -168,7 +169,7 @@ fn next_step(
         [.., voters] => return Some(Step::Change(voters.clone().into())),
         [] => return None,
     };
-    let staying: BTreeSet<u64> = nodes
+    let staying: BTreeSet<NodeId> = nodes
         .iter()
         .filter(|(_, node)| node.status.stays())
         .map(|(id, _)| *id)
@@ -204,7 +205,7 @@ fn check_ready(
     context: &Context,
     raft_node: &RaftNode,
     metrics: &RaftMetrics<Types>,
-    voters: &BTreeSet<u64>,
+    voters: &BTreeSet<NodeId>,
     catch_up_target: Option<LogId>,
 ) -> Result<(), String> {
     let view = context.view.borrow();
@@ -257,10 +258,10 @@ fn check_keys_remain_usable(
     context: &Context,
     view: &View,
     metrics: &RaftMetrics<Types>,
-    voters: &BTreeSet<u64>,
+    voters: &BTreeSet<NodeId>,
 ) -> Result<(), String> {
     let own = context.capabilities.borrow().clone();
-    let with_capabilities = |id: u64| {
+    let with_capabilities = |id: NodeId| {
         if id == metrics.id {
             return Some((id, own.clone()));
         }
@@ -289,7 +290,7 @@ fn check_keys_remain_usable(
     Ok(())
 }
 
-fn is_voter(membership: &Membership, id: u64) -> bool {
+fn is_voter(membership: &Membership, id: NodeId) -> bool {
     membership.voter_ids().any(|voter| voter == id)
 }
 
@@ -317,26 +318,38 @@ mod tests {
         let mut nodes = BTreeMap::new();
         for &(id, status) in desired {
             let member = member(id);
-            nodes.insert(id, NodeRecord { member, status });
+            nodes.insert(NodeId(id), NodeRecord { member, status });
         }
 
-        let voter_sets = voter_sets.iter().map(|set| set.iter().copied().collect());
-        let members: BTreeMap<_, _> = members.iter().map(|id| (*id, member(*id))).collect();
+        let voter_sets = voter_sets
+            .iter()
+            .map(|set| set.iter().copied().map(NodeId).collect());
+        let members: BTreeMap<_, _> = members
+            .iter()
+            .map(|id| (NodeId(*id), member(*id)))
+            .collect();
         let membership = Membership::new(voter_sets.collect(), members).unwrap();
-        next_step(&nodes, &membership, 1, &removable.iter().copied().collect())
+        next_step(
+            &nodes,
+            &membership,
+            NodeId(1),
+            &removable.iter().copied().map(NodeId).collect(),
+        )
     }
 
     #[test]
     fn a_node_is_replaced_in_three_steps_r38() {
         let goal = [(1, Voter), (2, Voter), (3, Leaving), (4, Joining)];
-        let add = Some(Step::Change(Change::AddNodes([(4, member(4))].into())));
+        let add = Some(Step::Change(Change::AddNodes(
+            [(NodeId(4), member(4))].into(),
+        )));
         assert_eq!(step(&goal, &[&[1, 2, 3]], &[1, 2, 3], &[]), add);
 
-        let voters = Some(Step::ReplaceVoters([1, 2, 4].into()));
+        let voters = Some(Step::ReplaceVoters([1, 2, 4].map(NodeId).into()));
         assert_eq!(step(&goal, &[&[1, 2, 3]], &[1, 2, 3, 4], &[]), voters);
 
         let voted = [(1, Voter), (2, Voter), (3, Leaving), (4, Voter)];
-        let remove = Some(Step::Change(Change::RemoveNodes([3].into())));
+        let remove = Some(Step::Change(Change::RemoveNodes([NodeId(3)].into())));
         assert_eq!(step(&voted, &[&[1, 2, 4]], &[1, 2, 3, 4], &[3]), remove);
 
         let removed = [(1, Voter), (2, Voter), (3, Removed), (4, Voter)];
@@ -352,7 +365,7 @@ mod tests {
             (4, Joining),
             (5, Joining),
         ];
-        let complete = Some(Step::Change(BTreeSet::from([1, 2, 4]).into()));
+        let complete = Some(Step::Change(BTreeSet::from([1, 2, 4].map(NodeId)).into()));
         let sets: [&[u64]; 2] = [&[1, 2, 3], &[1, 2, 4]];
         assert_eq!(step(&goal, &sets, &[1, 2, 3, 4], &[3]), complete);
     }
@@ -363,7 +376,7 @@ mod tests {
         assert_eq!(step(&three, &[&[1, 2, 3]], &[1, 2, 3, 4], &[]), None);
 
         let alone = [(1, Leaving), (2, Joining)];
-        let voters = Some(Step::ReplaceVoters([2].into()));
+        let voters = Some(Step::ReplaceVoters([NodeId(2)].into()));
         assert_eq!(step(&alone, &[&[1]], &[1, 2], &[]), voters);
     }
 }

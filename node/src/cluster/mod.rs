@@ -49,6 +49,7 @@ use std::{fmt, future};
 use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
 use raft_store::replica::Replica;
+use rules::NodeId;
 use rules::state::{KeyRole, State};
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
@@ -162,7 +163,7 @@ impl Cluster {
     }
 
     /// Waits until this node knows a leader, or until `deadline`.
-    pub async fn wait_for_leader(&self, deadline: Instant) -> Option<u64> {
+    pub async fn wait_for_leader(&self, deadline: Instant) -> Option<NodeId> {
         let mut view = self.view();
         match timeout_at(deadline, view.wait_for(|view| view.leader.is_some())).await {
             Ok(Ok(view)) => view.leader,
@@ -280,7 +281,7 @@ impl Cluster {
     }
 
     /// Records a consensus request for `key` that entered the cluster at `entry_node`.
-    pub(crate) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: u64) {
+    pub(crate) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: NodeId) {
         self.0.leadership.record_request(key, role, entry_node);
     }
 
@@ -290,7 +291,7 @@ impl Cluster {
 
     /// Transfers leadership to the best successor and returns the new leader, which can be a
     /// different node if the successor doesn't take over in time.
-    pub async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
+    pub async fn transfer(&self, deadline: Instant) -> Result<NodeId, TransferError> {
         self.0.leadership.transfer(deadline).await
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rules::NodeId;
 use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
@@ -18,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The nodes that may still hold a grant from before an entry.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OutstandingGrants {
-    pub waiting: BTreeMap<u64, OutstandingReason>,
+    pub waiting: BTreeMap<NodeId, OutstandingReason>,
 }
 
 /// Why a node may still hold a grant.
@@ -65,7 +66,7 @@ impl Cluster {
         let view = self.0.context.view.borrow().clone();
         let Some(replica) = self.replica() else {
             return OutstandingGrants {
-                waiting: BTreeMap::from([(0, OutstandingReason::NotHeard)]),
+                waiting: BTreeMap::from([(NodeId(0), OutstandingReason::NotHeard)]),
             };
         };
 

@@ -12,6 +12,7 @@ use raft_store::audit::AuditEvent;
 use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
 use raft_store::types::{LeaderId, Types};
+use rules::NodeId;
 use rules::member::Fingerprint;
 
 use super::forwarding::ForwardedRequest;
@@ -239,7 +240,7 @@ fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {
 }
 
 /// **Invariant:** the connection's node key identifies the sender, whatever the message claims.
-fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
+fn check_same_sender(peer: Peer, sender: NodeId) -> Result<(), CallError> {
     if sender == peer.id {
         return Ok(());
     }

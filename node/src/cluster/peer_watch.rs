@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use raft_store::hello::Boot;
 use raft_store::runtime::within;
+use rules::NodeId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -32,10 +33,10 @@ const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(50);
 pub(super) async fn run(context: Arc<Context>) {
     let mut view = context.view.subscribe();
     let mut tasks = JoinSet::new();
-    let mut watchers = BTreeMap::<u64, (Boot, AbortHandle)>::new();
+    let mut watchers = BTreeMap::<NodeId, (Boot, AbortHandle)>::new();
 
     loop {
-        let boots: BTreeMap<u64, Boot> = view
+        let boots: BTreeMap<NodeId, Boot> = view
             .borrow_and_update()
             .peers
             .iter()
@@ -62,7 +63,7 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-async fn watch(context: Arc<Context>, peer: u64, boot: Boot) {
+async fn watch(context: Arc<Context>, peer: NodeId, boot: Boot) {
     loop {
         let started = Instant::now();
         let has_exited = wait_for_exit(&context, peer).await;
@@ -76,7 +77,7 @@ async fn watch(context: Arc<Context>, peer: u64, boot: Boot) {
 }
 
 /// Holds a watch request open until it fails, and returns whether the peer has certainly exited.
-async fn wait_for_exit(context: &Context, peer: u64) -> bool {
+async fn wait_for_exit(context: &Context, peer: NodeId) -> bool {
     let Some(member) = context.view.borrow().members.get(&peer).cloned() else {
         return false;
     };
@@ -86,7 +87,7 @@ async fn wait_for_exit(context: &Context, peer: u64) -> bool {
     let result = clients
         .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), WATCH_TIMEOUT)
         .await;
-    tracing::debug!(peer, ?result, "the watch request has returned");
+    tracing::debug!(peer = peer.0, ?result, "the watch request has returned");
 
     let connection_broke =
         matches!(result, Err(CallError::Unknown(_))) && started.elapsed() < WATCH_TIMEOUT;
@@ -103,7 +104,7 @@ async fn wait_for_exit(context: &Context, peer: u64) -> bool {
     let is_port_closed = async {
         for _ in 0..PORT_CHECKS {
             let is_refused = timeout(check_timeout, clients.is_refused(peer, &member)).await;
-            tracing::debug!(peer, ?is_refused, "checked the peer's port");
+            tracing::debug!(peer = peer.0, ?is_refused, "checked the peer's port");
             if is_refused == Ok(true) {
                 return true;
             }

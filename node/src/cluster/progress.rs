@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use raft_store::database::Log;
 use raft_store::hello::Boot;
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use status::Stuck;
 use tokio::time::{Instant, timeout};
@@ -25,7 +26,7 @@ use crate::config::Times;
 pub(super) struct ProgressTracker {
     /// The committed index that this node is waiting to apply, and when the wait began.
     applying: Option<(Option<u64>, Instant)>,
-    targets: BTreeMap<u64, Target>,
+    targets: BTreeMap<NodeId, Target>,
     /// When the cluster lost its leader.
     paused_at: Option<Instant>,
 }
@@ -173,7 +174,7 @@ impl ProgressTracker {
     /// those that have reached theirs.
     fn advance_targets(
         &mut self,
-        positions: &BTreeMap<u64, Position>,
+        positions: &BTreeMap<NodeId, Position>,
         newest: Option<u64>,
         limit: Duration,
     ) {
@@ -270,11 +271,11 @@ mod tests {
             hello.applied = Some(follower_applied);
 
             view = View {
-                me: Some(1),
-                leader: Some(1),
+                me: Some(NodeId(1)),
+                leader: Some(NodeId(1)),
                 is_leader: true,
-                voters: [1, 2, 3].into(),
-                peers: [(2, peer)].into(),
+                voters: [1, 2, 3].map(NodeId).into(),
+                peers: [(NodeId(2), peer)].into(),
                 quorum_ack_at: Some(Instant::now()),
                 committed: Some(applied),
                 applied: Some(applied),
@@ -283,7 +284,7 @@ mod tests {
             progress.update_with(&mut view, Some(9), Duration::ZERO, &Times::default());
             advance(Duration::from_secs(1)).await;
         }
-        view.stuck.into_keys().collect()
+        view.stuck.into_keys().map(|id| id.0).collect()
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 //! for writing, and read barriers for reading.
 
 use raft_store::replica::{CommitError, Committed};
+use rules::NodeId;
 use rules::command::{OperatorCommand, Refusal};
 use rules::log_format::needed_by_command;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -175,7 +176,7 @@ impl Cluster {
     async fn raft_node_and_leader(
         &self,
         deadline: Instant,
-    ) -> Result<(&RaftNode, u64), CommitError> {
+    ) -> Result<(&RaftNode, NodeId), CommitError> {
         let leader = self.wait_for_leader(deadline).await;
         match (self.0.context.joined(), leader) {
             (Ok(raft_node), Some(leader)) => Ok((raft_node, leader)),

@@ -10,6 +10,7 @@ use raft_store::database::Log;
 use raft_store::identity::ClusterBinding;
 use raft_store::replica::Replica;
 use raft_store::state_machine::{Raft, StateReader};
+use rules::NodeId;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeStatus, State};
@@ -37,7 +38,7 @@ pub(super) struct RaftNode {
 
 impl RaftNode {
     /// Returns all members, including this node and those that don't vote.
-    pub(super) fn members(&self) -> BTreeMap<u64, Member> {
+    pub(super) fn members(&self) -> BTreeMap<NodeId, Member> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let mut members: BTreeMap<_, _> = membership
@@ -55,10 +56,10 @@ impl RaftNode {
 
     /// Returns the voters other than this node. Until the log contains a membership, every member
     /// in the binding counts as a voter.
-    pub(super) fn other_voters(&self) -> BTreeSet<u64> {
+    pub(super) fn other_voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
-        let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         if voters.is_empty() {
             voters.extend(self.binding.members.keys());
         }
@@ -80,14 +81,14 @@ impl RaftNode {
             .collect()
     }
 
-    pub(super) fn is_removed(&self, id: u64) -> bool {
+    pub(super) fn is_removed(&self, id: NodeId) -> bool {
         let status = self.replica.state().nodes.get(&id).map(|node| node.status);
         status == Some(NodeStatus::Removed) && !mutant::active(Mutant::RemovedNodeTrusted)
     }
 
     /// Makes the leader contact a returning peer immediately, instead of waiting for the backoff or
     /// the next heartbeat.
-    pub(super) async fn resume_replication(&self, peer: u64) {
+    pub(super) async fn resume_replication(&self, peer: NodeId) {
         self.raft.trigger().reset_backoff([peer]).await.ok();
         self.raft.trigger().heartbeat().await.ok();
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rules::NodeId;
 use tezos::PublicKeyHash;
 use tokio::task::spawn_blocking;
 
@@ -25,8 +26,8 @@ impl Cluster {
     pub(crate) async fn shares_of_peers(
         &self,
         delete_old: bool,
-    ) -> BTreeMap<u64, Result<NodeShares, String>> {
-        let peers: Vec<u64> = self.view().borrow().peers.keys().copied().collect();
+    ) -> BTreeMap<NodeId, Result<NodeShares, String>> {
+        let peers: Vec<NodeId> = self.view().borrow().peers.keys().copied().collect();
         let timeout = if delete_old {
             self.0.context.times.operator_deadline
         } else {
@@ -110,7 +111,7 @@ impl Cluster {
 fn is_split_complete(
     key: &PublicKeyHash,
     own: &Holding,
-    holdings_by_node: &BTreeMap<u64, Holdings>,
+    holdings_by_node: &BTreeMap<NodeId, Holdings>,
 ) -> bool {
     let Some(newest) = own.shares.last() else {
         return false;
@@ -146,8 +147,8 @@ mod tests {
         let shares = splits.iter().map(|(id, holders)| ShareReport {
             id: Digest([*id; 32]),
             threshold: 2,
-            holders: (*holders).into(),
-            holder,
+            holders: holders.map(NodeId).into(),
+            holder: NodeId(holder),
         });
         let holding = Holding {
             shares: shares.collect(),
@@ -165,7 +166,7 @@ mod tests {
                     shares: holdings(*id, splits),
                     ..Capabilities::default()
                 };
-                (*id, node)
+                (NodeId(*id), node)
             });
             key_fault_tolerance(&key(), &nodes.collect())
         };
@@ -183,9 +184,9 @@ mod tests {
     fn a_split_is_complete_when_it_is_the_newest_of_all_holders() {
         let own = holdings(1, &[OLD, NEW]);
         let is_split_complete = |second: Holdings, fourth: Option<Holdings>| {
-            let mut by_node = BTreeMap::from([(1, own.clone()), (2, second)]);
+            let mut by_node = BTreeMap::from([(NodeId(1), own.clone()), (NodeId(2), second)]);
             if let Some(fourth) = fourth {
-                by_node.insert(4, fourth);
+                by_node.insert(NodeId(4), fourth);
             }
             is_split_complete(&key(), &own[&key()], &by_node)
         };

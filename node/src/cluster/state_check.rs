@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateHash;
+use rules::NodeId;
 
 /// The result of comparing this node's state with those of the other voters.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -16,13 +17,13 @@ pub enum StateCheck {
     /// A majority agrees on a different state, so this node has diverged.
     Wrong {
         /// The voters of that majority.
-        nodes: Vec<u64>,
+        nodes: Vec<NodeId>,
         /// The entry at which the states differ.
         entry: u64,
     },
     /// Another voter has a different state, and no majority shows which one is right.
     Unclear {
-        node: u64,
+        node: NodeId,
         /// The entry at which the states differ.
         entry: u64,
     },
@@ -34,7 +35,7 @@ pub enum StateCheck {
 /// returns this node's hash at an index, if it is known.
 pub(super) fn check(
     own_hash_at: impl Fn(u64) -> Option<StateHash>,
-    reports: &BTreeMap<u64, (u64, StateHash)>,
+    reports: &BTreeMap<NodeId, (u64, StateHash)>,
     voter_count: usize,
 ) -> StateCheck {
     let matches_own = |(entry, hash): &(u64, StateHash)| own_hash_at(*entry)?.same(*hash);
@@ -59,7 +60,7 @@ pub(super) fn check(
     // Peers can be compared with each other only at the same entry, which they soon reach in the
     // pause between two blocks.
     let &(entry, _) = conflicting;
-    let nodes: Vec<u64> = reports
+    let nodes: Vec<NodeId> = reports
         .iter()
         .filter(|(_, report)| *report == conflicting)
         .map(|(id, _)| *id)
@@ -89,7 +90,7 @@ mod tests {
         let own = |entry| (5..=9).contains(&entry).then(|| hash(1));
         let peers = peers
             .iter()
-            .map(|&(id, entry, state)| (id, (entry, hash(state))));
+            .map(|&(id, entry, state)| (NodeId(id), (entry, hash(state))));
         check(own, &peers.collect(), voters)
     }
 
@@ -99,7 +100,7 @@ mod tests {
         assert_eq!(compare(&[(2, 9, 1), (3, 9, 2)], 3), StateCheck::Same);
 
         let wrong = StateCheck::Wrong {
-            nodes: vec![2, 3],
+            nodes: vec![NodeId(2), NodeId(3)],
             entry: 9,
         };
         assert_eq!(compare(&[(2, 9, 2), (3, 9, 2)], 3), wrong);
@@ -107,7 +108,10 @@ mod tests {
 
     #[test]
     fn without_a_majority_it_is_unclear_which_state_is_right_r37() {
-        let unclear = StateCheck::Unclear { node: 2, entry: 9 };
+        let unclear = StateCheck::Unclear {
+            node: NodeId(2),
+            entry: 9,
+        };
         assert_eq!(compare(&[(2, 9, 2)], 3), unclear);
         assert_eq!(compare(&[(2, 9, 2), (3, 9, 3)], 3), unclear);
         assert_eq!(

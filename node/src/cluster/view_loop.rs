@@ -9,6 +9,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
 use raft_store::data_dir::CREATE_AGAIN;
+use rules::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::progress::ProgressTracker;
@@ -73,7 +74,7 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
     let metrics = raft_node.raft.metrics().borrow_watched().clone();
     let me = raft_node.binding.me;
     let members = raft_node.members();
-    let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
+    let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
     let committed_membership = metrics.committed_membership_config.membership();
 
     let mut peer_states = context.peers.all();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_store::replica::system_clock;
+use rules::NodeId;
 
 use crate::cluster::View;
 use crate::config::Times;
@@ -20,7 +21,7 @@ pub(crate) fn leader_clock(view: &View) -> Duration {
 }
 
 /// Returns the skew of each responsive node whose clock is wrong.
-pub(super) fn skewed(view: &View, times: &Times) -> BTreeMap<u64, Duration> {
+pub(super) fn skewed(view: &View, times: &Times) -> BTreeMap<NodeId, Duration> {
     let mut clocks = estimate_clocks(view, system_clock()());
     clocks.retain(|id, _| {
         view.peers
@@ -31,7 +32,7 @@ pub(super) fn skewed(view: &View, times: &Times) -> BTreeMap<u64, Duration> {
 }
 
 /// Estimates what each node's clock shows when this node's shows `now`.
-fn estimate_clocks(view: &View, now: Duration) -> BTreeMap<u64, Duration> {
+fn estimate_clocks(view: &View, now: Duration) -> BTreeMap<NodeId, Duration> {
     let peers = view.peers.iter().filter_map(|(id, peer)| {
         let transit = peer.last_trip().unwrap_or_default().checked_div(2)?;
         let sent_at = peer.hello.as_ref()?.clock;
@@ -43,7 +44,7 @@ fn estimate_clocks(view: &View, now: Duration) -> BTreeMap<u64, Duration> {
 
 /// Returns the clocks that disagree with all others, each with its distance from the nearest. If
 /// there are only two, both are returned, because either could be wrong.
-fn outliers(clocks: &BTreeMap<u64, Duration>) -> BTreeMap<u64, Duration> {
+fn outliers(clocks: &BTreeMap<NodeId, Duration>) -> BTreeMap<NodeId, Duration> {
     let mut outliers = BTreeMap::new();
     for (id, clock) in clocks {
         let skew = clocks
@@ -72,9 +73,9 @@ mod tests {
     fn the_clock_that_differs_from_all_others_is_wrong() {
         let wrong = |clocks: &[u64]| {
             let clocks = clocks.iter().map(|at_s| Duration::from_secs(*at_s));
-            outliers(&(1..).zip(clocks).collect())
+            outliers(&(1..).map(NodeId).zip(clocks).collect())
                 .into_iter()
-                .map(|(id, skew)| (id, skew.as_secs()))
+                .map(|(id, skew)| (id.0, skew.as_secs()))
                 .collect::<Vec<_>>()
         };
         assert_eq!(wrong(&[5000, 5004, 5002]), []);
@@ -93,15 +94,15 @@ mod tests {
         peer.hello = Some(hello);
         peer.hello_at = Some(Instant::now());
         let mut view = View {
-            me: Some(1),
-            leader: Some(2),
-            peers: [(2, peer)].into(),
+            me: Some(NodeId(1)),
+            leader: Some(NodeId(2)),
+            peers: [(NodeId(2), peer)].into(),
             ..View::default()
         };
         let now = system_clock()().as_secs();
         let offset = |view: &View| leader_clock(view).as_secs().saturating_sub(now);
         assert!((1500..1560).contains(&offset(&view)));
-        view.leader = Some(1);
+        view.leader = Some(NodeId(1));
         assert!(offset(&view) < 60);
     }
 }

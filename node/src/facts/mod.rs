@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_store::identity::ClusterState;
 use raft_store::replica::system_clock;
+use rules::NodeId;
 use rules::member::Member;
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
@@ -140,7 +141,7 @@ impl Observer {
         let as_joined = view.me.and_then(|me| view.members.get(&me));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster_id: view.cluster.map(hex::encode),
+            cluster_id: view.cluster.map(|id| id.to_string()),
             me: view.me,
             joining,
             member: format!("{}#{}", self.config.peers_address, identity.fingerprint()),
@@ -186,7 +187,7 @@ impl Observer {
         format!("http://{listen}/")
     }
 
-    fn node_report(&self, view: &View, id: u64, member: &Member) -> NodeReport {
+    fn node_report(&self, view: &View, id: NodeId, member: &Member) -> NodeReport {
         let is_self = view.me == Some(id);
         let peer = view.peers.get(&id);
         let hello = peer.and_then(|peer| peer.hello.as_ref());
@@ -280,7 +281,7 @@ impl Observer {
         }
     }
 
-    fn address_of(&self, id: u64, member: &Member) -> Address {
+    fn address_of(&self, id: NodeId, member: &Member) -> Address {
         self.cluster
             .data_dir()
             .peer_records()
@@ -293,7 +294,7 @@ impl Observer {
         let times = &self.config.times;
         let knows_all =
             view.leader.is_some() && view.responding_voters(times).count() == view.voters.len();
-        let is_accepted = |id: &u64| {
+        let is_accepted = |id: &NodeId| {
             view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters
         };
 
@@ -310,7 +311,7 @@ impl Observer {
         };
 
         let is_new = view.leader.is_none() && view.applied.is_none();
-        let is_missing = |id: &u64| {
+        let is_missing = |id: &NodeId| {
             *id != binding.me
                 && view
                     .peers

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use raft_store::replica::system_clock;
+use rules::NodeId;
 use rules::member::Fingerprint;
 use rules::names::NodeName;
 use status::{DrillHistory, Fault, Note};
@@ -123,7 +124,7 @@ impl Observer {
         self.store_names(view);
     }
 
-    pub(super) fn note_of(&self, view: &View, id: u64) -> Option<Note> {
+    pub(super) fn note_of(&self, view: &View, id: NodeId) -> Option<Note> {
         if view.me == Some(id) {
             // Sanitize our own note the way that peers do, so that every node shows the same text.
             return foreign(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rules::NodeId;
 use status::Finding;
 use tezos::PublicKeyHash;
 
@@ -13,7 +14,7 @@ use crate::hello::{Records, WitnessReport};
 pub(super) const FILE: &str = "other-signers.json";
 
 impl Observer {
-    fn report_of(&self, view: &View, id: u64) -> Option<WitnessReport> {
+    fn report_of(&self, view: &View, id: NodeId) -> Option<WitnessReport> {
         if view.me != Some(id) {
             return view.peers.get(&id)?.trusted_extensions()?.witness.clone();
         }

@@ -93,7 +93,7 @@ impl Observer {
         for node in &mut nodes {
             let has_order = lost_clusters
                 .iter()
-                .any(|(id, lost)| hex::encode(id) == node.cluster_id && !lost.orders.is_empty());
+                .any(|(id, lost)| id.to_string() == node.cluster_id && !lost.orders.is_empty());
             node.has_no_order = cannot_fence && !has_order;
         }
         nodes

@@ -8,6 +8,7 @@ use rules::lost_cluster::Orders;
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
 use rules::state::{Chains, EnrolledKey, State};
+use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};
@@ -32,19 +33,19 @@ const MESSAGE_LENGTH_MAX: usize = 300;
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Card {
     /// The cluster ID, or `None` if the sender doesn't belong to a cluster.
-    pub cluster: Option<[u8; 16]>,
+    pub cluster: Option<ClusterId>,
     /// The address of the sender's peer port.
     #[serde(deserialize_with = "Address::stored")]
     pub address: Address,
     /// The members, with their current addresses.
-    pub members: BTreeMap<u64, Member>,
+    pub members: BTreeMap<NodeId, Member>,
     /// The voters that the sender can reach, including itself. Empty unless they form a quorum.
     pub majority: BTreeSet<Fingerprint>,
     /// Empty unless the sender has been fenced. It then lists the sender and the members that have
     /// reported being fenced too, and the claims cover all of them.
     pub stopped: BTreeSet<Fingerprint>,
     /// The fencing orders that the sender knows, by the ID of the cluster to be fenced.
-    pub orders: BTreeMap<[u8; 16], Orders>,
+    pub orders: BTreeMap<ClusterId, Orders>,
     pub claims: Vec<Claim>,
 }
 

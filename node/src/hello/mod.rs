@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
+use rules::NodeId;
 use status::Note;
 use tezos::PublicKeyHash;
 use tezos::printed::line;
@@ -70,7 +71,7 @@ pub(crate) struct Extensions {
     /// The state of the sender's chain monitor.
     pub(crate) witness: Option<WitnessReport>,
     /// The boots that the sender trusts, by node. Versions up to 0.4.0 don't report them.
-    pub(crate) trusted_boots: Option<BTreeMap<u64, Boot>>,
+    pub(crate) trusted_boots: Option<BTreeMap<NodeId, Boot>>,
     /// The sender's shares of threshold keys.
     pub(crate) shares: Holdings,
     /// Whether the sender's disk or audit file hangs.

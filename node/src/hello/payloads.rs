@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ pub(crate) struct Latency {
     /// The duration of the last signature in an HSM or a device, if there was one.
     pub(crate) keystore: Option<Duration>,
     /// The median round-trip time to each peer.
-    pub(crate) rtts: BTreeMap<u64, Duration>,
+    pub(crate) rtts: BTreeMap<NodeId, Duration>,
 }
 
 /// The state of a node's chain monitor.

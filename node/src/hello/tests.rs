@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use rules::member::{Fingerprint, Member};
+use rules::{ClusterId, NodeId};
 use tezos::{Curve, Digest, Level, Signature};
 
 use super::announcement::{Card, Claim, LastSigned};
@@ -75,8 +76,8 @@ fn golden_values() -> Extensions {
     let share = ShareReport {
         id: digest,
         threshold: 2,
-        holders: [1, 2, 3].into(),
-        holder: 3,
+        holders: [1, 2, 3].map(NodeId).into(),
+        holder: NodeId(3),
     };
     let last = LastSigned {
         key,
@@ -97,9 +98,9 @@ fn golden_values() -> Extensions {
         last: None,
     };
     let announcement = Card {
-        cluster: Some([7; 16]),
+        cluster: Some(ClusterId([7; 16])),
         address: member.address.clone(),
-        members: [(1, member.clone())].into(),
+        members: [(NodeId(1), member.clone())].into(),
         majority: [member.fingerprint].into(),
         claims: vec![claim],
         ..Card::default()
@@ -108,7 +109,7 @@ fn golden_values() -> Extensions {
     Extensions {
         note: Some(Note {
             name: Some("paris".parse().unwrap()),
-            trips_ms: [(2, 40)].into(),
+            trips_ms: [(NodeId(2), 40)].into(),
             ..Note::default()
         }),
         witness: Some(WitnessReport {
@@ -118,7 +119,7 @@ fn golden_values() -> Extensions {
         }),
         trusted_boots: Some(
             [(
-                2,
+                NodeId(2),
                 Boot {
                     counter: 3,
                     nonce: [4; 16],
@@ -156,7 +157,7 @@ fn golden_values() -> Extensions {
         latency: Some(Latency {
             disk: Duration::from_secs(1),
             keystore: Some(Duration::from_secs(2)),
-            rtts: [(3, Duration::from_secs(4))].into(),
+            rtts: [(NodeId(3), Duration::from_secs(4))].into(),
         }),
         trial_keys: [key].into(),
         deterministic_keys: [key].into(),

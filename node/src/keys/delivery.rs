@@ -24,6 +24,7 @@ use hsm::{CopyRequest, KeyName, WrappedKey};
 use raft_store::state_machine::run_blocking;
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
 use ring::rand::SystemRandom;
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::{EncryptedSecretKey, PublicKeyHash};
 use tokio::task::spawn_blocking;
@@ -132,7 +133,7 @@ fn encrypt_file(path: &Path, password: &PasswordSource, receiver_key: &[u8]) -> 
 pub(crate) struct Inbox {
     /// Our X25519 key for each accepted offer of a key file, by sender and offered key. Offers from
     /// HSMs need no entry, because the token stores the RSA key.
-    offers: BTreeMap<(u64, PublicKeyHash), EphemeralPrivateKey>,
+    offers: BTreeMap<(NodeId, PublicKeyHash), EphemeralPrivateKey>,
 }
 
 impl Inbox {
@@ -140,7 +141,7 @@ impl Inbox {
     pub(crate) async fn receive(
         &mut self,
         config: &Config,
-        sender: u64,
+        sender: NodeId,
         key: PublicKeyHash,
         delivery: Delivery,
     ) -> Result<Receipt> {
@@ -292,7 +293,7 @@ mod tests {
         ] {
             let source = Source::find(&sender, key).await.unwrap();
             let ready = inbox
-                .receive(&receiver, 1, offered, source.offer())
+                .receive(&receiver, NodeId(1), offered, source.offer())
                 .await
                 .unwrap();
             let Ok(Delivery::File(public, text)) = source.encrypt(ready).await else {
@@ -309,7 +310,10 @@ mod tests {
             for expected in [is_stored, false] {
                 let step = Delivery::File(public.clone(), text.clone());
                 assert_eq!(
-                    inbox.receive(&receiver, from, offered, step).await.is_ok(),
+                    inbox
+                        .receive(&receiver, NodeId(from), offered, step)
+                        .await
+                        .is_ok(),
                     expected
                 );
             }

@@ -395,6 +395,7 @@ mod tests {
     use hsm::TokenName;
     use hsm::parent::{LaunchConfig, Timeouts};
     use raft_store::disk;
+    use rules::NodeId;
     use tezos::{Curve, SecretKey, Sharing};
 
     use super::*;
@@ -445,7 +446,7 @@ mod tests {
         let (holder, secret) = secrets.into_iter().next().unwrap();
         let file = ShareFile {
             sharing,
-            holder,
+            holder: NodeId(holder),
             split: None,
             possession: full_key
                 .prove_possession(full_key.public_key().as_raw())

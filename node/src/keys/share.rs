@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use raft_store::replica::PartGrant;
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKeyHash, SecretKey, Sharing, Signature};
 
@@ -18,7 +19,7 @@ use super::mlock::lock_memory;
 /// **Invariant:** a share signs only the message in a [`PartGrant`].
 pub struct Share {
     sharing: Sharing,
-    holder: u64,
+    holder: NodeId,
     possession: Signature,
     secret: SecretKey,
 }
@@ -27,7 +28,7 @@ impl Share {
     /// Verifies `secret` against the split's public commitments, and locks it into memory.
     pub fn new(
         sharing: Sharing,
-        holder: u64,
+        holder: NodeId,
         possession: Signature,
         secret: SecretKey,
     ) -> Result<Self, &'static str> {
@@ -54,7 +55,7 @@ impl Share {
         &self.sharing
     }
 
-    pub const fn holder(&self) -> u64 {
+    pub const fn holder(&self) -> NodeId {
         self.holder
     }
 
@@ -77,11 +78,11 @@ impl fmt::Debug for Share {
 /// Checks that `secret` is `holder`'s share, and that `possession` is valid for the full key.
 pub(super) fn check(
     sharing: &Sharing,
-    holder: u64,
+    holder: NodeId,
     possession: &Signature,
     secret: &SecretKey,
 ) -> Result<(), &'static str> {
-    if sharing.public_share(holder).as_ref() != Some(secret.public_key()) {
+    if sharing.public_share(holder.0).as_ref() != Some(secret.public_key()) {
         return Err("its secret is not the share of its `holder`");
     }
 
@@ -113,7 +114,7 @@ pub struct Holding {
 impl Holding {
     /// Returns whether this includes `node`'s share from the split `id`.
     #[must_use]
-    pub fn has(&self, node: u64, id: Digest) -> bool {
+    pub fn has(&self, node: NodeId, id: Digest) -> bool {
         self.shares
             .iter()
             .any(|share| share.holder == node && share.id == id)
@@ -138,23 +139,23 @@ pub struct ShareReport {
     /// How many nodes must sign.
     pub threshold: usize,
     /// The nodes that the key was split for.
-    pub holders: BTreeSet<u64>,
+    pub holders: BTreeSet<NodeId>,
     /// The node that this share is for.
-    pub holder: u64,
+    pub holder: NodeId,
 }
 
 impl ShareReport {
-    pub fn new(sharing: &Sharing, holder: u64) -> Self {
+    pub fn new(sharing: &Sharing, holder: NodeId) -> Self {
         Self {
             id: sharing.id(),
             threshold: sharing.threshold(),
-            holders: sharing.holders().clone(),
+            holders: sharing.holders().iter().copied().map(NodeId).collect(),
             holder,
         }
     }
 
     /// Returns how many more holders can fail, or `None` if too few are available to sign.
-    pub fn spare(&self, is_available: impl Fn(u64) -> bool) -> Option<usize> {
+    pub fn spare(&self, is_available: impl Fn(NodeId) -> bool) -> Option<usize> {
         let available = self.holders.iter().filter(|id| is_available(**id)).count();
         available.checked_sub(self.threshold)
     }
@@ -162,7 +163,7 @@ impl ShareReport {
 
 impl fmt::Display for ShareReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut nodes: Vec<_> = self.holders.iter().map(u64::to_string).collect();
+        let mut nodes: Vec<_> = self.holders.iter().map(NodeId::to_string).collect();
         let last = nodes.pop().unwrap_or_default();
         let nodes = nodes.join(", ");
         let threshold = self.threshold;
@@ -171,7 +172,7 @@ impl fmt::Display for ShareReport {
 }
 
 /// Returns the command that splits a key again, for these nodes.
-pub fn split_again(nodes: impl IntoIterator<Item = u64>) -> String {
+pub fn split_again(nodes: impl IntoIterator<Item = NodeId>) -> String {
     let nodes: Vec<_> = nodes.into_iter().map(|id| id.to_string()).collect();
     format!(
         "quorate key split --key whole.key --nodes {}",

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use raft_store::disk;
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::typed::is_hidden;
 use tezos::{
@@ -42,7 +43,7 @@ pub struct ShareFile {
     /// The split's public commitments and holders.
     pub sharing: Sharing,
     /// The node that this share is for.
-    pub holder: u64,
+    pub holder: NodeId,
     /// The full key's proof of possession.
     pub possession: Signature,
     /// The split's signed sequence number. Version 0.6.0 didn't number its splits.
@@ -68,7 +69,7 @@ struct Json {
     id: Digest,
     coefficients: Vec<PublicKey>,
     holders: BTreeSet<u64>,
-    holder: u64,
+    holder: NodeId,
     possession: Signature,
     #[serde(skip_serializing_if = "Option::is_none")]
     split: Option<SplitNumber>,

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rules::NodeId;
 use rules::member::Fingerprint;
 use rustls::ServerConfig;
 use rustls::server::ClientHello;
@@ -177,7 +178,7 @@ struct Acceptor {
     pins: PinSet,
     service: Arc<dyn PeerService>,
     member_addresses: Addresses,
-    member_connections: Admission<u64>,
+    member_connections: Admission<NodeId>,
 }
 
 impl Acceptor {

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_store::types::LogId;
+use rules::NodeId;
 use tokio::time::Instant;
 
 use super::peer_table::{PeerState, PeerTable, describe_log_end};
@@ -30,7 +31,7 @@ pub struct CandidateFilter {
     peers: PeerTable,
     started: Instant,
     timeout: Duration,
-    other_voters: Mutex<BTreeSet<u64>>,
+    other_voters: Mutex<BTreeSet<NodeId>>,
     /// Set when phase 1 ends.
     has_heard_voters: AtomicBool,
     /// Set when phase 2 ends.
@@ -70,7 +71,7 @@ impl CandidateFilter {
 
     /// Advances to a later phase if possible, given the last entry on this node's disk. The filter
     /// never returns to an earlier phase.
-    pub fn update(&self, other_voters: BTreeSet<u64>, own_durable: Option<LogId>) {
+    pub fn update(&self, other_voters: BTreeSet<NodeId>, own_durable: Option<LogId>) {
         let peers = self.peers.all();
 
         let heard_from_all = other_voters
@@ -113,7 +114,7 @@ impl CandidateFilter {
     }
 
     /// Returns the end of the longest log that another live voter has on disk.
-    fn longest_durable_log(&self, peers: &BTreeMap<u64, PeerState>) -> Option<LogId> {
+    fn longest_durable_log(&self, peers: &BTreeMap<NodeId, PeerState>) -> Option<LogId> {
         self.other_voters
             .lock()
             .iter()
@@ -129,6 +130,7 @@ impl CandidateFilter {
 pub(crate) mod tests {
     use raft_store::data_dir::DataDir;
     use raft_store::hello::{Boot, Hello};
+    use rules::ClusterId;
     use rules::member::{DiskHealth, Fingerprint, Power};
 
     use super::*;
@@ -148,7 +150,7 @@ pub(crate) mod tests {
     /// Returns a hello from a peer's first boot.
     pub(crate) fn hello(peer: u64, committed: Option<LogId>, durable: Option<LogId>) -> Hello {
         Hello {
-            cluster: [0; 16],
+            cluster: ClusterId([0; 16]),
             fingerprint: Fingerprint([u8::try_from(peer).unwrap(); 32]),
             boot: Boot {
                 counter: 1,
@@ -201,16 +203,19 @@ pub(crate) mod tests {
             let hello = hello(peer, committed, durable);
             let key = hello.fingerprint;
             let hello = NumberedHello { sequence: 1, hello };
-            let peer = Peer { id: peer, key };
-            let trust = self
-                .filter
-                .peers
-                .receive_hello(peer, [0; 16], &hello.decode(), None);
+            let peer = Peer {
+                id: NodeId(peer),
+                key,
+            };
+            let trust =
+                self.filter
+                    .peers
+                    .receive_hello(peer, ClusterId([0; 16]), &hello.decode(), None);
             assert_eq!(trust, PeerTrust::Trusted);
         }
 
         fn update(&self, own: Option<LogId>) {
-            self.filter.update(BTreeSet::from([2, 3]), own);
+            self.filter.update(BTreeSet::from([2, 3].map(NodeId)), own);
         }
     }
 

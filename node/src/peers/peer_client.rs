@@ -8,6 +8,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use raft_store::runtime;
+use rules::NodeId;
 use rules::member::Member;
 use rustls::ClientConfig;
 use tokio::time::{Instant, timeout_at};
@@ -42,7 +43,7 @@ impl PeerClient {
     /// Creates a client for `node`. Every address that it dials is added to `member_addresses`.
     pub(crate) fn new(
         own_key: &OwnKey,
-        node: u64,
+        node: NodeId,
         member: &Member,
         member_addresses: &Addresses,
     ) -> Result<Self, rustls::Error> {

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use rules::NodeId;
 use rules::member::Fingerprint;
 use rustls::{CertificateError, Error, OtherError};
 use tokio::sync::watch;
 
 /// Maps the fingerprint of each member's node key to its node ID.
-pub type Pins = BTreeMap<Fingerprint, u64>;
+pub type Pins = BTreeMap<Fingerprint, NodeId>;
 
 /// The current pins, shared by all clones. Connections subscribe to them, and close when their key
 /// is removed.
@@ -32,7 +33,7 @@ impl PinSet {
 
     /// Returns the ID of the node that `key` is pinned for.
     #[must_use]
-    pub fn node(&self, key: &Fingerprint) -> Option<u64> {
+    pub fn node(&self, key: &Fingerprint) -> Option<NodeId> {
         self.0.borrow().get(key).copied()
     }
 
@@ -65,7 +66,7 @@ pub enum PinError {
          address is correct and that it is using its own data directory"
     )]
     WrongServer {
-        node: u64,
+        node: NodeId,
         expected: Fingerprint,
         actual: Fingerprint,
     },

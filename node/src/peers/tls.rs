@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::identity::{NodeKey, fingerprint_of};
+use rules::NodeId;
 use rules::member::Fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -63,7 +64,11 @@ pub fn server_config(own_key: &OwnKey, pins: &PinSet) -> Result<ServerConfig, Er
 }
 
 /// Returns a configuration for cluster traffic that accepts only a server with the key `pin`.
-pub fn client_config(own_key: &OwnKey, node: u64, pin: Fingerprint) -> Result<ClientConfig, Error> {
+pub fn client_config(
+    own_key: &OwnKey,
+    node: NodeId,
+    pin: Fingerprint,
+) -> Result<ClientConfig, Error> {
     build_client(own_key, PinVerifier::Server { node, pin }, ALPN_CLUSTER)
 }
 
@@ -94,7 +99,7 @@ pub(super) fn drill_server_config(own_key: &OwnKey, pins: &PinSet) -> Result<Ser
 
 pub(super) fn drill_client_config(
     own_key: &OwnKey,
-    node: u64,
+    node: NodeId,
     pin: Fingerprint,
 ) -> Result<ClientConfig, Error> {
     build_client(own_key, PinVerifier::Server { node, pin }, ALPN_DRILL)
@@ -147,7 +152,7 @@ fn build_client(
 #[derive(Debug)]
 enum PinVerifier {
     /// Accepts one particular server. The node ID is only used in the error message.
-    Server { node: u64, pin: Fingerprint },
+    Server { node: NodeId, pin: Fingerprint },
     /// Accepts any client that is currently pinned.
     Client(PinSet),
     /// Accepts any key.

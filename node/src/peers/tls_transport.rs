@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raft_store::identity::NodeKey;
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -36,7 +37,7 @@ pub struct TlsTransport {
     /// Held here until [`Transport::serve`] takes it.
     listener: Mutex<Option<TcpListener>>,
     /// A node has a separate client for each address at which it has been called.
-    clients: Mutex<BTreeMap<(u64, Member), Arc<PeerClient>>>,
+    clients: Mutex<BTreeMap<(NodeId, Member), Arc<PeerClient>>>,
     member_addresses: Addresses,
     /// Serves `quorate join` and `quorate drill`, once the node has started.
     pub(crate) host: SharedHost,
@@ -54,7 +55,7 @@ impl TlsTransport {
     }
 
     /// Returns the client for a member, creating it on first use.
-    fn client(&self, node: u64, member: &Member) -> Result<Arc<PeerClient>, CallError> {
+    fn client(&self, node: NodeId, member: &Member) -> Result<Arc<PeerClient>, CallError> {
         let mut clients = self.clients.lock();
         let target = (node, member.clone());
         if let Some(client) = clients.get(&target) {
@@ -87,7 +88,7 @@ impl Transport for TlsTransport {
 
     fn call<'a>(
         &'a self,
-        to: u64,
+        to: NodeId,
         member: &'a Member,
         request: PeerRequest,
         timeout: Duration,

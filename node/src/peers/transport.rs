@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use raft_store::hello::Boot;
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 
 use super::pins::PinSet;
@@ -38,7 +39,7 @@ pub trait Transport: Debug + Send + Sync + 'static {
     /// address doesn't hold the member's key.
     fn call<'a>(
         &'a self,
-        to: u64,
+        to: NodeId,
         member: &'a Member,
         request: PeerRequest,
         timeout: Duration,
@@ -87,18 +88,18 @@ pub trait PeerService: Debug + Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Peer {
     /// The node that the key is pinned for, or 0 for a stranger.
-    pub id: u64,
+    pub id: NodeId,
     /// The key that signed the handshake.
     pub key: Fingerprint,
 }
 
 impl Peer {
     pub(super) const fn stranger(key: Fingerprint) -> Self {
-        Self { id: 0, key }
+        Self { id: NodeId(0), key }
     }
 
-    pub(super) const fn is_stranger(self) -> bool {
-        self.id == 0
+    pub(super) fn is_stranger(self) -> bool {
+        self.id == NodeId(0)
     }
 }
 

@@ -79,7 +79,7 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
     let timeout = cluster.plus_round_trips(times.election_max.saturating_mul(2), 4);
     let deadline = now.checked_add(timeout).unwrap_or(now);
     match cluster.transfer(deadline).await {
-        Ok(leader) => tracing::info!(leader, "transferred leadership"),
+        Ok(leader) => tracing::info!(leader = leader.0, "transferred leadership"),
         Err(TransferError::NotLeader) => {}
         Err(error) => tracing::warn!(%error, "stopping without transferring leadership"),
     }

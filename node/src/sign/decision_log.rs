@@ -3,11 +3,13 @@
 //! **Invariant:** the log never contains a message, a secret or a signature. Every decision is
 //! logged with the same fields in the same order (R46).
 
+use rules::NodeId;
+
 use super::context::RequestContext;
 use crate::request::reply::Reply;
 
 /// Logs the outcome of a request on `node`, unless another node's log already covers it.
-pub(super) fn write(context: &RequestContext<'_>, reply: &Reply, node: u64) {
+pub(super) fn write(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
     if context.is_finished {
         log_decision(context, reply, node);
     } else {
@@ -15,7 +17,7 @@ pub(super) fn write(context: &RequestContext<'_>, reply: &Reply, node: u64) {
     }
 }
 
-fn log_decision(context: &RequestContext<'_>, reply: &Reply, node: u64) {
+fn log_decision(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
     let chain = context.consensus.map(|(chain, ..)| chain.to_string());
     let level_round = context.consensus.map(|(.., level_round)| level_round);
 
@@ -30,8 +32,8 @@ fn log_decision(context: &RequestContext<'_>, reply: &Reply, node: u64) {
         digest = context.digest.map(|digest| format!("{:.8}", digest.to_string())),
         outcome = reply.outcome(),
         reason = reply.reason(),
-        node,
-        forwarded_by = context.origin.node(),
+        node = node.0,
+        forwarded_by = context.origin.node().map(|id| id.0),
         client = context.origin.client().map(|client| client.to_string()),
         term = context.entry.map(|entry| entry.term),
         index = context.entry.map(|entry| entry.index),

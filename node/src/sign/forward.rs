@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use raft_store::replica::CommitError;
 use raft_store::runtime::within;
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -56,7 +57,7 @@ impl Forwarder {
     }
 
     /// Returns the last known leader, which may since have failed. Waits for one if none is known.
-    pub(super) async fn leader(&self, context: &mut RequestContext<'_>) -> Result<u64, Failed> {
+    pub(super) async fn leader(&self, context: &mut RequestContext<'_>) -> Result<NodeId, Failed> {
         let known_leader = self.cluster.view().borrow().leader;
         if let Some(leader) = known_leader {
             return Ok(leader);
@@ -72,7 +73,7 @@ impl Forwarder {
     /// Pauses after a failed attempt with `leader`, or fails if the request has waited long enough.
     pub(super) async fn wait_before_retry(
         &self,
-        leader: u64,
+        leader: NodeId,
         context: &mut RequestContext<'_>,
     ) -> Result<(), Failed> {
         let now = Instant::now();
@@ -95,7 +96,7 @@ impl Forwarder {
     }
 
     /// Forwards the request to `leader`, giving up as soon as another node takes over.
-    pub(super) async fn forward(&self, leader: u64, context: &RequestContext<'_>) -> Reply {
+    pub(super) async fn forward(&self, leader: NodeId, context: &RequestContext<'_>) -> Reply {
         let forwarding = async {
             // Queue for a permit, so that a burst of requests is delayed rather than rejected.
             let _permit = self.permits.acquire().await;
@@ -195,7 +196,7 @@ async fn watch_for_leader(cluster: Cluster, leaderless: Arc<AtomicBool>) {
 
 /// Waits until the view satisfies `condition`, and returns the leader in that view. Never returns
 /// if the cluster shuts down first.
-async fn wait_for_view(cluster: &Cluster, condition: impl Fn(&View) -> bool) -> Option<u64> {
+async fn wait_for_view(cluster: &Cluster, condition: impl Fn(&View) -> bool) -> Option<NodeId> {
     let mut views = cluster.view();
     let leader = views.wait_for(condition).await.map(|view| view.leader);
     match leader {
@@ -204,6 +205,6 @@ async fn wait_for_view(cluster: &Cluster, condition: impl Fn(&View) -> bool) -> 
     }
 }
 
-fn has_other_leader(view: &View, previous: u64) -> bool {
+fn has_other_leader(view: &View, previous: NodeId) -> bool {
     view.leader.is_some_and(|leader| leader != previous)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use rules::NodeId;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
@@ -36,7 +37,7 @@ impl KeyHolder for SignPath {
 
     fn parts(
         self: Arc<Self>,
-        from: u64,
+        from: NodeId,
         request: PartRequest,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {

@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use raft_store::replica::{Grant, GrantDecision, PermitDecision, ReleaseDecision, Replica, Signed};
 use raft_store::runtime;
+use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
 use rules::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
@@ -242,7 +243,7 @@ impl SignPath {
         }
     }
 
-    async fn forward(&self, leader: u64, context: &RequestContext<'_>) -> Reply {
+    async fn forward(&self, leader: NodeId, context: &RequestContext<'_>) -> Reply {
         let reply = self.forwarder.forward(leader, context).await;
 
         // The leader audits and logs its own decision, so this node only counts it.

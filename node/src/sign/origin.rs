@@ -1,5 +1,7 @@
 //! Where a request came from, which determines whether it can be forwarded and how it is reported.
 
+use rules::NodeId;
+
 use crate::metrics::Via;
 use crate::request::ClientAddress;
 
@@ -8,7 +10,7 @@ pub(super) enum Origin {
     /// A client of the signer API on this node.
     Client(ClientAddress),
     /// A peer that forwarded the request. The client's address isn't forwarded with it.
-    Node(u64),
+    Node(NodeId),
 }
 
 impl Default for Origin {
@@ -27,7 +29,7 @@ impl Origin {
     }
 
     /// Returns the node that forwarded the request, if one did.
-    pub(super) const fn node(self) -> Option<u64> {
+    pub(super) const fn node(self) -> Option<NodeId> {
         match self {
             Self::Client(_) => None,
             Self::Node(node) => Some(node),

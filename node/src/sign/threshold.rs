@@ -15,6 +15,7 @@ use std::time::Duration;
 use raft_store::replica::{BakerRequest, Grant, PartGrant, Replica, Signed};
 use raft_store::runtime::within;
 use raft_store::state_machine::run_blocking;
+use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
 use tezos::{Digest, Sharing, Signature};
@@ -169,7 +170,7 @@ impl ThresholdSigner {
         shares: &[Arc<Share>],
         request: &SignRequest,
         entry: u64,
-    ) -> JoinSet<(u64, Result<Parts, String>)> {
+    ) -> JoinSet<(NodeId, Result<Parts, String>)> {
         // They can't sign until they have applied the entry, so tell them now that it is committed.
         self.cluster.announce(entry);
 
@@ -178,10 +179,11 @@ impl ThresholdSigner {
             entry,
             splits: shares.iter().map(|share| share.sharing().id()).collect(),
         };
-        let mut holders: BTreeSet<u64> = shares
+        let mut holders: BTreeSet<NodeId> = shares
             .iter()
             .flat_map(|share| share.sharing().holders())
             .copied()
+            .map(NodeId)
             .collect();
         holders.remove(&self.replica.node_id());
 
@@ -203,7 +205,7 @@ impl ThresholdSigner {
     /// `docs/dev/shared-keys.md` specifies.
     pub(super) async fn sign_for_peer(
         &self,
-        peer: u64,
+        peer: NodeId,
         request: PartRequest,
         deadline: Instant,
     ) -> Result<Parts, String> {
@@ -290,13 +292,13 @@ fn sign_with_shares(shares: &[Arc<Share>], grant: &PartGrant) -> Parts {
 #[derive(Default)]
 struct PartialSignatures {
     /// Keyed by split ID, and then by shareholder.
-    by_split: BTreeMap<Digest, BTreeMap<u64, Signature>>,
+    by_split: BTreeMap<Digest, BTreeMap<NodeId, Signature>>,
     /// Why a node failed to contribute.
-    errors: BTreeMap<u64, String>,
+    errors: BTreeMap<NodeId, String>,
 }
 
 impl PartialSignatures {
-    fn add(&mut self, node: u64, response: Result<Parts, String>) {
+    fn add(&mut self, node: NodeId, response: Result<Parts, String>) {
         match response {
             Ok(partials) => {
                 for (split, partial) in partials {
@@ -316,7 +318,7 @@ impl PartialSignatures {
     /// if the result is invalid.
     fn combine(&mut self, grant: Grant, sharing: &Sharing) -> Result<Signed, Box<Grant>> {
         let partials = self.by_split.entry(sharing.id()).or_default();
-        partials.retain(|node, _| sharing.holders().contains(node));
+        partials.retain(|node, _| sharing.holders().contains(&node.0));
         if partials.len() < sharing.threshold() {
             return Err(Box::new(grant));
         }
@@ -331,12 +333,12 @@ impl PartialSignatures {
             // only after the combined signature has turned out to be invalid.
             let invalid = partials.extract_if(.., |node, partial| {
                 sharing
-                    .public_share(*node)
+                    .public_share(node.0)
                     .is_none_or(|key| key.verify(grant.message(), partial).is_err())
             });
             for (node, _) in invalid {
                 tracing::error!(
-                    node,
+                    node = node.0,
                     key = %grant.key().hash(),
                     "a node sent an invalid partial signature and may be compromised"
                 );

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::EntryPayload;
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
+use rules::NodeId;
 use rules::command::Proposal;
 use rules::member::Member;
 use serde::de::DeserializeOwned;
@@ -67,7 +68,7 @@ impl<T: SerdeForm> SerdeForm for Vec<T> {
 }
 
 impl SerdeForm for Vote {
-    type Form = (u64, u64, bool);
+    type Form = (u64, NodeId, bool);
 
     fn to_form(&self) -> Self::Form {
         let LeaderId { term, voted_for } = self.leader_id;
@@ -99,7 +100,7 @@ impl SerdeForm for LogId {
 }
 
 impl SerdeForm for Membership {
-    type Form = (Vec<BTreeSet<u64>>, BTreeMap<u64, Member>);
+    type Form = (Vec<BTreeSet<NodeId>>, BTreeMap<NodeId, Member>);
 
     fn to_form(&self) -> Self::Form {
         let voters = self.get_joint_config().clone();
@@ -130,7 +131,7 @@ impl SerdeForm for StoredMembership {
     }
 }
 
-impl SerdeForm for EntryPayload<Proposal, u64, Member> {
+impl SerdeForm for EntryPayload<Proposal, NodeId, Member> {
     type Form = PayloadForm;
 
     fn to_form(&self) -> Self::Form {

@@ -4,6 +4,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use rules::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 
@@ -35,7 +36,7 @@ pub enum Request {
 impl Request {
     /// Returns the node that the message claims to come from. The receiver must check this against
     /// the key that authenticated the connection.
-    pub fn sender(&self) -> u64 {
+    pub fn sender(&self) -> NodeId {
         let vote = match self {
             Self::Append(request) => &request.vote,
             Self::Vote(request) | Self::PreVote(request) => &request.vote,
@@ -184,7 +185,7 @@ impl SerdeForm for VoteResponse<Types> {
 }
 
 impl SerdeForm for TransferLeaderRequest<Types> {
-    type Form = (Form<Vote>, u64, Option<Form<LogId>>);
+    type Form = (Form<Vote>, NodeId, Option<Form<LogId>>);
 
     fn to_form(&self) -> Self::Form {
         (

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use rules::NodeId;
 use rules::member::Fingerprint;
 
 use super::directory::{self, Directory};
@@ -172,7 +173,7 @@ pub(crate) fn write_initial_files(
     };
     files.encode(BOOT, &boot)?;
     files.encode(GUARD, &RollbackGuard::new(key.fingerprint()))?;
-    files.encode(PEERS, &BTreeMap::<u64, PeerRecord>::new())?;
+    files.encode(PEERS, &BTreeMap::<NodeId, PeerRecord>::new())?;
     files.write(IDENTITY, &Identity { key, cluster }.encode()?)
 }
 

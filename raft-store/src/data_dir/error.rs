@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rules::NodeId;
 use rules::member::Fingerprint;
 
 use super::layout;
@@ -72,7 +73,7 @@ pub enum DataDirError {
     )]
     NotAMember {
         path: PathBuf,
-        id: u64,
+        id: NodeId,
         own: Fingerprint,
     },
     /// Another process has opened the directory.

@@ -13,6 +13,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rules::NodeId;
+
 use super::DataDirError;
 use super::files::Files;
 use super::layout::GUARD;
@@ -27,7 +29,7 @@ use crate::rollback_guard::RollbackGuard;
 pub(super) struct StoredGuard {
     pub(super) guard: RollbackGuard,
     /// Present in format 2, where they supersede the `peers` file.
-    pub(super) peers: Option<BTreeMap<u64, PeerRecord>>,
+    pub(super) peers: Option<BTreeMap<NodeId, PeerRecord>>,
 }
 
 /// Where a guard file is stored.
@@ -87,7 +89,7 @@ impl GuardFile {
     pub(super) fn write(
         &mut self,
         guard: &RollbackGuard,
-        peers: &BTreeMap<u64, PeerRecord>,
+        peers: &BTreeMap<NodeId, PeerRecord>,
     ) -> io::Result<()> {
         let record = codec::encode(&(guard, peers))?;
         if let Some(slots) = &mut self.slots
@@ -148,7 +150,7 @@ mod tests {
         let guard = RollbackGuard {
             fingerprint: Fingerprint([7; 32]),
             boot: 3,
-            vote: Some(Vote::new_committed(3, 1)),
+            vote: Some(Vote::new_committed(3, NodeId(1))),
             committed: Some(LogId {
                 leader_id: 2_u64.into(),
                 index: 300,
@@ -161,13 +163,13 @@ mod tests {
         let peers = stored.peers.unwrap();
         assert_eq!(stored.guard, guard);
         assert_eq!(
-            peers[&2].boot,
+            peers[&NodeId(2)].boot,
             Some(Boot {
                 counter: 5,
                 nonce: [9; 16]
             })
         );
-        assert_eq!(peers[&2].address.as_deref(), Some("paris:7101"));
+        assert_eq!(peers[&NodeId(2)].address.as_deref(), Some("paris:7101"));
 
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(GUARD);

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
+use rules::NodeId;
 use rules::member::Fingerprint;
 use zeroize::Zeroizing;
 
@@ -100,7 +101,7 @@ fn stage_files(
     let guard_bytes = read(&guard_path)?;
     let guard = read_guards(&guard_path, &guard_bytes, mirror, identity.fingerprint())?.guard;
 
-    let old_peers: BTreeMap<u64, OldPeer> = codec::decode(&read(&path.join(PEERS))?)
+    let old_peers: BTreeMap<NodeId, OldPeer> = codec::decode(&read(&path.join(PEERS))?)
         .map_err(|error| DataDirError::damaged(&path.join(PEERS), error))?;
     let mut peers = BTreeMap::new();
     for (id, (key, boot, vote, committed)) in old_peers {

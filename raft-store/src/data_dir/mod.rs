@@ -219,8 +219,8 @@ impl DataDir {
             }
             return Err(DataDirError::OtherCluster {
                 path: self.path().to_owned(),
-                cluster: hex::encode(bound.cluster_id),
-                requested: hex::encode(binding.cluster_id),
+                cluster: bound.cluster_id.to_string(),
+                requested: binding.cluster_id.to_string(),
             });
         }
 

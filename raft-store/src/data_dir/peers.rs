@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use rules::NodeId;
 use rules::member::Member;
 use rules::names::Address;
 
@@ -10,27 +11,27 @@ use crate::hello::{Boot, Hello, PeerCheckError, PeerRecord};
 
 /// The [`PeerRecord`] of each peer, by node ID. Clones share the same table.
 #[derive(Debug, Clone, Default)]
-pub struct PeerRecords(Arc<Mutex<BTreeMap<u64, PeerRecord>>>);
+pub struct PeerRecords(Arc<Mutex<BTreeMap<NodeId, PeerRecord>>>);
 
 impl PeerRecords {
-    pub(super) fn new(peers: BTreeMap<u64, PeerRecord>) -> Self {
+    pub(super) fn new(peers: BTreeMap<NodeId, PeerRecord>) -> Self {
         Self(Arc::new(Mutex::new(peers)))
     }
 
     /// Checks a status message against the peer's record, and updates the record if it passes.
-    pub fn check(&self, peer: u64, hello: &Hello) -> Result<(), PeerCheckError> {
+    pub fn check(&self, peer: NodeId, hello: &Hello) -> Result<(), PeerCheckError> {
         self.0.lock().entry(peer).or_default().check(hello)
     }
 
     /// Returns the boot that the peer reported in its last trusted status message.
     #[must_use]
-    pub fn boot(&self, peer: u64) -> Option<Boot> {
+    pub fn boot(&self, peer: NodeId) -> Option<Boot> {
         self.0.lock().get(&peer)?.boot
     }
 
     /// Returns the peer's last known address.
     #[must_use]
-    pub fn address(&self, peer: u64) -> Option<Address> {
+    pub fn address(&self, peer: NodeId) -> Option<Address> {
         self.0.lock().get(&peer)?.address.as_ref()?.parse().ok()
     }
 
@@ -38,7 +39,7 @@ impl PeerRecords {
     ///
     /// **Invariant:** every address that is shown or exported comes from here. The Raft membership
     /// only has the address at which a node first joined.
-    pub fn present(&self, peer: u64, member: &Member) -> Member {
+    pub fn present(&self, peer: NodeId, member: &Member) -> Member {
         Member {
             address: self.address(peer).unwrap_or_else(|| member.address.clone()),
             fingerprint: member.fingerprint,
@@ -46,12 +47,12 @@ impl PeerRecords {
     }
 
     /// Sets the address of a peer, until it reports another one.
-    pub fn set_address(&self, peer: u64, address: &Address) {
+    pub fn set_address(&self, peer: NodeId, address: &Address) {
         self.0.lock().entry(peer).or_default().address = Some(address.to_string());
     }
 
     /// Returns a copy of the table, so that the lock isn't held while it is written to disk.
-    pub(super) fn all(&self) -> BTreeMap<u64, PeerRecord> {
+    pub(super) fn all(&self) -> BTreeMap<NodeId, PeerRecord> {
         self.0.lock().clone()
     }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use rules::NodeId;
+
 use super::files::{Files, PeriodicTask};
 use super::guard_file::{GuardFile, Location};
 use super::layout::PEERS;
@@ -19,7 +21,7 @@ pub(super) struct PeriodicWriter {
     mirror: Option<GuardFile>,
     guard: RollbackGuard,
     peers: PeerRecords,
-    written_peers: BTreeMap<u64, PeerRecord>,
+    written_peers: BTreeMap<NodeId, PeerRecord>,
     log: Log,
 }
 

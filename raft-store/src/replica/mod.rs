@@ -23,6 +23,7 @@ pub use grant::{
 };
 use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
+use rules::NodeId;
 use rules::command::{
     AUTO_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal,
 };
@@ -216,7 +217,7 @@ impl Replica {
         self.commit(Action::Command(command), deadline).await
     }
 
-    pub fn node_id(&self) -> u64 {
+    pub fn node_id(&self) -> NodeId {
         *self.raft.node_id()
     }
 

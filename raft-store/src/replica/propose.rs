@@ -6,6 +6,7 @@ use openraft::ReadPolicy;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
+use rules::NodeId;
 use rules::command::{Action, ApplyOutcome, Proposal};
 use serde::{Deserialize, Serialize};
 use tezos::printed::read_line;
@@ -18,7 +19,7 @@ use crate::types::{EntryId, Types};
 /// change instead would spin, because each attempt wakes openraft up.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-fn not_leader_message(leader: Option<u64>) -> String {
+fn not_leader_message(leader: Option<NodeId>) -> String {
     match leader {
         Some(leader) => format!("this node is not the leader; node {leader} is"),
         None => "there is no leader; check that a majority of the nodes are running".to_owned(),
@@ -33,13 +34,13 @@ pub enum CommitError {
     #[error("{}", not_leader_message(*leader))]
     NotLeader {
         /// The leader, if this node knows it.
-        leader: Option<u64>,
+        leader: Option<NodeId>,
     },
     /// This node lost leadership before the entry was committed.
     #[error("this node lost leadership; the entry may or may not have been committed")]
     LostLeadership {
         /// The new leader, if this node knows it.
-        leader: Option<u64>,
+        leader: Option<NodeId>,
     },
     #[error("timed out waiting for a quorum; the entry may or may not have been committed")]
     TimedOut,

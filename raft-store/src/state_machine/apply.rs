@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::RwLock;
 
+use rules::NodeId;
 use rules::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, Proposal};
 use rules::mutant::{self, Mutant};
 use rules::state::State;
@@ -65,7 +66,7 @@ fn apply_payload(
             check_format(proposal, entry.log_id)?;
 
             let mut proposal = Cow::Borrowed(proposal);
-            if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(2) {
+            if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(NodeId(2)) {
                 let later = proposal.at_s.saturating_add(1);
                 proposal.to_mut().at_s = later;
             }

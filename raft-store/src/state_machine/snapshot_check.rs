@@ -42,8 +42,7 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
         merged.merge(old);
         if new != Some(&merged) {
             return Err(damaged(format_args!(
-                "the leader's snapshot lacks information about the lost cluster {}",
-                hex::encode(id)
+                "the leader's snapshot lacks information about the lost cluster {id}"
             )));
         }
     }

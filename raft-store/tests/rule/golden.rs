@@ -9,6 +9,7 @@ use rules::command::{
 };
 use rules::member::{Fingerprint, Member};
 use rules::state::{Chains, KeyRole, SignatureMode, WatermarkState};
+use rules::{ClusterId, NodeId};
 use tezos::{Ballot, Kind, Level, OperationName};
 
 use crate::requests::bakers::baker;
@@ -110,7 +111,7 @@ pub(crate) fn golden_actions() -> Vec<(&'static str, Action)> {
                     address: "n4:7101".parse().unwrap(),
                     fingerprint: Fingerprint([4; 32]),
                 }],
-                leave: BTreeSet::from([3]),
+                leave: BTreeSet::from([NodeId(3)]),
             }),
         ),
         (
@@ -120,7 +121,7 @@ pub(crate) fn golden_actions() -> Vec<(&'static str, Action)> {
         (
             "lost cluster",
             Action::Command(OperatorCommand::LostCluster {
-                id: [7; 16],
+                id: ClusterId([7; 16]),
                 add: Box::new(lost_cluster()),
                 signed: vec![(key_hash, CHAIN, level(9))],
             }),

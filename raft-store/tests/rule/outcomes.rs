@@ -18,6 +18,7 @@ use raft_store::codec;
 use raft_store::memory::MemoryDisk;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Types, Vote};
+use rules::NodeId;
 use rules::command::{
     Action, ApplyOutcome, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal, Record,
 };
@@ -119,10 +120,16 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
     let log = MemoryDisk::new().open_store().unwrap();
     let machine = StateMachine::open(log.clone()).unwrap();
     let reader = machine.reader();
-    let members = BTreeMap::from([(1, Member::default())]);
-    let raft = Raft::new(1, Arc::new(Config::default()), NoPeers, log, machine)
-        .await
-        .unwrap();
+    let members = BTreeMap::from([(NodeId(1), Member::default())]);
+    let raft = Raft::new(
+        NodeId(1),
+        Arc::new(Config::default()),
+        NoPeers,
+        log,
+        machine,
+    )
+    .await
+    .unwrap();
     raft.initialize(members.clone()).await.unwrap();
     raft.wait(Some(Duration::from_secs(60)))
         .applied_index_at_least(Some(1), "the election")
@@ -130,7 +137,7 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
         .unwrap();
 
     let mut state = State::default();
-    rules::apply_membership(&mut state, &[[1].into()], &members);
+    rules::apply_membership(&mut state, &[[NodeId(1)].into()], &members);
     for (position, (at_s, action)) in (1_700_000_000..).zip(actions).enumerate() {
         let proposal = Proposal { at_s, action };
         let expected = rules::apply(&mut state, &proposal);
@@ -179,7 +186,7 @@ struct NoPeers;
 impl RaftNetworkFactory<Types> for NoPeers {
     type Network = Self;
 
-    async fn new_client(&mut self, _: u64, _: &Member) -> Self {
+    async fn new_client(&mut self, _: NodeId, _: &Member) -> Self {
         Self
     }
 }

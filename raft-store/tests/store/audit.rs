@@ -14,6 +14,7 @@ use raft_store::data_dir::DataDir;
 use raft_store::memory::MemoryDisk;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, EntryPayload, Vote};
+use rules::NodeId;
 use rules::command::{Action, Advance, Enrollment, OperatorCommand, Proposal, Record};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, Round, SecretKey};
@@ -33,7 +34,7 @@ impl RecordingSink {
 }
 
 impl AuditSink for RecordingSink {
-    fn emit(&self, node: u64, event: AuditEvent<'_>) {
+    fn emit(&self, node: NodeId, event: AuditEvent<'_>) {
         let line = match event {
             AuditEvent::Boot { counter } => format!("boot {counter}"),
             AuditEvent::Vote { term, candidate } => format!("vote {term} for {candidate}"),
@@ -70,7 +71,7 @@ impl AuditSink for RecordingSink {
 fn recording_auditor() -> (Arc<RecordingSink>, Auditor) {
     let events = Arc::new(RecordingSink::default());
     let sink: Arc<dyn AuditSink> = Arc::<RecordingSink>::clone(&events);
-    (events, Auditor::new(2, Some(sink)))
+    (events, Auditor::new(NodeId(2), Some(sink)))
 }
 
 fn dir() -> (tempfile::TempDir, PathBuf) {
@@ -85,7 +86,7 @@ fn open(path: &Path) -> DataDir {
 }
 
 fn vote(term: u64, node: u64) -> Vote {
-    Vote::new(term, node)
+    Vote::new(term, NodeId(node))
 }
 
 fn level_round(level: u32) -> LevelRound {
@@ -141,7 +142,7 @@ async fn a_vote_is_reported_once_it_is_durable() {
     assert_eq!(events.take(), ["2: vote 4 for 2"]);
 
     // An election win is reported on the first poll, without waiting for the sync.
-    let lead = Vote::new_committed(4, 2);
+    let lead = Vote::new_committed(4, NodeId(2));
     let mut saving = Box::pin(log.save_vote(&lead));
     let first = saving.as_mut().now_or_never();
     assert_eq!(events.take(), ["2: leads 4"], "{first:?}");

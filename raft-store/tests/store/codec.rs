@@ -13,6 +13,7 @@ use raft_store::rollback_guard::RollbackGuard;
 use raft_store::types::{
     Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
 };
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 
 use crate::entries::{entry, id, vote};
@@ -25,12 +26,15 @@ fn member(number: u8) -> Member {
 }
 
 fn membership() -> Membership {
-    let configs = vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])];
-    let nodes: BTreeMap<u64, Member> = [
-        (1, member(1)),
-        (2, member(2)),
-        (3, member(3)),
-        (4, member(4)),
+    let configs = vec![
+        BTreeSet::from([1, 2].map(NodeId)),
+        BTreeSet::from([2, 3].map(NodeId)),
+    ];
+    let nodes: BTreeMap<NodeId, Member> = [
+        (NodeId(1), member(1)),
+        (NodeId(2), member(2)),
+        (NodeId(3), member(3)),
+        (NodeId(4), member(4)),
     ]
     .into();
     Membership::new(configs, nodes).unwrap()
@@ -52,7 +56,7 @@ fn blank(term: u64, index: u64) -> Entry {
 
 fn requests() -> Vec<Request> {
     let vote_request = VoteRequest {
-        vote: Vote::new(5, 2),
+        vote: Vote::new(5, NodeId(2)),
         last_log_id: Some(id(4, 40)),
         leadership_transfer: true,
     };
@@ -70,7 +74,11 @@ fn requests() -> Vec<Request> {
             meta: meta(),
             data: b"state".to_vec(),
         },
-        Request::TransferLeader(TransferLeaderRequest::new(vote(3, 1), 2, Some(id(3, 8)))),
+        Request::TransferLeader(TransferLeaderRequest::new(
+            vote(3, 1),
+            NodeId(2),
+            Some(id(3, 8)),
+        )),
     ]
 }
 
@@ -119,7 +127,7 @@ fn guard() -> RollbackGuard {
 #[test]
 fn the_bytes_of_stored_types_never_change_r34() {
     let mut text = golden("vote", &vote(3, 1));
-    text += &golden("vote asked", &Vote::new(3, 1));
+    text += &golden("vote asked", &Vote::new(3, NodeId(1)));
     text += &golden("log id", &id(300, 70_000));
     text += &golden("membership", &membership());
     text += &golden("no membership", &StoredMembership::default());
@@ -152,8 +160,8 @@ fn the_bytes_of_stored_types_never_change_r34() {
 #[test]
 fn a_vote_and_a_pre_vote_have_different_bytes() {
     let requests = requests();
-    let senders: Vec<u64> = requests.iter().map(Request::sender).collect();
-    assert_eq!(senders, [1, 2, 2, 1, 1]);
+    let senders: Vec<NodeId> = requests.iter().map(Request::sender).collect();
+    assert_eq!(senders, [1, 2, 2, 1, 1].map(NodeId));
 
     let [_, vote_request, pre_vote, ..] = &requests[..] else {
         panic!("five requests")
@@ -233,6 +241,7 @@ proptest! {
         let frame = codec::encode_form(&log_id).unwrap();
         prop_assert_eq!(codec::decode_form::<LogId>(&frame).unwrap(), log_id);
 
+        let node = NodeId(node);
         let vote = if committed { Vote::new_committed(term, node) } else { Vote::new(term, node) };
         let frame = codec::encode_form(&vote).unwrap();
         prop_assert_eq!(codec::decode_form::<Vote>(&frame).unwrap(), vote);

@@ -11,6 +11,7 @@ use raft_store::database::Log;
 use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::{Driver, MemoryDisk, Synced};
 use raft_store::rollback_guard;
+use rules::NodeId;
 use tokio::time::sleep;
 
 use crate::entries::{id, start_append, vote};
@@ -194,7 +195,8 @@ async fn power_cut_tears_only_a_guard_write_that_is_in_progress_r8() {
         let (dir, _log) = open(&disk);
         sleep(delay).await;
         for address in ["paris:1", "paris:2"] {
-            dir.peer_records().set_address(2, &address.parse().unwrap());
+            dir.peer_records()
+                .set_address(NodeId(2), &address.parse().unwrap());
             sleep(rollback_guard::INTERVAL).await;
         }
 
@@ -202,7 +204,7 @@ async fn power_cut_tears_only_a_guard_write_that_is_in_progress_r8() {
         assert_eq!(disk.tear_overwrite(|_length| survivors), delay == during);
         let (restarted, _log) = open(&disk);
         assert_eq!(
-            restarted.peer_records().address(2).unwrap().port(),
+            restarted.peer_records().address(NodeId(2)).unwrap().port(),
             port,
             "{survivors} bytes after {delay:?}"
         );

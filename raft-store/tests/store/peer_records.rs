@@ -6,12 +6,13 @@ use std::time::Duration;
 use raft_store::hello::{Boot, Hello, PeerCheckError, PeerRecord};
 use raft_store::types::Vote;
 use rules::member::{DiskHealth, Fingerprint, Power};
+use rules::{ClusterId, NodeId};
 
 use crate::entries::id;
 
 fn hello() -> Hello {
     Hello {
-        cluster: [1; 16],
+        cluster: ClusterId([1; 16]),
         fingerprint: Fingerprint([2; 32]),
         boot: Boot {
             counter: 5,
@@ -22,7 +23,7 @@ fn hello() -> Hello {
         applied: Some(100),
         state: None,
         outstanding: None,
-        vote: Some(Vote::new_committed(2, 1)),
+        vote: Some(Vote::new_committed(2, NodeId(1))),
         formats: vec![1],
         can_sign: BTreeMap::new(),
         power: Power::Mains,
@@ -65,7 +66,7 @@ fn a_restarted_peer_is_trusted() {
         };
         hello.durable = Some(id(3, 130));
         hello.committed = Some(id(3, 120));
-        hello.vote = Some(Vote::new_committed(3, 2));
+        hello.vote = Some(Vote::new_committed(3, NodeId(2)));
     })
     .unwrap();
 }
@@ -106,9 +107,9 @@ fn a_cloned_peer_is_not_trusted_r11() {
 fn a_peer_with_an_older_vote_is_not_trusted_r11() {
     for vote in [
         None,
-        Some(Vote::new_committed(1, 1)),
-        Some(Vote::new(2, 1)),
-        Some(Vote::new(2, 3)),
+        Some(Vote::new_committed(1, NodeId(1))),
+        Some(Vote::new(2, NodeId(1))),
+        Some(Vote::new(2, NodeId(3))),
     ] {
         let result = check(|hello| hello.vote = vote);
         assert!(

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::NodeId;
 use crate::command::{ApplyOutcome, Refusal};
 use crate::member::Member;
 use crate::mutant::{self, Mutant};
@@ -19,7 +20,7 @@ pub const SIZES: [usize; 3] = [1, 3, 5];
 pub(super) fn change(
     state: &mut State,
     join: &[Member],
-    leave: &BTreeSet<u64>,
+    leave: &BTreeSet<NodeId>,
 ) -> Result<ApplyOutcome, Refusal> {
     // Work on a copy, so that a refused command changes nothing.
     let mut nodes = state.nodes.clone();
@@ -41,7 +42,7 @@ pub(super) fn change(
     Ok(ApplyOutcome::Applied { generation: 0 })
 }
 
-fn add_node(nodes: &mut BTreeMap<u64, NodeRecord>, member: &Member) -> Result<(), Refusal> {
+fn add_node(nodes: &mut BTreeMap<NodeId, NodeRecord>, member: &Member) -> Result<(), Refusal> {
     let existing = nodes
         .iter()
         .find(|(_, node)| node.member.fingerprint == member.fingerprint);
@@ -63,7 +64,7 @@ fn add_node(nodes: &mut BTreeMap<u64, NodeRecord>, member: &Member) -> Result<()
 }
 
 /// Returns an ID that has never been used, which works because removed nodes keep their records.
-fn next_id(nodes: &BTreeMap<u64, NodeRecord>) -> u64 {
+fn next_id(nodes: &BTreeMap<NodeId, NodeRecord>) -> NodeId {
     if mutant::active(Mutant::IdReused)
         && let Some(removed) = ids_with_status(nodes, NodeStatus::Removed).first()
     {
@@ -71,10 +72,10 @@ fn next_id(nodes: &BTreeMap<u64, NodeRecord>) -> u64 {
     }
 
     let highest = nodes.keys().next_back().copied().unwrap_or_default();
-    highest.saturating_add(1)
+    NodeId(highest.0.saturating_add(1))
 }
 
-fn ids_with_status(nodes: &BTreeMap<u64, NodeRecord>, status: NodeStatus) -> BTreeSet<u64> {
+fn ids_with_status(nodes: &BTreeMap<NodeId, NodeRecord>, status: NodeStatus) -> BTreeSet<NodeId> {
     nodes
         .iter()
         .filter(|(_, node)| node.status == status)
@@ -85,8 +86,8 @@ fn ids_with_status(nodes: &BTreeMap<u64, NodeRecord>, status: NodeStatus) -> BTr
 /// Updates the node records for a committed Raft membership. `members` includes the learners.
 pub fn apply_membership(
     state: &mut State,
-    voters: &[BTreeSet<u64>],
-    members: &BTreeMap<u64, Member>,
+    voters: &[BTreeSet<NodeId>],
+    members: &BTreeMap<NodeId, Member>,
 ) {
     // Two sets of voters mean joint consensus, so the change isn't complete yet.
     let [voters] = voters else {

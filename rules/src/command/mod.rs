@@ -26,6 +26,7 @@ pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 use crate::state::SignatureMode;
+use crate::{ClusterId, NodeId};
 
 /// The maximum number of imported watermarks in one [`Enrollment`].
 pub const IMPORTS_MAX: usize = 1024;
@@ -161,7 +162,7 @@ pub enum OperatorCommand {
         /// The nodes to add. Each new node is assigned the next unused ID.
         join: Vec<Member>,
         /// The IDs of the nodes to remove.
-        leave: BTreeSet<u64>,
+        leave: BTreeSet<NodeId>,
     },
     /// Record a backup of the watermarks, so that nodes can warn when the next one is overdue.
     BackedUp {
@@ -172,7 +173,7 @@ pub enum OperatorCommand {
     /// Since format 2.
     LostCluster {
         /// The ID of the lost cluster.
-        id: [u8; 16],
+        id: ClusterId,
         /// The information to merge into the existing record.
         add: Box<LostCluster>,
         /// The highest levels that the lost cluster signed, which are closed in this cluster too.
@@ -291,7 +292,6 @@ impl fmt::Display for OperatorCommand {
                     .values()
                     .map(|node| &node.member.address)
                     .collect();
-                let id = hex::encode(id);
                 let orders = add.orders.len();
                 write!(
                     f,

@@ -13,6 +13,7 @@ use tezos::{
     Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKeyHash, Signature,
 };
 
+use crate::NodeId;
 use crate::state::SignatureMode;
 
 /// The decision that results from applying an entry.
@@ -189,16 +190,16 @@ pub enum Refusal {
     NoFirstLevel { chain: ChainId },
     /// A joining node has the TLS key of a node that is leaving or has been removed.
     #[error("this fingerprint belongs to node {id}, which was removed")]
-    NodeRemoved { id: u64 },
+    NodeRemoved { id: NodeId },
     /// The node to remove has never been a member.
     #[error("there is no node {id}")]
-    UnknownNode { id: u64 },
+    UnknownNode { id: NodeId },
     /// The membership change would result in an unsupported cluster size.
     #[error("the cluster would have {size} nodes, but it must have 1, 3 or 5")]
     ClusterSize {
         size: usize,
         /// The nodes that are still joining.
-        joining: BTreeSet<u64>,
+        joining: BTreeSet<NodeId>,
     },
     /// The chain has not reached this level.
     #[error("{requested} is far above the head of the chain, {head}")]

@@ -5,6 +5,7 @@ use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use rules::fencing::StopOrder;
 use rules::lost_cluster::{LostCluster, ORDERS_MAX};
 use rules::policy::{PolicyDecision, StopRequest, allow_stop_order};
+use rules::{ClusterId, NodeId};
 use tezos::{Curve, SecretKey};
 
 use crate::requests::lost_clusters::{ID, knows, lost_cluster, remember};
@@ -43,7 +44,7 @@ proptest! {
         let missing: Vec<_> = lost.missing().map(|(id, _)| id).collect();
         for (node, _) in &reports {
             let has_stopped = reports.contains(&(*node, true));
-            prop_assert_eq!(missing.contains(node), !has_stopped);
+            prop_assert_eq!(missing.contains(&NodeId(*node)), !has_stopped);
         }
     }
 }
@@ -60,7 +61,7 @@ fn only_a_key_of_the_old_cluster_can_stop_it() {
     let signed = |secret: &SecretKey| [(key, secret.sign(order.bytes()))].into();
     assert!(order.is_signed(&old.state, &signed(&secret)));
 
-    let other = StopOrder::new([8; 16]);
+    let other = StopOrder::new(ClusterId([8; 16]));
     assert!(!other.is_signed(&old.state, &signed(&secret)));
 
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();

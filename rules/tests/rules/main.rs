@@ -14,6 +14,7 @@ mod bakers;
 mod commands;
 mod first_levels;
 mod history;
+mod ids;
 mod log_format;
 mod lost_clusters;
 mod names;

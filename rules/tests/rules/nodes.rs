@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::NodeId;
 use rules::command::{Action, ApplyOutcome, OperatorCommand, Proposal, Refusal};
 use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
@@ -21,11 +22,11 @@ fn member(key: u8) -> Member {
 fn apply_membership(state: &mut State, voters: &[&[u64]], members: &[u64]) {
     let voters: Vec<_> = voters
         .iter()
-        .map(|set| set.iter().copied().collect())
+        .map(|set| set.iter().copied().map(NodeId).collect())
         .collect();
     let nodes: BTreeMap<_, _> = members
         .iter()
-        .map(|id| (*id, member(u8::try_from(*id).unwrap())))
+        .map(|id| (NodeId(*id), member(u8::try_from(*id).unwrap())))
         .collect();
     rules::apply_membership(state, &voters, &nodes);
 }
@@ -39,7 +40,7 @@ fn three_nodes() -> State {
 fn change(state: &mut State, join: &[u8], leave: &[u64]) -> ApplyOutcome {
     let command = OperatorCommand::ChangeNodes {
         join: join.iter().map(|key| member(*key)).collect(),
-        leave: leave.iter().copied().collect(),
+        leave: leave.iter().copied().map(NodeId).collect(),
     };
     let action = Action::Command(command);
     rules::apply(state, &Proposal { at_s: 1, action })
@@ -49,7 +50,7 @@ fn statuses(state: &State) -> Vec<(u64, NodeStatus)> {
     state
         .nodes
         .iter()
-        .map(|(id, node)| (*id, node.status))
+        .map(|(id, node)| (id.0, node.status))
         .collect()
 }
 
@@ -76,7 +77,7 @@ fn a_replaced_node_is_removed_for_good_r10() {
     assert_eq!(change(&mut state, &[4], &[3]), APPLIED);
     assert_eq!(statuses(&state), complete);
 
-    let removed = refused(Refusal::NodeRemoved { id: 3 });
+    let removed = refused(Refusal::NodeRemoved { id: NodeId(3) });
     assert_eq!(change(&mut state, &[3], &[2]), removed);
     assert_eq!(change(&mut state, &[5], &[1]), APPLIED);
     assert_eq!(
@@ -90,7 +91,7 @@ fn a_replaced_node_is_removed_for_good_r10() {
 fn a_cluster_has_1_3_or_5_nodes_r38() {
     let mut state = three_nodes();
     let size = |size, joining: &[u64]| {
-        let joining: BTreeSet<u64> = joining.iter().copied().collect();
+        let joining: BTreeSet<NodeId> = joining.iter().copied().map(NodeId).collect();
         refused(Refusal::ClusterSize { size, joining })
     };
     assert_eq!(change(&mut state, &[4], &[]), size(4, &[]));
@@ -102,7 +103,7 @@ fn a_cluster_has_1_3_or_5_nodes_r38() {
     );
     assert_eq!(
         change(&mut state, &[], &[9]),
-        refused(Refusal::UnknownNode { id: 9 })
+        refused(Refusal::UnknownNode { id: NodeId(9) })
     );
     assert_eq!(statuses(&state).len(), 3, "nothing has changed");
 

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use rules::NodeId;
+
 use crate::words::and;
 use crate::{Code, Cost, Facts, NodeReport, Problem};
 
@@ -50,7 +52,7 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
 }
 
 /// Returns each host that regularly sends health checks, with the nodes that receive them.
-pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<u64>> {
+pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<NodeId>> {
     let checked_by = |host: &IpAddr| {
         nodes
             .iter()

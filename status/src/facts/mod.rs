@@ -10,6 +10,7 @@ mod node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use rules::NodeId;
 use rules::names::{Address, NodeName};
 use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
@@ -32,13 +33,13 @@ pub struct Facts {
     /// The cluster's ID, in hexadecimal.
     pub cluster_id: Option<String>,
     /// This node's ID, or `None` until it is in a cluster.
-    pub me: Option<u64>,
+    pub me: Option<NodeId>,
     /// Whether this node is waiting to be added to an existing cluster.
     pub joining: bool,
     /// This node's `address#fingerprint`, as `quorate cluster bootstrap` expects it.
     pub member: String,
     /// The leader, if a quorum follows it.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     pub term: u64,
     /// The duration of the Raft log's last fsync.
     pub fsync_us: Option<u64>,
@@ -119,7 +120,7 @@ impl Facts {
 
     /// Resolves a node's name, address or ID to its ID. Any number is accepted, because it can
     /// refer to a former member.
-    pub fn find(&self, text: &str) -> Result<u64, String> {
+    pub fn find(&self, text: &str) -> Result<NodeId, String> {
         if let Ok(id) = text.parse() {
             return Ok(id);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::NodeId;
 use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
@@ -13,7 +14,7 @@ use crate::{Fault, Note};
 /// A member of the cluster, as `--json` prints it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct NodeReport {
-    pub id: u64,
+    pub id: NodeId,
     #[serde(default)]
     pub name: String,
     /// The address of the node's peer port.
@@ -119,7 +120,7 @@ pub struct NodeFacts {
     pub distrusts_us: Option<String>,
     pub stuck: Option<Stuck>,
     /// The peers that the node can't reach.
-    pub unreachable: BTreeSet<u64>,
+    pub unreachable: BTreeSet<NodeId>,
     pub disk: DiskHealth,
     /// How far the node's clock is from every other clock, if that exceeds the tolerance.
     pub clock_off_s: Option<u64>,

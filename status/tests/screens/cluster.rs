@@ -1,5 +1,6 @@
 //! Fixtures: the facts of a healthy cluster, and helpers that introduce common failures.
 
+use rules::NodeId;
 use rules::member::{Fingerprint, Power};
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
@@ -96,12 +97,12 @@ pub(crate) fn healthy(size: u8) -> Facts {
             },
             fsync_us: Some(400 * u64::from(number)),
             trips_ms: (1..=5)
-                .map(|other| (other, 9 * other * u64::from(number)))
+                .map(|other| (NodeId(other), 9 * other * u64::from(number)))
                 .collect(),
             ..Note::default()
         };
         NodeReport {
-            id: number.into(),
+            id: NodeId(number.into()),
             name: name.to_owned(),
             address: format!("10.0.0.{number}:7101").parse().unwrap(),
             fingerprint: Fingerprint([number; 32]),
@@ -136,9 +137,9 @@ pub(crate) fn healthy(size: u8) -> Facts {
     Facts {
         version: "0.7.0".to_owned(),
         cluster_id: Some("c1".to_owned()),
-        me: Some(2),
+        me: Some(NodeId(2)),
         member: "10.0.0.2:7101#0202".to_owned(),
-        leader: Some(1),
+        leader: Some(NodeId(1)),
         term: 4,
         nodes: (1..=size)
             .zip(["berlin", "paris", "ohio", "tokyo", "lima"])

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{env, fs};
 
+use rules::NodeId;
 use status::{AlertState, Code, Cost, Facts, Outlook, Status, numbered, page};
 
 use self::cluster::{dead, healthy, key};
@@ -267,7 +268,7 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
         .values_mut()
         .skip(500)
         .for_each(|key| key.missing = 20);
-    large.nodes[0].facts.unreachable.insert(3);
+    large.nodes[0].facts.unreachable.insert(NodeId(3));
     dead(&mut large, 5);
     for (name, facts) in [
         ("large", large),

@@ -2,6 +2,7 @@
 
 use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::state::{KeyRole, NodeStatus};
+use rules::{ClusterId, NodeId};
 use status::{
     BakerKey, Facts, Fault, Finding, OldNode, Reason, RecentMisses, Rival, Silence, Stuck, Verdict,
 };
@@ -83,8 +84,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("denounced", |facts| the_key(facts).denunciations = 1),
     ("old node", |facts| {
         facts.old_nodes.push(OldNode::new(
-            [0; 16],
-            2,
+            ClusterId([0; 16]),
+            NodeId(2),
             rules::member::Member {
                 address: "10.0.0.8:7101".parse().unwrap(),
                 fingerprint: Fingerprint([8; 32]),
@@ -98,7 +99,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("setup interrupted before the other machines", |facts| {
         *facts = healthy(1);
-        facts.me = Some(1)
+        facts.me = Some(NodeId(1))
     }),
     ("just started", |facts| {
         facts.is_connecting = true;
@@ -163,14 +164,14 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         node.note.faults = vec![Fault::AddressGone];
         node.note.checks.clear();
         node.stuck = Some(Stuck::Behind);
-        facts.nodes[0].facts.unreachable.insert(3);
+        facts.nodes[0].facts.unreachable.insert(NodeId(3));
     }),
     ("new address, and then a restart", |facts| {
         dead(facts, 3).facts.note.faults = vec![Fault::AddressGone]
     }),
     ("link cut", |facts| {
         degraded(facts, 3).facts.stuck = Some(Stuck::Behind);
-        facts.nodes[0].facts.unreachable.insert(3);
+        facts.nodes[0].facts.unreachable.insert(NodeId(3));
     }),
     ("this node is behind", |facts| {
         degraded(facts, 2).facts.stuck = Some(Stuck::Behind);
@@ -330,7 +331,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("the only node stores nothing", |facts| {
         *facts = healthy(1);
-        facts.me = Some(1);
+        facts.me = Some(NodeId(1));
         facts.nodes[0].facts.stuck = Some(Stuck::Disk);
     }),
     ("block of a stranger", |facts| {
@@ -389,9 +390,9 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.nodes[2].facts.disk = DiskHealth::AlmostFull;
     }),
     ("far node", |facts| {
-        facts.nodes[0].facts.note.far = [3].into();
-        facts.nodes[2].facts.note.far = [1].into();
-        facts.nodes[0].facts.note.trips_ms.insert(3, 450);
+        facts.nodes[0].facts.note.far = [NodeId(3)].into();
+        facts.nodes[2].facts.note.far = [NodeId(1)].into();
+        facts.nodes[0].facts.note.trips_ms.insert(NodeId(3), 450);
     }),
     ("battery and clock", |facts| {
         facts.nodes[2].power = Power::Battery;

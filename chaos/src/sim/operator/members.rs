@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::identity::ClusterState;
+use rules::NodeId;
 use rules::command::{OperatorCommand, Refusal};
 use rules::member::Member;
 use tokio::time::sleep;
@@ -296,7 +297,7 @@ impl MembershipChanger {
 
         let command = OperatorCommand::ChangeNodes {
             join: vec![member(removed)],
-            leave: BTreeSet::from([id]),
+            leave: BTreeSet::from([NodeId(id)]),
         };
         if let Reply::Refused(_) = self.sender.propose(machine, &command).await {
             self.sender.count("operator: removed node refused");
@@ -335,7 +336,10 @@ impl MembershipChanger {
 
         let is_replaced = || {
             let view = world.host(leader)?.view()?;
-            Some(view.voters.contains(&new.node()?) && !view.voters.contains(&old.node()?))
+            Some(
+                view.voters.contains(&NodeId(new.node()?))
+                    && !view.voters.contains(&NodeId(old.node()?)),
+            )
         };
         for attempt in 0..1_500 {
             if is_replaced() == Some(true) && old.running().is_none() {
@@ -428,7 +432,7 @@ fn member(host: &Arc<Host>) -> Member {
 }
 
 /// Returns a machine's node ID, which the cluster may have assigned before the machine learns it.
-fn assigned_id(world: &World, host: &Host) -> Option<u64> {
+fn assigned_id(world: &World, host: &Host) -> Option<NodeId> {
     world
         .hosts()
         .iter()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::cluster::View;
+use rules::NodeId;
 use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::sleep;
 
@@ -53,7 +54,10 @@ pub(in crate::sim) async fn settle(world: &Arc<World>) -> Vec<Machine> {
 pub(super) fn settled_voters(world: &World) -> Option<Vec<Machine>> {
     let voter_ids = world.host(world.leader()?)?.view()?.voters;
     let mut hosts = world.hosts();
-    hosts.retain(|host| host.node().is_some_and(|node| voter_ids.contains(&node)));
+    hosts.retain(|host| {
+        host.node()
+            .is_some_and(|node| voter_ids.contains(&NodeId(node)))
+    });
     if hosts.len() != voter_ids.len() {
         return None;
     }
@@ -94,7 +98,7 @@ fn is_at_rest(world: &World, host: &Host, voters: &[Machine]) -> bool {
         .any(|voter| {
             voter
                 .node()
-                .and_then(|node| view.members.get(&node))
+                .and_then(|node| view.members.get(&NodeId(node)))
                 .is_some_and(|known| known.address == voter.address())
         });
     !knows_a_voter
@@ -112,7 +116,7 @@ fn describe(host: &Host) -> String {
 }
 
 /// Returns the node records in a host's replicated state.
-pub(super) fn node_records(host: &Host) -> BTreeMap<u64, NodeRecord> {
+pub(super) fn node_records(host: &Host) -> BTreeMap<NodeId, NodeRecord> {
     match host.replica() {
         Some(replica) => replica.state().nodes.clone(),
         None => BTreeMap::new(),
@@ -149,7 +153,7 @@ fn set_addresses(world: &World) {
             continue;
         };
         let view = running.cluster.view().borrow().clone();
-        let mut others = view.voters.iter().filter(|id| Some(**id) != host.node());
+        let mut others = view.voters.iter().filter(|id| Some(id.0) != host.node());
         if others.clone().count() == 0 || !others.all(|id| view.unreachable.contains(id)) {
             continue;
         }
@@ -158,7 +162,7 @@ fn set_addresses(world: &World) {
         let records = running.cluster.data_dir().peer_records();
         for other in &hosts {
             if let Some(node) = other.node() {
-                records.set_address(node, &other.address());
+                records.set_address(NodeId(node), &other.address());
             }
         }
     }

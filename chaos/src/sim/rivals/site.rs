@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use node::admin::WatermarkExport;
 use raft_store::identity::ClusterState;
 use raft_store::memory::DiskImage;
+use rules::NodeId;
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
@@ -245,7 +246,7 @@ impl Site {
         let new = self.install(count, &ClusterState::Joining(members(hosts)))?;
         let command = OperatorCommand::ChangeNodes {
             join: members(&new),
-            leave: leave.iter().copied().collect(),
+            leave: leave.iter().copied().map(NodeId).collect(),
         };
         commit(hosts, command).await?;
         Ok(new)

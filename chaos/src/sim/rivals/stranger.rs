@@ -10,6 +10,7 @@ use node::cluster::{Card, LastSigned};
 use node::peers::transport::{PeerMessage, PeerRequest, RequestKind};
 use raft_store::codec;
 use raft_store::hello::Boot;
+use rules::ClusterId;
 use rules::lost_cluster::StopOrder;
 use rules::member::Fingerprint;
 use tezos::{Curve, Kind, Level};
@@ -54,7 +55,7 @@ fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
     announcement.majority = [key].into();
     announcement.members.clear();
     if dice.chance(500) {
-        announcement.cluster = Some([0; 16]);
+        announcement.cluster = Some(ClusterId([0; 16]));
     }
     if dice.chance(100) {
         announcement.stopped.insert(key);

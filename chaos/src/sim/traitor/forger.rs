@@ -17,6 +17,7 @@ use raft_store::state_machine::write_snapshot;
 use raft_store::types::{
     Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
 };
+use rules::NodeId;
 use rules::command::{Action, Proposal};
 
 use crate::sim::dice::Dice;
@@ -132,7 +133,7 @@ impl Forger {
             .term
             .max(link.victim_node.cluster.view().borrow().term)
             .saturating_add(1);
-        Vote::new_committed(self.term, link.host.machine.0)
+        Vote::new_committed(self.term, NodeId(link.host.machine.0))
     }
 
     fn log_id(&self, index: u64) -> LogId {
@@ -146,9 +147,9 @@ impl Forger {
 impl Link<'_> {
     /// Draws a membership in which the other honest node no longer has a say.
     pub(super) fn draw_membership(&self, dice: &mut Dice) -> Option<Membership> {
-        let own_id = self.host.machine.0;
+        let own_id = NodeId(self.host.machine.0);
         let mut members = self.victim_node.cluster.view().borrow().members.clone();
-        let mut voters = BTreeSet::from([own_id, self.victim.0]);
+        let mut voters = BTreeSet::from([own_id, NodeId(self.victim.0)]);
 
         match dice.between(0, 3) {
             // The victim becomes a quorum by itself.
@@ -175,7 +176,7 @@ impl Link<'_> {
             .view()
             .borrow()
             .peers
-            .get(&self.host.machine.0)?
+            .get(&NodeId(self.host.machine.0))?
             .clone();
         let (_, last_sequence) = peer.last_hello()?;
         let sequence = last_sequence.saturating_add(1);
@@ -185,7 +186,7 @@ impl Link<'_> {
             .world
             .others(self.host.machine)
             .into_iter()
-            .map(|machine| machine.0);
+            .map(|machine| NodeId(machine.0));
         match dice.between(0, 5) {
             0 => hello.peer_addresses = others.map(|id| (id, hello.address.clone())).collect(),
             1 => hello.unreachable = others.collect(),
@@ -228,7 +229,7 @@ impl Link<'_> {
         let member = world.host(victim)?.member().member();
         let answer = running.process.run(async move {
             transport
-                .call(victim.0, &member, request, RESPONSE_TIMEOUT)
+                .call(NodeId(victim.0), &member, request, RESPONSE_TIMEOUT)
                 .await
                 .ok()
         });

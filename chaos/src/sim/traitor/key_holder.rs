@@ -8,6 +8,7 @@ use node::cluster::{Forwarded, KeyHolder, NodeShares};
 use node::keys::KeyStatus;
 use node::request::reply::Reply;
 use node::request::{PartRequest, Parts, SignerRequest};
+use rules::NodeId;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
@@ -17,12 +18,12 @@ use crate::sim::shares;
 struct CompromisedKeyHolder {
     /// The previous key holder, which leads to the real signing path.
     real: Arc<dyn KeyHolder>,
-    node: u64,
+    node: NodeId,
     lies: bool,
 }
 
 /// Wraps the node's key holder. If `lies` is set, its partial signatures are for the wrong message.
-pub(super) fn take_over(running: &Running, node: u64, lies: bool) {
+pub(super) fn take_over(running: &Running, node: NodeId, lies: bool) {
     if let Some(real) = running.cluster.key_holder() {
         running
             .cluster
@@ -45,7 +46,7 @@ impl KeyHolder for CompromisedKeyHolder {
 
     fn parts(
         self: Arc<Self>,
-        _from: u64,
+        _from: NodeId,
         asked: PartRequest,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {
@@ -57,7 +58,7 @@ impl KeyHolder for CompromisedKeyHolder {
         let part = shares::split_of(asked.request.key).and_then(|split| {
             Some((
                 split.sharing.id(),
-                split.secrets.get(&self.node)?.sign(message),
+                split.secrets.get(&self.node.0)?.sign(message),
             ))
         });
         std::future::ready(Ok(Parts::from_iter(part))).boxed()

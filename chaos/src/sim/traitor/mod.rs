@@ -19,6 +19,7 @@ use cli::dev::message::consensus;
 use node::request::reply::Reply;
 use node::request::{PartRequest, SignRequest, SignerRequest};
 use raft_store::replica::Replica;
+use rules::NodeId;
 use rules::command::{Action, Advance, BAKERS_FORMAT, Edit, OperatorCommand};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Curve, Kind, LevelRound, OperationName, PublicKeyHash, Signature};
@@ -96,7 +97,7 @@ pub(super) async fn run(world: Arc<World>) {
 
     while !traitor.world.is_healing() {
         if let Some(running) = traitor.host.running() {
-            key_holder::take_over(&running, machine.0, traitor.dice.chance(300));
+            key_holder::take_over(&running, NodeId(machine.0), traitor.dice.chance(300));
             let forges = traitor.dice.chance(forgeries_per_mille);
             traitor.attack(&running, forges).await;
         }
@@ -304,7 +305,7 @@ impl Traitor {
                 cluster.propose(command, deadline).await.ok();
             }
             cluster
-                .forward(leader.0, &asked, RESPONSE_TIMEOUT)
+                .forward(NodeId(leader.0), &asked, RESPONSE_TIMEOUT)
                 .await
                 .ok()
         });
@@ -346,9 +347,11 @@ impl Traitor {
             splits: [split.sharing.id()].into(),
         };
         let cluster = running.cluster.clone();
-        let parts = running
-            .process
-            .run(async move { cluster.parts(victim.0, asked, RESPONSE_TIMEOUT).await });
+        let parts = running.process.run(async move {
+            cluster
+                .parts(NodeId(victim.0), asked, RESPONSE_TIMEOUT)
+                .await
+        });
         let Some(Ok(parts)) = parts.await else {
             return self
                 .world

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use rules::NodeId;
 use tezos::printed::shell;
 
 use crate::Result;
@@ -21,7 +22,7 @@ pub(in crate::commands) struct SplitArgs {
         value_name = "ID,ID,ID",
         value_parser = node_id
     )]
-    nodes: Vec<u64>,
+    nodes: Vec<NodeId>,
     /// Number of nodes needed to sign. Default: a majority
     #[arg(long, value_name = "N")]
     threshold: Option<usize>,
@@ -171,7 +172,7 @@ fn print_next_commands(commands: Option<&str>, file: Option<&Path>) {
     output::eprint(&Text::new(Style::Command, commands));
 }
 
-fn node_id(text: &str) -> Result<u64, &'static str> {
+fn node_id(text: &str) -> Result<NodeId, &'static str> {
     text.trim().parse().map_err(|_not_a_number| {
         "expected numeric node IDs, as in `--nodes 1,2,3`; see `quorate cluster status`"
     })

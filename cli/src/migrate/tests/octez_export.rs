@@ -8,6 +8,7 @@ use rules::command::{
     Action, Advance, ApplyOutcome, Enrollment, OperatorCommand, Proposal, Record,
 };
 use rules::state::{Chains, KeyRole, Policy, SignatureMode, State};
+use rules::{ClusterId, NodeId};
 use tezos::{Curve, Digest, LevelRound, PublicKey, Signature};
 
 use super::*;
@@ -82,7 +83,12 @@ fn key() -> ExportedKey {
 }
 
 fn only_key(state: &State) -> ExportedKey {
-    let watermarks = WatermarkExport::of(state, 7, ([7; 16], 1), &PeerRecords::default());
+    let watermarks = WatermarkExport::of(
+        state,
+        7,
+        (ClusterId([7; 16]), NodeId(1)),
+        &PeerRecords::default(),
+    );
     watermarks.keys.into_iter().next().unwrap()
 }
 

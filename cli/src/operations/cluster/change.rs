@@ -11,6 +11,7 @@ use node::cluster::MemberSpec;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::ops::load_balancers;
+use rules::NodeId;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
@@ -107,7 +108,7 @@ async fn show_next_steps(node: &AdminClient, config: &Config, status: &Status) -
 struct PendingChange {
     join: BTreeSet<Fingerprint>,
     /// Descriptions of the leaving nodes, saved because they will disappear from the status.
-    leave: BTreeMap<u64, String>,
+    leave: BTreeMap<NodeId, String>,
 }
 
 /// A milestone for one node.
@@ -121,7 +122,7 @@ enum Step {
 }
 
 impl PendingChange {
-    fn new(join: &[MemberSpec], leave: &BTreeSet<u64>, status: &Status) -> Self {
+    fn new(join: &[MemberSpec], leave: &BTreeSet<NodeId>, status: &Status) -> Self {
         let leave = leave.iter().map(|&id| match find_node(status, id) {
             Some(node) => (id, describe(node)),
             None => (id, format!("Node {id}")),
@@ -187,7 +188,7 @@ impl PendingChange {
     }
 
     /// Returns the steps by node ID, because a new node's name is unknown until it connects.
-    fn completed_steps(&self, status: &Status) -> Vec<(u64, Step)> {
+    fn completed_steps(&self, status: &Status) -> Vec<(NodeId, Step)> {
         let mut steps = Vec::new();
         for node in self.joining(status) {
             steps.push((node.id, Step::Added));
@@ -213,7 +214,7 @@ impl PendingChange {
         steps
     }
 
-    fn print_step(&self, status: &Status, (id, step): &(u64, Step)) {
+    fn print_step(&self, status: &Status, (id, step): &(NodeId, Step)) {
         let node = match find_node(status, *id) {
             Some(node) if *step == Step::Added => format!("Node {id} ({})", node.address),
             Some(node) => node.name.clone(),

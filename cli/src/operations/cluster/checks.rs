@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use node::exit::ExitError;
+use rules::NodeId;
 use rules::state::NodeStatus;
 use status::Status;
 use status::words::and;
@@ -13,7 +14,7 @@ use crate::ui::{Prompt, output};
 
 /// Checks that every remaining voter is reachable. Otherwise, the cluster could lose its quorum in
 /// the middle of the change.
-pub(crate) fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result<()> {
+pub(crate) fn check_responding(status: &Status, leave: &BTreeSet<NodeId>) -> Result<()> {
     let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
     if status.may_fail.is_none() && status.me.is_some() {
         let reachable = voters
@@ -45,7 +46,7 @@ pub(crate) fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result
 /// be able to follow the change automatically.
 pub(crate) fn confirm_stranding(
     status: &Status,
-    leave: &BTreeSet<u64>,
+    leave: &BTreeSet<NodeId>,
     prompt: Prompt,
 ) -> Result<()> {
     // A repeated command was confirmed the first time.

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use hex::FromHex as _;
 use node::exit::ExitError;
 use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, LostNode, Orders};
@@ -80,7 +79,7 @@ fn mark_stopped(node: OldNode) -> Result<OperatorCommand> {
     };
 
     Ok(OperatorCommand::LostCluster {
-        id: <[u8; 16]>::from_hex(node.cluster_id).map_err(ExitError::failed)?,
+        id: node.cluster_id.parse().map_err(ExitError::failed)?,
         add: Box::new(LostCluster {
             nodes: BTreeMap::from([(node.id, lost_node)]),
             orders: Orders::new(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use node::exit::{Exit, ExitError};
 use node::peers::invitation::{Code, Guest, Invitation};
 use raft_store::replica::system_clock;
+use rules::NodeId;
 use status::words::and;
 use status::{NodeReport, Status};
 use tezos::PublicKeyHash;
@@ -172,7 +173,7 @@ impl Invite {
         &self,
         status: &Status,
         pending: Option<&Invitation>,
-    ) -> Result<BTreeSet<u64>> {
+    ) -> Result<BTreeSet<NodeId>> {
         if !self.nodes.is_empty() {
             return self
                 .nodes
@@ -206,7 +207,7 @@ pub(crate) async fn revoke(machine: &Machine) -> Result<Option<Invitation>> {
     Ok(current)
 }
 
-fn check_replaceable(status: &Status, ids: &BTreeSet<u64>) -> Result<()> {
+fn check_replaceable(status: &Status, ids: &BTreeSet<NodeId>) -> Result<()> {
     let Some(own_id) = status.me else {
         return Err(ExitError::failed(
             "this node is not in a cluster yet. On the first machine, run: quorate setup",
@@ -240,7 +241,7 @@ fn members(status: &Status) -> impl Iterator<Item = &NodeReport> {
     status.nodes.iter().filter(|node| node.status.stays())
 }
 
-fn is_member(status: &Status, id: u64) -> bool {
+fn is_member(status: &Status, id: NodeId) -> bool {
     members(status).any(|node| node.id == id)
 }
 

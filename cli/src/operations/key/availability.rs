@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node::admin::NodeKeyStatus;
 use node::cluster::NodeShares;
+use rules::NodeId;
 use serde::Serialize;
 use status::Facts;
 use status::words::{NEEDS_DEVICE, and};
@@ -21,15 +22,15 @@ const NO_SECRET_KEY: &str = "this node does not have the secret key";
 pub(crate) struct KeyAvailability {
     key: PublicKeyHash,
     /// Whether each node can sign, or `None` if it is unreachable.
-    nodes: BTreeMap<u64, Option<bool>>,
+    nodes: BTreeMap<NodeId, Option<bool>>,
     /// Why a node cannot sign, or what is wrong with its shares.
-    errors: BTreeMap<u64, String>,
+    errors: BTreeMap<NodeId, String>,
     /// The nodes that have just deleted old shares of this key.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    deleted_old_shares: BTreeSet<u64>,
+    deleted_old_shares: BTreeSet<NodeId>,
     /// The nodes that have no keystore, and so aren't expected to sign.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    votes_only: BTreeSet<u64>,
+    votes_only: BTreeSet<NodeId>,
     #[serde(skip)]
     names: NodeNames,
 }
@@ -67,8 +68,8 @@ impl KeyAvailability {
     /// For a threshold key, adds the problems that only show when the nodes' shares are compared.
     pub(super) fn with_shares(
         mut self,
-        shares: &BTreeMap<u64, NodeShares>,
-        members: &BTreeSet<u64>,
+        shares: &BTreeMap<NodeId, NodeShares>,
+        members: &BTreeSet<NodeId>,
     ) -> Self {
         let Some(distribution) = ShareDistribution::new(self.key, shares, members) else {
             return self;
@@ -181,7 +182,7 @@ impl KeyAvailability {
         }
     }
 
-    fn describe_node(&self, id: u64) -> (Style, &'static str) {
+    fn describe_node(&self, id: NodeId) -> (Style, &'static str) {
         match self.nodes.get(&id).copied().flatten() {
             Some(true) => (Style::Success, "can sign"),
             Some(false) if self.votes_only.contains(&id) => (Style::Dim, "voting only"),
@@ -200,7 +201,7 @@ mod tests {
     #[test]
     fn every_node_that_cannot_sign_has_an_error() {
         let unreachable = NodeKeyStatus {
-            node: 4,
+            node: NodeId(4),
             keys: Vec::new(),
             error: Some("connection refused".to_owned()),
         };
@@ -214,7 +215,7 @@ mod tests {
         let report = availability(&statuses);
         assert!(!report.is_complete());
         assert_eq!(
-            [1, 2, 3, 4].map(|id| report.describe_node(id).1),
+            [1, 2, 3, 4].map(|id| report.describe_node(NodeId(id)).1),
             ["can sign", "cannot sign", "cannot sign", "unreachable"]
         );
         assert_eq!(
@@ -237,7 +238,7 @@ mod tests {
             status(2, Some(NO_SECRET_KEY)),
         ]);
 
-        let advice = &report.errors[&2];
+        let advice = &report.errors[&NodeId(2)];
         assert!(
             advice.ends_with("run `quorate key import` on node 2, then `quorate key send`"),
             "{advice}"
@@ -245,13 +246,19 @@ mod tests {
     }
 
     fn availability(statuses: &[NodeKeyStatus]) -> KeyAvailability {
-        let names = NodeNames([(1, "paris".to_owned()), (3, "ohio".to_owned())].into());
+        let names = NodeNames(
+            [
+                (NodeId(1), "paris".to_owned()),
+                (NodeId(3), "ohio".to_owned()),
+            ]
+            .into(),
+        );
         KeyAvailability::new(key(), statuses, names).with_copy_advice()
     }
 
     fn status(node: u64, error: Option<&str>) -> NodeKeyStatus {
         NodeKeyStatus {
-            node,
+            node: NodeId(node),
             keys: vec![KeyStatus {
                 key: key(),
                 deterministic: None,

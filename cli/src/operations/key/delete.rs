@@ -7,6 +7,7 @@ use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::ExitError;
 use raft_store::disk;
+use rules::NodeId;
 use status::words::and;
 use tezos::PublicKeyHash;
 
@@ -84,7 +85,11 @@ async fn check_deletable(config: &Config, node: &AdminClient, key: PublicKeyHash
 }
 
 /// An enabled key can be deleted only if its shares are ready to take over.
-async fn check_shares_can_sign(node: &AdminClient, own_id: u64, key: PublicKeyHash) -> Result<()> {
+async fn check_shares_can_sign(
+    node: &AdminClient,
+    own_id: NodeId,
+    key: PublicKeyHash,
+) -> Result<()> {
     let shares = responding_nodes(node.shares(false).await?);
     let statuses = node.key_status(&[key]).await?;
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use rules::NodeId;
 use status::Facts;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NodeNames(pub(super) BTreeMap<u64, String>);
+pub(crate) struct NodeNames(pub(super) BTreeMap<NodeId, String>);
 
 impl NodeNames {
     pub(super) fn new(facts: &Facts) -> Self {
@@ -14,7 +15,7 @@ impl NodeNames {
     }
 
     /// Returns the node's name, or "node N" if it isn't known.
-    pub(crate) fn get(&self, id: u64) -> String {
+    pub(crate) fn get(&self, id: NodeId) -> String {
         match self.0.get(&id) {
             Some(name) if !name.is_empty() => name.clone(),
             Some(_) | None => format!("node {id}"),

@@ -11,6 +11,7 @@ use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
 use node::keys::share_file::{self, Locked, ShareFile};
 use node::keys::shared_keys::SharedKeys;
+use rules::NodeId;
 use rules::state::KeyRole;
 use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
@@ -170,7 +171,7 @@ fn check_holder(share: &ShareFile, facts: &Facts) -> Result<()> {
         return Ok(());
     };
 
-    let fix = if share.sharing.holders().contains(&own_id) {
+    let fix = if share.sharing.holders().contains(&own_id.0) {
         format!("import node-{own_id} instead")
     } else {
         format!("split the key again, with {own_id} in `--nodes`")
@@ -185,9 +186,9 @@ fn check_holder(share: &ShareFile, facts: &Facts) -> Result<()> {
 fn check_no_holder_was_removed(share: &ShareFile, facts: &Facts) -> Result<()> {
     // IDs are never reused, so a gap is a removed node. A higher ID may be a node that has yet to
     // join.
-    for holder in share.sharing.holders().iter() {
-        let is_member = facts.nodes.iter().any(|node| node.id == *holder);
-        if !is_member && facts.nodes.iter().any(|node| node.id > *holder) {
+    for holder in share.sharing.holders().iter().copied().map(NodeId) {
+        let is_member = facts.nodes.iter().any(|node| node.id == holder);
+        if !is_member && facts.nodes.iter().any(|node| node.id > holder) {
             return Err(ExitError::failed(format!(
                 "this is an old share: its split includes node {holder}, which was removed; \
                  import the newest share"

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node::cluster::NodeShares;
 use node::keys::share::{Holding, ShareReport, split_again};
+use rules::NodeId;
 use tezos::PublicKeyHash;
 
 use super::node_names::NodeNames;
@@ -25,9 +26,9 @@ pub(super) const UNEXPECTED_SHARE: &str = "this is one node's share, not a full 
 /// The shares of one key, on the nodes that responded.
 pub(super) struct ShareDistribution<'a> {
     key: PublicKeyHash,
-    nodes: &'a BTreeMap<u64, NodeShares>,
+    nodes: &'a BTreeMap<NodeId, NodeShares>,
     /// The nodes that belong to the cluster once all changes are complete.
-    members: &'a BTreeSet<u64>,
+    members: &'a BTreeSet<NodeId>,
     /// The split that all nodes should have.
     newest: &'a ShareReport,
 }
@@ -36,8 +37,8 @@ impl<'a> ShareDistribution<'a> {
     /// Returns `None` if no node has a share of the key.
     pub(super) fn new(
         key: PublicKeyHash,
-        nodes: &'a BTreeMap<u64, NodeShares>,
-        members: &'a BTreeSet<u64>,
+        nodes: &'a BTreeMap<NodeId, NodeShares>,
+        members: &'a BTreeSet<NodeId>,
     ) -> Option<Self> {
         let holdings: Vec<_> = nodes
             .values()
@@ -71,25 +72,25 @@ impl<'a> ShareDistribution<'a> {
 
     /// Returns whether enough nodes have shares from the same split as one of this node's, or
     /// `None` if the node has no share.
-    pub(super) fn can_sign(&self, node: u64) -> Option<bool> {
+    pub(super) fn can_sign(&self, node: NodeId) -> Option<bool> {
         let shares = &self.holding(node)?.shares;
         Some(shares.iter().any(|share| {
             share.holder == node && share.spare(|id| self.has_share_from(id, share)).is_some()
         }))
     }
 
-    pub(super) fn has_full_key(&self, node: u64) -> bool {
+    pub(super) fn has_full_key(&self, node: NodeId) -> bool {
         self.holding(node)
             .is_some_and(|holding| holding.has_whole_key)
     }
 
-    pub(super) fn has_own_share(&self, node: u64) -> bool {
+    pub(super) fn has_own_share(&self, node: NodeId) -> bool {
         self.holding(node)
             .is_some_and(|holding| holding.shares.iter().any(|share| share.holder == node))
     }
 
     /// Describes the next thing to fix on a node.
-    pub(super) fn problem(&self, node: u64, names: &NodeNames) -> Option<String> {
+    pub(super) fn problem(&self, node: NodeId, names: &NodeNames) -> Option<String> {
         let report = self.nodes.get(&node)?;
         if !self.members.contains(&node) {
             return None;
@@ -161,20 +162,20 @@ impl<'a> ShareDistribution<'a> {
         format!("on the offline computer, run `{command}`, and import the new shares on all nodes")
     }
 
-    fn has_share_from(&self, node: u64, split: &ShareReport) -> bool {
+    fn has_share_from(&self, node: NodeId, split: &ShareReport) -> bool {
         self.holding(node)
             .is_some_and(|holding| holding.has(node, split.id))
     }
 
-    fn holding(&self, node: u64) -> Option<&Holding> {
+    fn holding(&self, node: NodeId) -> Option<&Holding> {
         self.nodes.get(&node)?.holdings.get(&self.key)
     }
 }
 
 /// Drops the nodes that failed to report their shares.
 pub(super) fn responding_nodes(
-    responses: BTreeMap<u64, Result<NodeShares, String>>,
-) -> BTreeMap<u64, NodeShares> {
+    responses: BTreeMap<NodeId, Result<NodeShares, String>>,
+) -> BTreeMap<NodeId, NodeShares> {
     responses
         .into_iter()
         .filter_map(|(id, response)| Some((id, response.ok()?)))

@@ -13,6 +13,7 @@ use node::keys::share::ShareReport;
 use node::keys::share_file::{Locked, ShareFile};
 use node::peers::invitation::Code;
 use raft_store::disk;
+use rules::NodeId;
 use serde::Serialize;
 use tezos::{
     Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber,
@@ -28,7 +29,7 @@ use crate::ui::{Progress, output};
 
 /// Which key to split, for which nodes, and where to write the files.
 pub(crate) struct Split {
-    pub(crate) nodes: Vec<u64>,
+    pub(crate) nodes: Vec<NodeId>,
     pub(crate) threshold: Option<usize>,
     pub(crate) out: PathBuf,
     /// A new file for the full key.
@@ -86,7 +87,7 @@ pub(crate) struct SplitKey {
 /// travel on one medium.
 #[derive(Serialize)]
 pub(crate) struct WrittenShare {
-    pub(crate) node: u64,
+    pub(crate) node: NodeId,
     pub(crate) file: PathBuf,
     pub(crate) password: String,
 }
@@ -223,7 +224,7 @@ impl Split {
         if BTreeSet::from_iter(&self.nodes).len() < self.nodes.len() {
             return Err(usage_error("a node is listed twice; remove the duplicate"));
         }
-        if self.nodes.contains(&0) {
+        if self.nodes.contains(&NodeId(0)) {
             return Err(usage_error(
                 "node IDs start at 1; see `quorate cluster status`",
             ));
@@ -299,9 +300,9 @@ impl Split {
         &self,
         key: &SecretKey,
         storage: &Storage,
-        passwords: &BTreeMap<u64, String>,
+        passwords: &BTreeMap<NodeId, String>,
     ) -> Result<SplitKey> {
-        let holders = passwords.keys().copied().collect();
+        let holders = passwords.keys().map(|node| node.0).collect();
         let (sharing, secrets) =
             Sharing::split(key, self.threshold(), &holders).map_err(sharing_error)?;
         let public_key = key.public_key().clone();
@@ -343,7 +344,7 @@ impl Split {
             public_key,
             proof_of_possession: possession,
             shares,
-            signers: ShareReport::new(&sharing, 0),
+            signers: ShareReport::new(&sharing, NodeId(0)),
         })
     }
 }

@@ -107,7 +107,7 @@ pub(crate) fn check_new_cluster(status: &Status, old: &OldCluster) -> Result<()>
              new cluster with new data directories",
         ));
     }
-    if old.lost.keys().any(|lost| hex::encode(lost) == *id) {
+    if old.lost.keys().any(|lost| lost.to_string() == *id) {
         return Err(ExitError::failed(
             "the backup is from a cluster that has replaced this one, so nothing was changed. Shut \
              down this cluster's nodes, because their watermarks are outdated. Then start the \

@@ -1,6 +1,8 @@
 //! Invalid requests of every kind, with their status and error message. Where octez-signer has a
 //! message for the same error, ours starts with it. None of these requests changes a watermark.
 
+use rules::NodeId;
+
 use super::*;
 
 /// A raw request, the expected status and the expected start of the error message.
@@ -13,7 +15,7 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
     let server = start_server(|_config| {}).await;
     let path = format!("/keys/{}", server.signer.key().hash());
     let good = json_hex(&attestation(10, 1));
-    let metrics = server.world.nodes[&1].metrics.text().unwrap();
+    let metrics = server.world.nodes[&NodeId(1)].metrics.text().unwrap();
 
     for (request, code, text) in
         [invalid_heads(&path, &good), invalid_bodies(&path, &good)].concat()
@@ -32,7 +34,7 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
     }
 
     assert_eq!(server.signer.signed(), 0);
-    let state = server.world.nodes[&1].path.replica().state();
+    let state = server.world.nodes[&NodeId(1)].path.replica().state();
     assert!(state.keys.values().all(|key| key.watermarks.is_empty()));
 }
 

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rules::NodeId;
 use rules::command::OperatorCommand;
 use rules::state::SignatureMode;
 use tezos::{Curve, PublicKey, SecretKey, Signature};
@@ -53,7 +54,7 @@ async fn start_server(change: impl FnOnce(&mut SignerApi)) -> TestServer {
         .enroll(&signer.key(), SignatureMode::Deterministic)
         .await;
 
-    let node = &world.nodes[&1];
+    let node = &world.nodes[&NodeId(1)];
     let service = SignerService::new(
         Arc::clone(&node.path),
         config.clone(),

@@ -1,5 +1,7 @@
 //! HTTP framing, connection handling and TLS.
 
+use rules::NodeId;
+
 use super::*;
 
 #[tokio::test]
@@ -241,7 +243,10 @@ async fn a_drain_finishes_requests_in_progress_r33() {
         )
         .await
         .unwrap();
-    let mut in_progress = server.world.nodes[&1].path.admission().in_progress();
+    let mut in_progress = server.world.nodes[&NodeId(1)]
+        .path
+        .admission()
+        .in_progress();
     timeout(TEST_TIMEOUT, in_progress.wait_for(|count| *count == 1))
         .await
         .unwrap()
@@ -271,7 +276,10 @@ async fn a_request_is_signed_after_its_client_hung_up_r23() {
         )
         .await
         .unwrap();
-    let mut in_progress = server.world.nodes[&1].path.admission().in_progress();
+    let mut in_progress = server.world.nodes[&NodeId(1)]
+        .path
+        .admission()
+        .in_progress();
     timeout(TEST_TIMEOUT, in_progress.wait_for(|count| *count == 1))
         .await
         .unwrap()

@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::NodeId;
 use rules::member::{DiskHealth, Power};
 use tezos::PublicKeyHash;
 
@@ -37,7 +38,7 @@ pub struct Capabilities {
     pub disk: DiskHealth,
     pub power: Power,
     /// The voters that can reach it.
-    pub reached_by: BTreeSet<u64>,
+    pub reached_by: BTreeSet<NodeId>,
 }
 
 /// A property that makes a node a better leader than another one with the same keys.
@@ -49,7 +50,7 @@ pub(super) enum Preference {
     /// An unknown power supply counts as mains.
     MainsPower,
     /// This voter can reach the node.
-    ReachedBy(u64),
+    ReachedBy(NodeId),
 }
 
 impl Capabilities {
@@ -142,7 +143,7 @@ impl Capabilities {
 
     /// Returns a sort key that puts the most capable node first. It leaves out measurements, so
     /// that all nodes arrive at the same order in an election.
-    pub(super) fn rank(&self, id: u64) -> impl Ord + use<> {
+    pub(super) fn rank(&self, id: NodeId) -> impl Ord + use<> {
         (
             Reverse(self.usable_keys().len()),
             self.votes_only,
@@ -187,7 +188,7 @@ impl Capabilities {
 /// they already are.
 pub(super) fn key_fault_tolerance(
     key: &PublicKeyHash,
-    nodes: &BTreeMap<u64, Capabilities>,
+    nodes: &BTreeMap<NodeId, Capabilities>,
 ) -> Option<usize> {
     let full_copies = nodes
         .values()
@@ -217,7 +218,10 @@ pub(super) fn key_fault_tolerance(
 ///
 /// All nodes apply this rule to the same reports, so each device sees a message only once, and one
 /// node always keeps its keys.
-pub(super) fn leaves_failed_keys(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> bool {
+pub(super) fn leaves_failed_keys(
+    own: &Capabilities,
+    peers: &BTreeMap<NodeId, Capabilities>,
+) -> bool {
     let own_failure = own.last_failure();
     let own_message = own_failure.map(|failure| failure.message);
     let alternatives = peers

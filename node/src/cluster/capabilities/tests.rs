@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft_store::data_dir::PeerRecords;
+use rules::{ClusterId, NodeId};
 
 use super::*;
 use crate::cluster::View;
@@ -27,10 +28,10 @@ fn can_sign(keys: &[(u8, bool)]) -> Capabilities {
     }
 }
 
-fn peers(nodes: &[(u64, &Capabilities)]) -> BTreeMap<u64, Capabilities> {
+fn peers(nodes: &[(u64, &Capabilities)]) -> BTreeMap<NodeId, Capabilities> {
     nodes
         .iter()
-        .map(|(id, peer)| (*id, (*peer).clone()))
+        .map(|(id, peer)| (NodeId(*id), (*peer).clone()))
         .collect()
 }
 
@@ -39,16 +40,24 @@ fn view(unreachable: &[u64]) -> View {
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
     for (id, unreachable) in [(2, &[][..]), (3, unreachable)] {
         let mut hello = hello(id, None, None);
-        hello.unreachable = unreachable.iter().copied().collect();
+        hello.unreachable = unreachable.iter().copied().map(NodeId).collect();
         let key = hello.fingerprint;
         let numbered = NumberedHello { sequence: 1, hello };
-        table.receive_hello(Peer { id, key }, [0; 16], &numbered.decode(), None);
+        table.receive_hello(
+            Peer {
+                id: NodeId(id),
+                key,
+            },
+            ClusterId([0; 16]),
+            &numbered.decode(),
+            None,
+        );
     }
     View {
-        me: Some(1),
-        voters: [1, 2, 3].into(),
-        unreachable: [2].into(),
-        silent: [2].into(),
+        me: Some(NodeId(1)),
+        voters: [1, 2, 3].map(NodeId).into(),
+        unreachable: [NodeId(2)].into(),
+        silent: [NodeId(2)].into(),
         peers: table.all(),
         ..View::default()
     }
@@ -57,11 +66,14 @@ fn view(unreachable: &[u64]) -> View {
 #[test]
 fn links_to_a_silent_voter_are_assumed_to_be_symmetric() {
     let partitioned = view(&[]);
-    assert_eq!(partitioned.reached_by(1), [1, 3].into());
-    assert_eq!(partitioned.reached_by(3), [1, 2, 3].into());
+    assert_eq!(partitioned.reached_by(NodeId(1)), [1, 3].map(NodeId).into());
+    assert_eq!(
+        partitioned.reached_by(NodeId(3)),
+        [1, 2, 3].map(NodeId).into()
+    );
 
     let dead = view(&[2]);
-    assert_eq!(dead.reached_by(1), dead.reached_by(3));
+    assert_eq!(dead.reached_by(NodeId(1)), dead.reached_by(NodeId(3)));
 }
 
 #[test]
@@ -79,7 +91,7 @@ fn a_node_without_a_usable_key_may_not_lead() {
 }
 
 /// Returns the first node that keeps advertising its keys, and would therefore lead.
-fn next_leader(nodes: &BTreeMap<u64, Capabilities>) -> u64 {
+fn next_leader(nodes: &BTreeMap<NodeId, Capabilities>) -> NodeId {
     for (id, node) in nodes {
         let mut peers = nodes.clone();
         peers.remove(id);
@@ -95,7 +107,7 @@ fn next_leader(nodes: &BTreeMap<u64, Capabilities>) -> u64 {
 fn each_device_gets_a_message_once_until_one_signs() {
     // Each octal digit is a bit mask of the devices that refuse one message.
     for scenario in 0..8_u32.pow(5) {
-        let mut nodes = BTreeMap::from([0, 1, 2].map(|id| (id, can_sign(&[(1, true)]))));
+        let mut nodes = BTreeMap::from([0, 1, 2].map(|id| (NodeId(id), can_sign(&[(1, true)]))));
         let mut entries = 1..;
         for step in 0..5_u8 {
             let refusing = scenario >> (3 * step) & 7;
@@ -112,7 +124,7 @@ fn each_device_gets_a_message_once_until_one_signs() {
                     message: tezos::Digest::of(&[step]),
                     answer: Answer::Failed,
                 };
-                let failure = (refusing >> leader & 1 == 1).then_some(attempt);
+                let failure = (refusing >> leader.0 & 1 == 1).then_some(attempt);
                 nodes
                     .get_mut(&leader)
                     .unwrap()

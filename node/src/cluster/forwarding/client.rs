@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft_store::codec;
+use rules::NodeId;
 use serde::de::DeserializeOwned;
 use tezos::{PublicKeyHash, printed};
 
@@ -18,7 +19,7 @@ impl Cluster {
     /// Forwards a signing request to node `to`.
     pub async fn forward(
         &self,
-        to: u64,
+        to: NodeId,
         request: &SignerRequest,
         remaining: Duration,
     ) -> Result<Reply, CallError> {
@@ -29,7 +30,7 @@ impl Cluster {
     /// Requests partial signatures from node `to`.
     pub async fn parts(
         &self,
-        to: u64,
+        to: NodeId,
         request: PartRequest,
         remaining: Duration,
     ) -> Result<Parts, String> {
@@ -42,7 +43,7 @@ impl Cluster {
     /// Asks node `to` whether it can sign with these keys.
     pub async fn key_status(
         &self,
-        to: u64,
+        to: NodeId,
         keys: &[PublicKeyHash],
         remaining: Duration,
     ) -> Result<Vec<KeyStatus>, CallError> {
@@ -53,7 +54,7 @@ impl Cluster {
     /// Sends one step of a key transfer. The inner error is the receiver's reason for rejecting it.
     pub(crate) async fn deliver(
         &self,
-        to: u64,
+        to: NodeId,
         key: PublicKeyHash,
         step: Delivery,
     ) -> Result<Result<Receipt, String>, CallError> {
@@ -67,7 +68,7 @@ impl Cluster {
     /// Sends a request to node `to`. `T` must be the response type documented for `action`.
     pub(in crate::cluster) async fn call<T: DeserializeOwned>(
         &self,
-        to: u64,
+        to: NodeId,
         action: ForwardedAction,
         remaining: Duration,
     ) -> Result<T, CallError> {

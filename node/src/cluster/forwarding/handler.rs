@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 use raft_store::codec;
 use raft_store::replica::Replica;
+use rules::NodeId;
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
 use crate::cluster::key_holder::{Forwarded, KeyHolder, KeyReceiver};
@@ -26,7 +27,7 @@ impl ForwardHandler {
         context: &Context,
         replica: &Replica,
         request: ForwardedRequest,
-        from: u64,
+        from: NodeId,
     ) -> Result<Vec<u8>, CallError> {
         let remaining = request.remaining.min(TIMEOUT_MAX);
         let deadline = after(remaining);

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rules::NodeId;
 use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ const IN_USE: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     keys: BTreeMap<PublicKeyHash, KeyUse>,
-    entry_nodes: BTreeMap<u64, Instant>,
+    entry_nodes: BTreeMap<NodeId, Instant>,
 }
 
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl Demand {
         &mut self,
         key: PublicKeyHash,
         role: KeyRole,
-        entry_node: u64,
+        entry_node: NodeId,
         now: Instant,
     ) {
         self.entry_nodes
@@ -66,7 +67,7 @@ impl Demand {
         self.keys.keys().copied().chain(companions).collect()
     }
 
-    pub(super) fn entry_nodes(&self) -> BTreeSet<u64> {
+    pub(super) fn entry_nodes(&self) -> BTreeSet<NodeId> {
         self.entry_nodes.keys().copied().collect()
     }
 

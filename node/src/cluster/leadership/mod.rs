@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use rules::state::KeyRole;
 use tezos::PublicKeyHash;
@@ -34,7 +35,7 @@ pub enum TransferError {
     #[error("no node can take over now; check the nodes with `quorate status`")]
     Nobody,
     #[error("node {0} did not take over in time")]
-    OutOfTime(u64),
+    OutOfTime(NodeId),
 }
 
 /// The last transfer of leadership that this node started.
@@ -45,7 +46,7 @@ pub enum TransferError {
 struct Transfer {
     /// The term in which this node was the leader.
     term: u64,
-    to: u64,
+    to: NodeId,
     started: Instant,
 }
 
@@ -93,7 +94,7 @@ pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
 
         match leadership.poll_policy() {
             Some(Decision { to, reason }) => {
-                tracing::info!(to, "transferring leadership because {reason}");
+                tracing::info!(to = to.0, "transferring leadership because {reason}");
                 leadership.start_transfer(&raft_node, to).await;
             }
             None => activate_pending_format(context, &raft_node.replica).await,
@@ -119,7 +120,7 @@ impl Leadership {
 
     /// Records a consensus request that has passed the key's policy. Refused requests can't move
     /// leadership.
-    pub(super) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: u64) {
+    pub(super) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: NodeId) {
         self.state
             .lock()
             .demand
@@ -241,7 +242,7 @@ impl Leadership {
 
     /// Steps down for the best successor, and waits until another node leads. Slow disks extend the
     /// deadline.
-    pub(super) async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
+    pub(super) async fn transfer(&self, deadline: Instant) -> Result<NodeId, TransferError> {
         let mut views = self.context.view.subscribe();
         let (raft_node, to) = loop {
             let view = views.borrow_and_update().clone();
@@ -266,7 +267,7 @@ impl Leadership {
         };
 
         tracing::info!(
-            to,
+            to = to.0,
             "transferring leadership because of a shutdown or an operator's request"
         );
         self.start_transfer(raft_node, to).await;
@@ -281,7 +282,7 @@ impl Leadership {
     }
 
     /// Asks a voter to take over. [`run`] does the rest.
-    pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: u64) {
+    pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: NodeId) {
         let term = self.context.view.borrow().term;
         self.state.lock().transfer = Some(Transfer {
             term,
@@ -323,8 +324,8 @@ impl Leadership {
             .next()
             .map_or(to, |(id, _)| *id);
         tracing::warn!(
-            to,
-            next,
+            to = to.0,
+            next = next.0,
             "the successor did not take over in time; trying the next node"
         );
         self.start_transfer(raft_node, next).await;

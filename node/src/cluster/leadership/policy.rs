@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use tezos::PublicKeyHash;
 
@@ -28,15 +29,15 @@ const SAVING_MIN: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Situation {
     pub(super) times: Times,
-    pub(super) leader: u64,
+    pub(super) leader: NodeId,
     pub(super) own: Capabilities,
     /// The followers that could be elected now.
-    pub(super) successors: BTreeMap<u64, Capabilities>,
+    pub(super) successors: BTreeMap<NodeId, Capabilities>,
     pub(super) latencies: Latencies,
     /// The keys in recent use. Empty until this leader has received a request.
     pub(super) requested_keys: BTreeSet<PublicKeyHash>,
     /// The nodes at which the latest requests entered the cluster.
-    pub(super) entry_nodes: BTreeSet<u64>,
+    pub(super) entry_nodes: BTreeSet<NodeId>,
     /// How long the oldest committed entry has been waiting to be applied on the leader.
     pub(super) apply_delay: Duration,
     /// How long the leader's keystore has been working on a request, if that exceeds its timeout.
@@ -54,7 +55,7 @@ pub(super) struct Situation {
 /// A transfer of leadership.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Decision {
-    pub(super) to: u64,
+    pub(super) to: NodeId,
     pub(super) reason: Reason,
 }
 
@@ -115,7 +116,7 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
         .min_by_key(|&Decision { to, reason }| {
             let is_scheduled = matches!(reason, Reason::Rotation | Reason::Trial);
             if is_scheduled {
-                (Reason::Rotation, to.wrapping_sub(situation.leader))
+                (Reason::Rotation, to.0.wrapping_sub(situation.leader.0))
             } else {
                 (reason, 0)
             }
@@ -124,7 +125,7 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
 
 impl Situation {
     /// Returns the successors that aren't shutting down, starting with the best one.
-    pub(super) fn ranked_successors(&self) -> Vec<u64> {
+    pub(super) fn ranked_successors(&self) -> Vec<NodeId> {
         let mut ranked: Vec<_> = self
             .successors
             .iter()
@@ -148,7 +149,7 @@ impl Situation {
         ranked.into_iter().map(|(id, _)| *id).collect()
     }
 
-    fn reason_to_prefer(&self, id: u64) -> Option<Reason> {
+    fn reason_to_prefer(&self, id: NodeId) -> Option<Reason> {
         let successor = self.successors.get(&id)?;
         if successor.can_take_over()
             && let Some(reason) = self.urgent_reason(id, successor)
@@ -167,7 +168,7 @@ impl Situation {
     }
 
     /// Returns a reason for which the baker is losing signatures, or soon will be.
-    fn urgent_reason(&self, id: u64, successor: &Capabilities) -> Option<Reason> {
+    fn urgent_reason(&self, id: NodeId, successor: &Capabilities) -> Option<Reason> {
         let own_keys = self.own.keys_as_leader();
         let successor_keys = self.enabled(successor.usable_keys());
         let is_requested = |key| self.requested_keys.contains(key);
@@ -210,7 +211,7 @@ impl Situation {
     }
 
     /// Returns a reason for a leader that is delivering to step down anyway.
-    fn routine_reason(&self, id: u64, successor: &Capabilities) -> Option<Reason> {
+    fn routine_reason(&self, id: NodeId, successor: &Capabilities) -> Option<Reason> {
         let own_keys = self.own.keys_as_leader();
         let successor_keys = self.enabled(successor.usable_keys());
         let own_preferences = self.preferences(&self.own);
@@ -301,7 +302,7 @@ impl Situation {
 
     /// Returns the time for forwarding a request to `node`, and for committing its watermark and
     /// its signature. Not every key needs the second commit, so this is the worst case.
-    fn cluster_latency(&self, node: u64) -> Duration {
+    fn cluster_latency(&self, node: NodeId) -> Duration {
         let forwarding = self
             .entry_nodes
             .iter()
@@ -317,7 +318,7 @@ impl Situation {
     }
 
     /// Returns how long the baker would wait for a signature if `node` were the leader.
-    fn signing_latency(&self, node: u64) -> Duration {
+    fn signing_latency(&self, node: NodeId) -> Duration {
         // Without a measurement, assume that all keystores are alike.
         let keystore = self
             .latencies
@@ -327,7 +328,7 @@ impl Situation {
             .saturating_add(keystore.unwrap_or_default())
     }
 
-    fn is_much_slower(&self, node: u64, other: u64) -> bool {
+    fn is_much_slower(&self, node: NodeId, other: NodeId) -> bool {
         self.is_much_longer(self.signing_latency(node), self.signing_latency(other))
     }
 
@@ -340,7 +341,7 @@ impl Situation {
 
     /// Returns whether the leader's keystore is late, but no later than the successor's would be.
     /// That happens when they share a slow KMS, and a transfer would only start the wait over.
-    fn keystore_may_finish_before(&self, successor: u64) -> bool {
+    fn keystore_may_finish_before(&self, successor: NodeId) -> bool {
         let Some(waited) = self.keystore_overdue else {
             return false;
         };

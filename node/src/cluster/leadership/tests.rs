@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::NodeId;
 use rules::member::{DiskHealth, Power};
 
 use super::policy::Reason::{
@@ -34,23 +35,23 @@ fn keys(numbers: &[u8]) -> BTreeSet<PublicKeyHash> {
 fn healthy() -> Situation {
     let node = Capabilities {
         can_sign: [(key(ACTIVE), true), (key(UNUSED), true)].into(),
-        reached_by: [1, 2, 3].into(),
+        reached_by: [1, 2, 3].map(NodeId).into(),
         ..Capabilities::default()
     };
     let latency = Latency {
-        rtts: [1, 2, 3].map(|id| (id, Duration::ZERO)).into(),
+        rtts: [1, 2, 3].map(|id| (NodeId(id), Duration::ZERO)).into(),
         ..Latency::default()
     };
     Situation {
-        leader: 1,
-        successors: [(2, node.clone()), (3, node.clone())].into(),
+        leader: NodeId(1),
+        successors: [(NodeId(2), node.clone()), (NodeId(3), node.clone())].into(),
         own: node,
         latencies: Latencies {
-            nodes: [1, 2, 3].map(|id| (id, latency.clone())).into(),
+            nodes: [1, 2, 3].map(|id| (NodeId(id), latency.clone())).into(),
             quorum: 2,
         },
         requested_keys: keys(&[ACTIVE]),
-        entry_nodes: [1].into(),
+        entry_nodes: [NodeId(1)].into(),
         is_between_levels: true,
         ..Situation::default()
     }
@@ -65,7 +66,11 @@ fn devices() -> Situation {
 
 impl Situation {
     fn node(mut self, id: u64, change: impl FnOnce(&mut Capabilities)) -> Self {
-        change(self.successors.get_mut(&id).unwrap_or(&mut self.own));
+        change(
+            self.successors
+                .get_mut(&NodeId(id))
+                .unwrap_or(&mut self.own),
+        );
         self
     }
 
@@ -99,11 +104,13 @@ impl Situation {
     }
 
     fn cut_off(self, id: u64, from: u64) -> Self {
-        self.node(id, |node| node.reached_by.retain(|voter| *voter != from))
+        self.node(id, |node| {
+            node.reached_by.retain(|voter| *voter != NodeId(from))
+        })
     }
 
     fn latency(mut self, id: u64, change: impl FnOnce(&mut Latency)) -> Self {
-        change(self.latencies.nodes.get_mut(&id).unwrap());
+        change(self.latencies.nodes.get_mut(&NodeId(id)).unwrap());
         self
     }
 
@@ -120,7 +127,7 @@ impl Situation {
     fn uplink(self, id: u64, ms: u64) -> Self {
         self.latency(id, |latency| {
             latency.rtts = [1, 2, 3]
-                .map(|peer| (peer, Duration::from_millis(ms)))
+                .map(|peer| (NodeId(peer), Duration::from_millis(ms)))
                 .into()
         })
     }
@@ -145,7 +152,7 @@ impl Situation {
 
     fn via(self, nodes: &[u64]) -> Self {
         Self {
-            entry_nodes: nodes.iter().copied().collect(),
+            entry_nodes: nodes.iter().copied().map(NodeId).collect(),
             ..self
         }
     }
@@ -159,7 +166,11 @@ impl Situation {
 
     fn backing_off(self, to: u64, reason: Reason) -> Self {
         Self {
-            backed_off: [Decision { to, reason }].into(),
+            backed_off: [Decision {
+                to: NodeId(to),
+                reason,
+            }]
+            .into(),
             ..self
         }
     }
@@ -167,8 +178,8 @@ impl Situation {
     fn led_by(mut self, id: u64) -> Self {
         self.successors.insert(self.leader, self.own.clone());
         Self {
-            own: self.successors.remove(&id).unwrap(),
-            leader: id,
+            own: self.successors.remove(&NodeId(id)).unwrap(),
+            leader: NodeId(id),
             ..self
         }
     }
@@ -177,7 +188,10 @@ impl Situation {
 const STAY: Option<Decision> = None;
 
 const fn to(to: u64, reason: Reason) -> Option<Decision> {
-    Some(Decision { to, reason })
+    Some(Decision {
+        to: NodeId(to),
+        reason,
+    })
 }
 
 #[track_caller]
@@ -464,17 +478,20 @@ fn every_device_gets_its_turn() {
 
 #[test]
 fn a_requested_transfer_picks_the_best_node_that_stays() {
-    assert_eq!(healthy().holds(2, &[UNUSED]).ranked_successors(), [3, 2]);
+    assert_eq!(
+        healthy().holds(2, &[UNUSED]).ranked_successors(),
+        [NodeId(3), NodeId(2)]
+    );
     assert_eq!(
         healthy()
             .holds(2, &[UNUSED])
             .draining(3)
             .ranked_successors(),
-        [2]
+        [NodeId(2)]
     );
     assert_eq!(
         healthy().uplink(2, 1_000).battery(3).ranked_successors(),
-        [3, 2]
+        [NodeId(3), NodeId(2)]
     );
     assert_eq!(
         healthy()
@@ -482,7 +499,7 @@ fn a_requested_transfer_picks_the_best_node_that_stays() {
             .battery(3)
             .uplink(3, 1_000)
             .ranked_successors(),
-        [3, 2]
+        [NodeId(3), NodeId(2)]
     );
 }
 
@@ -520,7 +537,7 @@ fn leadership_settles_under_any_three_faults_even_without_backoff() {
                 transfers.insert(situation.leader, decision).is_none(),
                 "{transfers:?} in {situation:?}"
             );
-            situation = situation.led_by(decision.to);
+            situation = situation.led_by(decision.to.0);
         }
     }
 }
@@ -538,7 +555,7 @@ fn keys_in_use(requests: &[(u64, u8)]) -> BTreeSet<PublicKeyHash> {
         demand.record(
             key(number),
             role,
-            1,
+            NodeId(1),
             start.checked_add(Duration::from_secs(second)).unwrap(),
         );
     }
@@ -601,7 +618,7 @@ fn a_transfer_that_repeats_every_other_level_backs_off() {
     let start = Instant::now();
     let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
     let decision = Decision {
-        to: 2,
+        to: NodeId(2),
         reason: Slow,
     };
     let mut backoff = Backoff::default();
@@ -641,7 +658,7 @@ fn a_repeated_transfer_waits_twice_as_long_until_one_lasts() {
     let start = Instant::now();
     let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
     let decision = Decision {
-        to: 2,
+        to: NodeId(2),
         reason: Healthier,
     };
     let mut backoff = Backoff::default();

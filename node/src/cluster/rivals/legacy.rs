@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raft_store::codec;
+use rules::ClusterId;
 use rules::lost_cluster::Orders;
 use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ use crate::peers::transport::{CallError, RequestKind};
 #[derive(Debug, Deserialize, Serialize)]
 struct LegacyMessage {
     /// The ID of the lost cluster.
-    cluster: [u8; 16],
+    cluster: ClusterId,
     /// The fencing orders that the sender knows for that cluster.
     orders: Orders,
     /// The highest level of each key on each chain, if the sender can never sign again.
@@ -31,7 +32,7 @@ struct LegacyMessage {
 
 impl LegacyMessage {
     /// Extracts what an announcement says about `cluster`.
-    fn about(cluster: [u8; 16], announcement: &Card) -> Self {
+    fn about(cluster: ClusterId, announcement: &Card) -> Self {
         let is_fenced = announcement.cluster == Some(cluster) && !announcement.stopped.is_empty();
         let stopped = if is_fenced {
             Some(announcement.highest_levels().collect())

@@ -101,10 +101,11 @@ pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Card) -> b
 mod tests {
     use rules::member::Member;
     use rules::state::{NodeRecord, State};
+    use rules::{ClusterId, NodeId};
 
     use super::*;
 
-    const CLUSTER: Option<[u8; 16]> = Some([7; 16]);
+    const CLUSTER: Option<ClusterId> = Some(ClusterId([7; 16]));
 
     fn member(id: u8) -> Member {
         Member {
@@ -116,7 +117,7 @@ mod tests {
     fn announcement_listing(ids: [u8; 3]) -> Card {
         Card {
             cluster: CLUSTER,
-            members: ids.map(|id| (id.into(), member(id))).into(),
+            members: ids.map(|id| (NodeId(id.into()), member(id))).into(),
             majority: ids.map(|id| member(id).fingerprint).into(),
             ..Card::default()
         }
@@ -126,7 +127,7 @@ mod tests {
         let me = member(4).fingerprint;
         let state = State {
             nodes: [(
-                4,
+                NodeId(4),
                 NodeRecord {
                     member: member(4),
                     status,
@@ -159,7 +160,7 @@ mod tests {
             (
                 "another cluster",
                 Card {
-                    cluster: Some([8; 16]),
+                    cluster: Some(ClusterId([8; 16])),
                     ..later.clone()
                 },
             ),

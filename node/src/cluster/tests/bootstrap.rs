@@ -1,5 +1,7 @@
 //! Bootstrapping a cluster by giving every node the same list of members.
 
+use rules::NodeId;
+
 use super::world::{World, deadline};
 use crate::exit::Exit;
 
@@ -32,7 +34,7 @@ async fn bootstrap_is_repeatable_and_ignores_the_order() {
     }
 
     let other = [world.members[0].clone()];
-    let error = world.nodes[&1].bootstrap(&other).await.unwrap_err();
+    let error = world.nodes[&NodeId(1)].bootstrap(&other).await.unwrap_err();
     assert!(error.what.contains("belongs to cluster"), "{error}");
     assert_eq!(error.exit, Exit::Identity);
 }
@@ -42,16 +44,19 @@ async fn bootstrap_completes_after_a_crash() {
     let mut world = World::without_cluster().await;
 
     // Node 1 is bound and killed before it writes the first membership.
-    let own = world.nodes[&1].data_dir().identity().fingerprint();
+    let own = world.nodes[&NodeId(1)].data_dir().identity().fingerprint();
     let binding = crate::cluster::bootstrap::binding(&world.members, own).unwrap();
-    world.nodes[&1].data_dir().bind(binding).unwrap();
-    world.stop(1).await;
+    world.nodes[&NodeId(1)].data_dir().bind(binding).unwrap();
+    world.stop(NodeId(1)).await;
 
-    world.start(1).await;
-    for id in [2, 3] {
+    world.start(NodeId(1)).await;
+    for id in [2, 3].map(NodeId) {
         world.nodes[&id].bootstrap(&world.members).await.unwrap();
     }
-    let result = world.nodes[&1].bootstrap(&world.members).await.unwrap();
+    let result = world.nodes[&NodeId(1)]
+        .bootstrap(&world.members)
+        .await
+        .unwrap();
     assert!(result.initialized);
     world.leader().await;
 }

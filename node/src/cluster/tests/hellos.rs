@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raft_store::codec;
 use raft_store::hello::Boot;
+use rules::NodeId;
 use rules::member::Fingerprint;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -98,7 +99,9 @@ impl PeerService for Tap {
     }
 
     fn handle(&self, peer: Peer, request: PeerRequest) -> Response {
-        if peer.id == 1 && matches!(request.kind, RequestKind::Hello | RequestKind::HelloDelta) {
+        if peer.id == NodeId(1)
+            && matches!(request.kind, RequestKind::Hello | RequestKind::HelloDelta)
+        {
             return Box::pin(self.clone().pass(peer, request));
         }
         self.service.handle(peer, request)
@@ -109,13 +112,13 @@ impl PeerService for Tap {
     }
 }
 
-async fn tapped_cluster() -> (BTreeMap<u64, Node>, Tap) {
+async fn tapped_cluster() -> (BTreeMap<NodeId, Node>, Tap) {
     let world = Arc::<World>::default();
     let nodes = bootstrapped(&world).await;
     sleep(5 * SECOND).await;
 
     let mut ports = lock(&world.ports);
-    let port = ports.get_mut(&address(2)).unwrap();
+    let port = ports.get_mut(&address(NodeId(2))).unwrap();
     let tap = Tap {
         service: Arc::clone(&port.service),
         state: Arc::default(),
@@ -126,8 +129,8 @@ async fn tapped_cluster() -> (BTreeMap<u64, Node>, Tap) {
 
 /// Publishes a report on nodes 1 and 2, and checks that each receives the other's with the next
 /// hello.
-async fn assert_news_arrives(nodes: &BTreeMap<u64, Node>, text: &str) {
-    for id in [1, 2] {
+async fn assert_news_arrives(nodes: &BTreeMap<NodeId, Node>, text: &str) {
+    for id in [1, 2].map(NodeId) {
         let report = WitnessReport {
             blind: Some(text.to_owned()),
             ..WitnessReport::default()
@@ -138,7 +141,7 @@ async fn assert_news_arrives(nodes: &BTreeMap<u64, Node>, text: &str) {
     }
     sleep(Duration::from_millis(650)).await;
 
-    for (receiver, sender) in [(1, 2), (2, 1)] {
+    for (receiver, sender) in [(NodeId(1), NodeId(2)), (NodeId(2), NodeId(1))] {
         let report = nodes[&receiver].cluster.view().borrow().peers[&sender]
             .extensions
             .witness
@@ -158,7 +161,7 @@ async fn assert_stays(node: &Node, description: &str, holds: impl Fn(&View) -> b
 }
 
 fn is_healthy(view: &View) -> bool {
-    let peer = &view.peers[&2];
+    let peer = &view.peers[&NodeId(2)];
     peer.call_error.is_none() && peer.trusts_this_node() && peer.untrusted_because.is_none()
 }
 
@@ -183,16 +186,23 @@ async fn a_link_that_drops_large_packets_is_reported_until_it_recovers_r18() {
         sleep(phase * SECOND / 2).await;
         tap.reset(Some(Fault::LargePacketsLost));
         let started = Instant::now();
-        nodes[&3].sees(|view| !view.reaches(1, 2)).await;
+        nodes[&NodeId(3)]
+            .sees(|view| !view.reaches(NodeId(1), NodeId(2)))
+            .await;
         assert!(
             started.elapsed() < 4 * SECOND,
             "reported after {:?}",
             started.elapsed()
         );
-        assert_stays(&nodes[&3], "down", |view| !view.reaches(1, 2)).await;
+        assert_stays(&nodes[&NodeId(3)], "down", |view| {
+            !view.reaches(NodeId(1), NodeId(2))
+        })
+        .await;
 
         tap.reset(None);
-        nodes[&3].sees(|view| view.reaches(1, 2)).await;
+        nodes[&NodeId(3)]
+            .sees(|view| view.reaches(NodeId(1), NodeId(2)))
+            .await;
     }
 }
 
@@ -200,18 +210,24 @@ async fn a_link_that_drops_large_packets_is_reported_until_it_recovers_r18() {
 async fn duplicated_and_delayed_hellos_cause_no_failure() {
     let (nodes, tap) = tapped_cluster().await;
     tap.reset(Some(Fault::Duplicates));
-    assert_stays(&nodes[&1], "healthy", is_healthy).await;
+    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
     assert_news_arrives(&nodes, "duplicated").await;
 
     let delayed = tap.state.lock().requests.clone();
     tap.reset(None);
     for request in delayed.into_iter().rev() {
         tap.service
-            .handle(Peer { id: 1, key: key(1) }, request)
+            .handle(
+                Peer {
+                    id: NodeId(1),
+                    key: key(NodeId(1)),
+                },
+                request,
+            )
             .await
             .ok();
     }
-    assert_stays(&nodes[&1], "healthy", is_healthy).await;
+    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
     assert_eq!(
         tap.count(RequestKind::Hello),
         1,
@@ -223,11 +239,11 @@ async fn duplicated_and_delayed_hellos_cause_no_failure() {
 async fn compression_resumes_after_lost_replies() {
     let (nodes, tap) = tapped_cluster().await;
     tap.reset(Some(Fault::RepliesLost));
-    nodes[&1].sees(|view| !is_healthy(view)).await;
+    nodes[&NodeId(1)].sees(|view| !is_healthy(view)).await;
 
     tap.reset(None);
-    nodes[&1].sees(is_healthy).await;
-    assert_stays(&nodes[&1], "healthy", is_healthy).await;
+    nodes[&NodeId(1)].sees(is_healthy).await;
+    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
     assert_eq!(tap.count(RequestKind::Hello), 1);
 }
 
@@ -235,10 +251,10 @@ async fn compression_resumes_after_lost_replies() {
 async fn a_rolled_back_peer_gets_full_hellos_until_it_is_upgraded_r34() {
     let (nodes, tap) = tapped_cluster().await;
     tap.reset(Some(Fault::OlderVersion));
-    assert_stays(&nodes[&1], "healthy", is_healthy).await;
+    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
     assert_eq!(tap.count(RequestKind::HelloDelta), 1);
 
     tap.reset(None);
-    assert_stays(&nodes[&1], "healthy", is_healthy).await;
+    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
     assert_eq!(tap.count(RequestKind::Hello), 1);
 }

@@ -6,6 +6,7 @@ use openraft::raft::VoteRequest;
 use raft_store::codec::{self, MAX_FRAME, Request};
 use raft_store::hello::Boot;
 use raft_store::types::{Types, Vote};
+use rules::{ClusterId, NodeId};
 
 use super::world::World;
 use crate::cluster::hello_channel::HelloReply;
@@ -24,10 +25,10 @@ struct Impostor {
 
 impl Impostor {
     fn new(world: &World) -> Self {
-        let data_dir = world.nodes[&3].data_dir();
+        let data_dir = world.nodes[&NodeId(3)].data_dir();
         let key = OwnKey::new(data_dir.identity().key()).unwrap();
-        let member = world.nodes[&1].view().borrow().members[&1].clone();
-        let client = PeerClient::new(&key, 1, &member, &Addresses::default()).unwrap();
+        let member = world.nodes[&NodeId(1)].view().borrow().members[&NodeId(1)].clone();
+        let client = PeerClient::new(&key, NodeId(1), &member, &Addresses::default()).unwrap();
         Self {
             client,
             boot: data_dir.boot(),
@@ -66,12 +67,12 @@ impl Impostor {
 
 /// Returns the hello that the real node 3 would send next.
 fn genuine_hello(world: &World) -> NumberedHello {
-    let node = &world.nodes[&3].0;
+    let node = &world.nodes[&NodeId(3)].0;
     node.gossip
         .next_hello(node.context.raft_node.get().unwrap())
 }
 
-fn pre_vote_request(candidate: u64) -> Vec<u8> {
+fn pre_vote_request(candidate: NodeId) -> Vec<u8> {
     // A pre-vote changes nothing.
     let request = VoteRequest::<Types>::new(Vote::new(1, candidate), None);
     codec::encode_form(&Request::PreVote(request)).unwrap()
@@ -81,9 +82,9 @@ fn pre_vote_request(candidate: u64) -> Vec<u8> {
 async fn a_message_with_another_nodes_id_is_refused_r22() {
     let world = World::bootstrapped().await;
     world
-        .wait_for_view(1, "what the others have committed", |view| {
-            let hello = |peer: u64| view.peers[&peer].hello.as_ref();
-            [2, 3].iter().all(|peer| {
+        .wait_for_view(NodeId(1), "what the others have committed", |view| {
+            let hello = |peer: NodeId| view.peers[&peer].hello.as_ref();
+            [NodeId(2), NodeId(3)].iter().all(|peer| {
                 hello(*peer).is_some_and(|hello| hello.committed.is_some())
                     && view.peers[peer].reported.is_some()
             })
@@ -92,11 +93,19 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
     let impostor = Impostor::new(&world);
 
     // Under its own ID, the sender gets as far as the check of its empty log.
-    let valid = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
+    let valid = impostor.rejection_reason(
+        RequestKind::Raft,
+        impostor.boot,
+        pre_vote_request(NodeId(3)),
+    );
     let reason = valid.await;
     assert!(reason.contains("another node's log reaches"), "{reason}");
 
-    let wrong = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(2));
+    let wrong = impostor.rejection_reason(
+        RequestKind::Raft,
+        impostor.boot,
+        pre_vote_request(NodeId(2)),
+    );
     assert_eq!(
         wrong.await,
         "the message claims to be from node 2, but was sent by node 3"
@@ -114,10 +123,10 @@ async fn a_boot_without_a_hello_is_refused_r22() {
     let large = MAX_FRAME + 1;
 
     for (kind, body) in [
-        (RequestKind::Raft, pre_vote_request(3)),
-        (RequestKind::Snapshot, pre_vote_request(3)),
+        (RequestKind::Raft, pre_vote_request(NodeId(3))),
+        (RequestKind::Snapshot, pre_vote_request(NodeId(3))),
         (RequestKind::Snapshot, vec![0; large]),
-        (RequestKind::Forward, pre_vote_request(3)),
+        (RequestKind::Forward, pre_vote_request(NodeId(3))),
     ] {
         assert_eq!(
             impostor.rejection_reason(kind, other, body).await,
@@ -137,7 +146,7 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
 
     let mut wrong_cluster = genuine_hello(&world);
     wrong_cluster.hello.boot.nonce = [7; 16];
-    wrong_cluster.hello.cluster = [0xcc; 16];
+    wrong_cluster.hello.cluster = ClusterId([0xcc; 16]);
     let trust = impostor.send_hello(&wrong_cluster).await;
     let PeerTrust::Foreign(reason) = trust else {
         panic!("{trust:?}")
@@ -149,12 +158,16 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
 
     let mut wrong_key = genuine_hello(&world);
     wrong_key.hello.boot.nonce = [7; 16];
-    wrong_key.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
+    wrong_key.hello.fingerprint = world.nodes[&NodeId(2)].data_dir().identity().fingerprint();
     let trust = impostor.send_hello(&wrong_key).await;
     assert!(matches!(trust, PeerTrust::Foreign(_)), "{trust:?}");
 
     // The trusted boot stays trusted.
-    let valid = impostor.call(RequestKind::Raft, impostor.boot, pre_vote_request(3));
+    let valid = impostor.call(
+        RequestKind::Raft,
+        impostor.boot,
+        pre_vote_request(NodeId(3)),
+    );
     if let Err(error) = valid.await {
         assert!(!error.to_string().contains("status message"), "{error}");
     }
@@ -166,16 +179,20 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
 async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     let mut world = World::bootstrapped().await;
     let impostor = Impostor::new(&world);
-    world.stop(1).await;
+    world.stop(NodeId(1)).await;
     let hello = genuine_hello(&world);
-    world.stop(2).await;
-    world.stop(3).await;
+    world.stop(NodeId(2)).await;
+    world.stop(NodeId(3)).await;
 
-    world.start(1).await;
+    world.start(NodeId(1)).await;
     assert_eq!(impostor.send_hello(&hello).await, PeerTrust::Trusted);
 
     // Node 3 is stopped, so it has not said yet that it trusts node 1.
-    let early = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
+    let early = impostor.rejection_reason(
+        RequestKind::Raft,
+        impostor.boot,
+        pre_vote_request(NodeId(3)),
+    );
     assert_eq!(
         early.await,
         "this node is still waiting for the sender to confirm that it is trusted"
@@ -185,7 +202,7 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_does_not_forward_to_itself_r21() {
     let world = World::bootstrapped().await;
-    let to_itself = world.nodes[&1].key_status(1, &[], Duration::from_secs(1));
+    let to_itself = world.nodes[&NodeId(1)].key_status(NodeId(1), &[], Duration::from_secs(1));
     let error = to_itself.await.unwrap_err();
     assert!(matches!(error, CallError::NotHandled(_)), "{error}");
 }

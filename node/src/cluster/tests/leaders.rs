@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rules::NodeId;
 use rules::command::OperatorCommand;
 use tokio::time::{Instant, timeout};
 
@@ -142,7 +143,7 @@ async fn nothing_is_granted_without_a_quorum() {
     );
 
     world.stop(leader).await;
-    for id in [1, 2, 3] {
+    for id in [1, 2, 3].map(NodeId) {
         world.start(id).await;
     }
     world.assert_refused(7, 2).await;

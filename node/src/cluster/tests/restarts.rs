@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rules::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::simulated::bootstrapped;
@@ -19,15 +20,25 @@ fn is_fault_tolerant(view: &View) -> bool {
 }
 
 /// Returns three nodes that have been running for a while, and their IDs with the leader first.
-async fn settled_cluster(world: &Arc<World>) -> (BTreeMap<u64, Node>, [u64; 3]) {
+async fn settled_cluster(world: &Arc<World>) -> (BTreeMap<NodeId, Node>, [NodeId; 3]) {
     let nodes = bootstrapped(world).await;
-    let leader = nodes[&1].sees(is_fault_tolerant).await.leader.unwrap();
+    let leader = nodes[&NodeId(1)]
+        .sees(is_fault_tolerant)
+        .await
+        .leader
+        .unwrap();
     sleep(Duration::from_secs(2)).await;
-    (nodes, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
+    let next = |id: NodeId| NodeId(id.0 % 3 + 1);
+    (nodes, [leader, next(leader), next(next(leader))])
 }
 
 /// Kills a node and starts it again. With `closes_port`, it refuses connections in between.
-async fn restart(nodes: &mut BTreeMap<u64, Node>, id: u64, world: &Arc<World>, closes_port: bool) {
+async fn restart(
+    nodes: &mut BTreeMap<NodeId, Node>,
+    id: NodeId,
+    world: &Arc<World>,
+    closes_port: bool,
+) {
     nodes[&id].disk.crash();
     nodes[&id].process.end();
     if closes_port {

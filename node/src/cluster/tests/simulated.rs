@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raft_store::identity::ClusterState;
 use raft_store::memory::MemoryDisk;
 use raft_store::runtime;
+use rules::NodeId;
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature};
@@ -33,9 +34,9 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
         let path = node.sign_path(Keyring::of([signer.shared()]), &limits, &metrics);
         paths.insert(*id, path.await);
     }
-    enroll(&nodes[&2], signer.key()).await;
+    enroll(&nodes[&NodeId(2)], signer.key()).await;
 
-    let sign = async |id: u64, level: u32| {
+    let sign = async |id: NodeId, level: u32| {
         let path = Arc::clone(&paths[&id]);
         let request = attest(signer.key().hash(), level);
         let reply = nodes[&id]
@@ -49,12 +50,12 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
         signature
     };
 
-    let leader = nodes[&1]
+    let leader = nodes[&NodeId(1)]
         .sees(|view| view.leader.is_some())
         .await
         .leader
         .unwrap();
-    let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
     let first = sign(others[0], 10).await;
 
     world.record(format!("{leader} is killed"));
@@ -78,7 +79,7 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
 }
 
 /// Bootstraps three nodes whose fsyncs take virtual time.
-pub(super) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<u64, Node> {
+pub(super) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<NodeId, Node> {
     let prepare = |node, disk: &MemoryDisk| {
         disk.set_driver(Arc::new(FsyncDriver {
             node,
@@ -170,14 +171,17 @@ async fn capability_changes_reach_peers_immediately() {
 
     for able in [true, false, true, false, true] {
         let before = Instant::now();
-        nodes[&3].cluster.set_capabilities(Capabilities {
+        nodes[&NodeId(3)].cluster.set_capabilities(Capabilities {
             can_sign: BTreeMap::from([(key, able)]),
             ..Capabilities::default()
         });
 
-        for id in [1, 2] {
+        for id in [1, 2].map(NodeId) {
             let knows = |view: &View| {
-                let hello = view.peers.get(&3).and_then(|peer| peer.hello.as_ref());
+                let hello = view
+                    .peers
+                    .get(&NodeId(3))
+                    .and_then(|peer| peer.hello.as_ref());
                 hello.is_some_and(|hello| hello.can_sign.get(&key) == Some(&able))
             };
             nodes[&id].sees(knows).await;
@@ -190,9 +194,12 @@ async fn capability_changes_reach_peers_immediately() {
 async fn a_full_disk_stops_the_node_with_the_io_exit_code() {
     let world = Arc::new(World::default());
     let disk = MemoryDisk::new();
-    disk.create_node(node_key(1), ClusterState::None).unwrap();
-    let node = Node::start(1, disk, &world).await;
-    let members = [format!("{}#{}", address(1), key(1)).parse().unwrap()];
+    disk.create_node(node_key(NodeId(1)), ClusterState::None)
+        .unwrap();
+    let node = Node::start(NodeId(1), disk, &world).await;
+    let members = [format!("{}#{}", address(NodeId(1)), key(NodeId(1)))
+        .parse()
+        .unwrap()];
     node.process
         .run(node.cluster.bootstrap(&members))
         .await

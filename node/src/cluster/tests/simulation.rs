@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::{Driver, MemoryDisk, Synced};
 use raft_store::runtime::Process;
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -37,7 +38,7 @@ pub(crate) struct World {
     pub(crate) events: Mutex<Vec<String>>,
     started_at: Mutex<Option<Instant>>,
     /// The nodes that are cut off from all others.
-    pub(crate) cut: Mutex<BTreeSet<u64>>,
+    pub(crate) cut: Mutex<BTreeSet<NodeId>>,
     /// What happens to requests that one node forwards to another.
     pub(crate) hops: Mutex<Hops>,
     /// The number of forwarded requests so far.
@@ -59,7 +60,7 @@ pub(crate) enum Hops {
 /// A listening peer port.
 #[derive(Clone, Debug)]
 pub(crate) struct Port {
-    node: u64,
+    node: NodeId,
     key: Fingerprint,
     process: Process,
     pins: PinSet,
@@ -69,7 +70,7 @@ pub(crate) struct Port {
 /// The connection of one node to the network.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
-    node: u64,
+    node: NodeId,
     key: Fingerprint,
     process: Process,
     world: Arc<World>,
@@ -78,7 +79,7 @@ pub(crate) struct Endpoint {
 /// Completes each fsync of one disk after [`DELAY`].
 #[derive(Debug)]
 pub(crate) struct FsyncDriver {
-    pub(crate) node: u64,
+    pub(crate) node: NodeId,
     pub(crate) disk: MemoryDisk,
     pub(crate) world: Arc<World>,
 }
@@ -93,15 +94,15 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap()
 }
 
-pub(crate) fn node_key(node: u64) -> NodeKey {
-    NodeKey::from_seed(&[u8::try_from(node).unwrap(); 32]).unwrap()
+pub(crate) fn node_key(node: NodeId) -> NodeKey {
+    NodeKey::from_seed(&[u8::try_from(node.0).unwrap(); 32]).unwrap()
 }
 
-pub(crate) fn key(node: u64) -> Fingerprint {
+pub(crate) fn key(node: NodeId) -> Fingerprint {
     node_key(node).fingerprint()
 }
 
-pub(crate) fn address(node: u64) -> String {
+pub(crate) fn address(node: NodeId) -> String {
     format!("node-{node}:7101")
 }
 
@@ -112,7 +113,7 @@ impl World {
         lock(&self.events).push(format!("{micros} {event}"));
     }
 
-    pub(crate) fn connected(&self, from: u64, to: u64) -> bool {
+    pub(crate) fn connected(&self, from: NodeId, to: NodeId) -> bool {
         let cut = lock(&self.cut);
         !(cut.contains(&from) || cut.contains(&to))
     }
@@ -120,7 +121,7 @@ impl World {
     /// Delivers a message and returns the response, if both nodes are alive and connected.
     async fn deliver(
         &self,
-        from: u64,
+        from: NodeId,
         key: Fingerprint,
         to: Member,
         request: PeerRequest,
@@ -186,7 +187,7 @@ impl Transport for Endpoint {
 
     fn call<'a>(
         &'a self,
-        _to: u64,
+        _to: NodeId,
         member: &'a Member,
         request: PeerRequest,
         time: Duration,
@@ -245,7 +246,7 @@ impl Driver for FsyncDriver {
 }
 
 impl Node {
-    pub(crate) async fn start(node: u64, disk: MemoryDisk, world: &Arc<World>) -> Self {
+    pub(crate) async fn start(node: NodeId, disk: MemoryDisk, world: &Arc<World>) -> Self {
         let process = Process::new();
         let transport = Arc::new(Endpoint {
             node,
@@ -313,10 +314,10 @@ impl Node {
 pub(crate) async fn bootstrap(
     world: &Arc<World>,
     count: u64,
-    prepare: impl Fn(u64, &MemoryDisk),
-) -> BTreeMap<u64, Node> {
+    prepare: impl Fn(NodeId, &MemoryDisk),
+) -> BTreeMap<NodeId, Node> {
     let mut nodes = BTreeMap::new();
-    for id in 1..=count {
+    for id in (1..=count).map(NodeId) {
         let disk = MemoryDisk::new();
         disk.create_node(node_key(id), ClusterState::None).unwrap();
         prepare(id, &disk);
@@ -324,6 +325,7 @@ pub(crate) async fn bootstrap(
     }
 
     let members: Vec<_> = (1..=count)
+        .map(NodeId)
         .map(|id| format!("{}#{}", address(id), key(id)).parse().unwrap())
         .collect();
     for node in nodes.values() {

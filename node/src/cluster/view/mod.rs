@@ -10,6 +10,7 @@ use std::time::Duration;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
+use rules::{ClusterId, NodeId};
 use status::Stuck;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
@@ -26,12 +27,12 @@ use crate::peers::peer_table::{Liveness, PeerState};
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// This node's ID, once it belongs to a cluster.
-    pub me: Option<u64>,
+    pub me: Option<NodeId>,
     /// The cluster's ID, once this node belongs to one.
-    pub cluster: Option<[u8; 16]>,
+    pub cluster: Option<ClusterId>,
     /// The last leader known to Raft, which may since have failed or lost its quorum. See
     /// [`followed_leader`](Self::followed_leader).
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     /// The term of this node's vote.
     pub term: u64,
     /// Whether this node leads, as far as it knows.
@@ -50,30 +51,30 @@ pub struct View {
     /// wouldn't help.
     pub quorum_fsync: Duration,
     /// All members, including this node and those that don't vote.
-    pub members: BTreeMap<u64, Member>,
+    pub members: BTreeMap<NodeId, Member>,
     /// The voters in the latest membership, which may not be committed yet.
-    pub voters: BTreeSet<u64>,
+    pub voters: BTreeSet<NodeId>,
     /// The nodes that this one cannot reach.
-    pub unreachable: BTreeSet<u64>,
+    pub unreachable: BTreeSet<NodeId>,
     /// The members that have sent no hello for so long that the other nodes have noticed too.
-    pub silent: BTreeSet<u64>,
+    pub silent: BTreeSet<NodeId>,
     /// The members that answer, but do not store and apply entries in time. This node can be one of
     /// them.
-    pub stuck: BTreeMap<u64, Stuck>,
+    pub stuck: BTreeMap<NodeId, Stuck>,
     /// How long the oldest entry has waited to be stored or applied on this node.
     pub delay: Duration,
     /// How long the oldest committed entry has waited to be applied on this node.
     pub apply_delay: Duration,
     /// The members that vote in the last committed membership; empty until this node knows one.
-    pub committed_voters: BTreeSet<u64>,
+    pub committed_voters: BTreeSet<NodeId>,
     /// Whether this node has the same state as the other voters.
     pub state_check: StateCheck,
     /// Every node that was ever in the cluster.
-    pub nodes: BTreeMap<u64, NodeRecord>,
+    pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// The other members.
-    pub peers: BTreeMap<u64, PeerState>,
+    pub peers: BTreeMap<NodeId, PeerState>,
     /// On the leader, the send time of the last message that each peer has acknowledged.
-    pub acked_at: BTreeMap<u64, Instant>,
+    pub acked_at: BTreeMap<NodeId, Instant>,
 }
 
 impl View {
@@ -140,7 +141,7 @@ impl View {
 
     /// Returns the extra time that slow disks add to an election of `candidate`. Interrupting the
     /// election sooner would only start the same writes over.
-    pub(super) fn election_allowance(&self, candidate: u64, times: &Times) -> Duration {
+    pub(super) fn election_allowance(&self, candidate: NodeId, times: &Times) -> Duration {
         if !self.keeps_up(candidate) || mutant::active(Mutant::ElectionIgnoresDisks) {
             return Duration::ZERO;
         }
@@ -154,7 +155,7 @@ impl View {
     /// **Invariant:** this one predicate decides whether a node is fast enough to count toward
     /// fault tolerance, to be chosen as a successor, and to be waited for in an election. So a node
     /// that counts can also take over.
-    pub(super) fn keeps_up(&self, node: u64) -> bool {
+    pub(super) fn keeps_up(&self, node: NodeId) -> bool {
         !self.stuck.contains_key(&node)
     }
 
@@ -177,7 +178,7 @@ impl View {
     /// Returns the leader if a quorum appears to be following it. In contrast,
     /// [`leader`](Self::leader) keeps its last value on an isolated node.
     #[must_use]
-    pub fn followed_leader(&self, times: &Times) -> Option<u64> {
+    pub fn followed_leader(&self, times: &Times) -> Option<NodeId> {
         let leader = self.leader?;
         let is_followed = if self.me == Some(leader) {
             self.has_recent_quorum_ack(times)
@@ -239,7 +240,7 @@ impl View {
 
     /// Counts the nodes in `among` that have mutual trust and a two-way link with `node`, including
     /// `node` itself.
-    fn count_connected(&self, node: u64, among: &BTreeMap<u64, Capabilities>) -> usize {
+    fn count_connected(&self, node: NodeId, among: &BTreeMap<NodeId, Capabilities>) -> usize {
         self.trusted_by(node)
             .into_iter()
             .filter(|other| among.contains_key(other))
@@ -255,7 +256,7 @@ impl View {
         &self,
         own: &Capabilities,
         times: &Times,
-    ) -> BTreeMap<u64, Capabilities> {
+    ) -> BTreeMap<NodeId, Capabilities> {
         let mut responding = BTreeMap::new();
         for id in self.responding_voters(times) {
             if self.me == Some(id) {
@@ -268,7 +269,7 @@ impl View {
     }
 
     /// Returns the voters that are running, trusted and responsive, including this node.
-    pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
+    pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = NodeId> {
         self.voters.iter().copied().filter(move |id| {
             self.me == Some(*id)
                 || self.peers.get(id).is_some_and(|peer| {
@@ -278,7 +279,7 @@ impl View {
     }
 
     /// Returns the voters that have mutual trust with `node`, including `node` itself.
-    pub(crate) fn trusted_by(&self, node: u64) -> BTreeSet<u64> {
+    pub(crate) fn trusted_by(&self, node: NodeId) -> BTreeSet<NodeId> {
         self.voters
             .iter()
             .copied()
@@ -287,7 +288,7 @@ impl View {
     }
 
     /// Returns whether node `from` trusts the process that is currently running as node `to`.
-    fn trusts(&self, from: u64, to: u64) -> bool {
+    fn trusts(&self, from: NodeId, to: NodeId) -> bool {
         let boot = self.peers.get(&to).and_then(PeerState::running_boot);
         match self.peers.get(&from) {
             // `from` is this node, which records only the boots that it trusts.
@@ -304,7 +305,7 @@ impl View {
     /// Returns whether enough nodes can contribute partial signatures to go with one of this node's
     /// shares of a threshold key.
     pub(crate) fn has_partners(&self, key: &PublicKeyHash, own: &Holding) -> bool {
-        let can_contribute = |id: u64, share: &ShareReport| {
+        let can_contribute = |id: NodeId, share: &ShareReport| {
             if self.me == Some(id) {
                 return own.has(id, share.id);
             }
@@ -347,7 +348,7 @@ impl View {
         &self,
         worst: Liveness,
         times: &Times,
-    ) -> BTreeMap<u64, Capabilities> {
+    ) -> BTreeMap<NodeId, Capabilities> {
         let mut live = BTreeMap::new();
         for (&id, peer) in &self.peers {
             if !self.voters.contains(&id) || peer.has_ended() || peer.liveness(times) > worst {
@@ -362,7 +363,7 @@ impl View {
     }
 
     /// Returns whether node `from` can reach node `to`. A link counts as up until reported down.
-    pub(crate) fn reaches(&self, from: u64, to: u64) -> bool {
+    pub(crate) fn reaches(&self, from: NodeId, to: NodeId) -> bool {
         match self.peers.get(&from) {
             Some(peer) => peer
                 .trusted_hello()
@@ -372,7 +373,7 @@ impl View {
     }
 
     /// Returns the voters that can reach `node`, as far as this node knows.
-    pub(crate) fn reached_by(&self, node: u64) -> BTreeSet<u64> {
+    pub(crate) fn reached_by(&self, node: NodeId) -> BTreeSet<NodeId> {
         self.voters
             .iter()
             .copied()
@@ -393,8 +394,8 @@ impl View {
         &self,
         times: &Times,
         is_stopping: bool,
-    ) -> BTreeMap<u64, Capabilities> {
-        let stays = |id: &&u64| match self.peers.get(id) {
+    ) -> BTreeMap<NodeId, Capabilities> {
+        let stays = |id: &&NodeId| match self.peers.get(id) {
             Some(peer) => !peer.has_ended(),
             None => !is_stopping,
         };

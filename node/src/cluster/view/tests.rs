@@ -3,6 +3,7 @@
 use raft_store::codec;
 use raft_store::data_dir::PeerRecords;
 use raft_store::hello::Boot;
+use rules::{ClusterId, NodeId};
 use tezos::PublicKeyHash;
 
 use super::*;
@@ -24,20 +25,25 @@ pub(in crate::cluster) fn peer(unreachable: &[u64]) -> PeerState {
 fn peer_with(unreachable: &[u64], extensions: BTreeMap<u8, Vec<u8>>) -> PeerState {
     let mut hello = hello(2, id(1, 1), id(1, 1));
     hello.more = extensions;
-    hello.unreachable = unreachable.iter().copied().collect();
+    hello.unreachable = unreachable.iter().copied().map(NodeId).collect();
     hello.can_sign = [(key(), true)].into();
 
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
-    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None);
+    table.receive_hello(
+        Peer { id: NodeId(2), key },
+        ClusterId([0; 16]),
+        &numbered.decode(),
+        None,
+    );
     table.record_exchange(
-        2,
+        NodeId(2),
         "0:1".parse().unwrap(),
         PeerTrust::Trusted,
         Duration::ZERO,
     );
-    table.all().remove(&2).unwrap()
+    table.all().remove(&NodeId(2)).unwrap()
 }
 
 #[test]
@@ -52,11 +58,11 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
         let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
         let third = peer_with(&[], [(Tag::TrustedBoots.into(), boots)].into());
         let view = View {
-            me: Some(1),
-            leader: Some(3),
-            voters: [1, 2, 3].into(),
-            peers: [(2, peer(&[])), (3, third)].into(),
-            acked_at: [(2, Instant::now()), (3, Instant::now())].into(),
+            me: Some(NodeId(1)),
+            leader: Some(NodeId(3)),
+            voters: [1, 2, 3].map(NodeId).into(),
+            peers: [(NodeId(2), peer(&[])), (NodeId(3), third)].into(),
+            acked_at: [(NodeId(2), Instant::now()), (NodeId(3), Instant::now())].into(),
             ..View::default()
         };
         let times = Times {
@@ -77,32 +83,32 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
 #[test]
 fn a_leader_without_a_quorum_is_not_reported() {
     let mut view = View {
-        me: Some(1),
-        leader: Some(2),
-        voters: (1..=5).collect(),
-        silent: [3, 4, 5].into(),
-        peers: [(2, peer(&[]))].into(),
+        me: Some(NodeId(1)),
+        leader: Some(NodeId(2)),
+        voters: (1..=5).map(NodeId).collect(),
+        silent: [3, 4, 5].map(NodeId).into(),
+        peers: [(NodeId(2), peer(&[]))].into(),
         ..View::default()
     };
     let times = Times::default();
-    assert_eq!(view.followed_leader(&times), Some(2));
+    assert_eq!(view.followed_leader(&times), Some(NodeId(2)));
 
-    view.peers = [(2, peer(&[3, 4, 5]))].into();
+    view.peers = [(NodeId(2), peer(&[3, 4, 5]))].into();
     assert_eq!(view.followed_leader(&times), None);
 
     // An isolated leader still names itself, so it needs a recent acknowledgment.
-    view.leader = Some(1);
+    view.leader = Some(NodeId(1));
     assert_eq!(view.followed_leader(&times), None);
     view.quorum_ack_at = Some(Instant::now());
-    assert_eq!(view.followed_leader(&times), Some(1));
+    assert_eq!(view.followed_leader(&times), Some(NodeId(1)));
 }
 
 #[test]
 fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
     let mut view = View {
-        me: Some(1),
-        voters: [1, 2, 3].into(),
-        peers: [(2, peer(&[])), (3, peer(&[]))].into(),
+        me: Some(NodeId(1)),
+        voters: [1, 2, 3].map(NodeId).into(),
+        peers: [(NodeId(2), peer(&[])), (NodeId(3), peer(&[]))].into(),
         ..View::default()
     };
     let times = Times::default();
@@ -115,11 +121,11 @@ fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
     };
 
     assert_eq!(may_fail(&view, true), Some(0), "there is no leader");
-    view.leader = Some(2);
+    view.leader = Some(NodeId(2));
     assert_eq!(may_fail(&view, false), Some(1));
 
     let long_ago = Instant::now().checked_sub(Duration::from_secs(10));
-    view.peers.get_mut(&3).unwrap().hello_at = long_ago;
+    view.peers.get_mut(&NodeId(3)).unwrap().hello_at = long_ago;
     assert_eq!(may_fail(&view, true), Some(0));
 
     view.peers.clear();
@@ -129,10 +135,10 @@ fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
 #[test]
 fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
     let mut view = View {
-        me: Some(1),
-        leader: Some(2),
-        voters: [1, 2, 3].into(),
-        peers: [(2, peer(&[])), (3, peer(&[]))].into(),
+        me: Some(NodeId(1)),
+        leader: Some(NodeId(2)),
+        voters: [1, 2, 3].map(NodeId).into(),
+        peers: [(NodeId(2), peer(&[])), (NodeId(3), peer(&[]))].into(),
         ..View::default()
     };
     let without_key = Capabilities {
@@ -141,7 +147,13 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
     };
     assert_eq!(view.may_fail(&without_key, &Times::default()), Some(1));
 
-    let standby = view.peers.get_mut(&3).unwrap().hello.as_mut().unwrap();
+    let standby = view
+        .peers
+        .get_mut(&NodeId(3))
+        .unwrap()
+        .hello
+        .as_mut()
+        .unwrap();
     standby.disk = rules::member::DiskHealth::Full;
     assert_eq!(view.may_fail(&without_key, &Times::default()), Some(0));
 }
@@ -153,18 +165,18 @@ fn a_leaving_node_stays_while_its_vote_may_be_needed() {
         status: NodeStatus::Leaving,
     };
     let mut view = View {
-        me: Some(4),
-        nodes: [(4, leaving)].into(),
-        committed_voters: [1].into(),
-        voters: [1, 4].into(),
+        me: Some(NodeId(4)),
+        nodes: [(NodeId(4), leaving)].into(),
+        committed_voters: [NodeId(1)].into(),
+        voters: [1, 4].map(NodeId).into(),
         ..View::default()
     };
     assert!(!view.has_left(), "the next membership needs it");
 
-    view.voters = [1].into();
+    view.voters = [NodeId(1)].into();
     assert!(view.has_left());
 
-    view.committed_voters = [4].into();
+    view.committed_voters = [NodeId(4)].into();
     assert!(
         !view.has_left(),
         "the next membership may never be committed"

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use raft_store::replica::Replica;
 use raft_store::state_machine::run_blocking;
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use rules::state::{Policy, SignatureMode, State};
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub struct Keyring {
     devices: OnceLock<Vec<DeviceKeystore>>,
     trust: TrustStore,
     /// Unset until this node belongs to a cluster.
-    node_id: OnceLock<u64>,
+    node_id: OnceLock<NodeId>,
     changes: watch::Sender<()>,
 }
 
@@ -109,7 +110,7 @@ impl Keyring {
     }
 
     /// Sets this node's ID. From then on, shares that belong to other nodes aren't used.
-    pub fn set_node(&self, id: u64) {
+    pub fn set_node(&self, id: NodeId) {
         self.node_id.set(id).ok();
     }
 

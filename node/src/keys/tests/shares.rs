@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rules::NodeId;
 use tezos::Sharing;
 
 use super::*;
@@ -13,7 +14,7 @@ use crate::keys::shared_keys::{self, SharedKeys};
 /// A format 1 share that version 0.6.0 wrote, encrypted with [`PASSWORD`].
 const GOLDEN: &str = include_str!("format-1.share");
 
-fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
+fn split(whole: &SecretKey) -> BTreeMap<NodeId, ShareFile> {
     let (sharing, secrets) = Sharing::split(whole, 2, &[1, 2, 3].into()).unwrap();
     let file = |holder, secret: SecretKey| ShareFile {
         sharing: sharing.clone(),
@@ -24,7 +25,7 @@ fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
     };
     secrets
         .into_iter()
-        .map(|(holder, secret)| (holder, file(holder, secret)))
+        .map(|(holder, secret)| (NodeId(holder), file(NodeId(holder), secret)))
         .collect()
 }
 
@@ -208,10 +209,10 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
     };
 
     let bakers = [baker.public_key().clone()];
-    assert_eq!(shares(1, &bakers), Ok(1));
-    assert_eq!(shares(1, &[]), Err(no_bakers(&share.key())));
+    assert_eq!(shares(NodeId(1), &bakers), Ok(1));
+    assert_eq!(shares(NodeId(1), &[]), Err(no_bakers(&share.key())));
     assert_eq!(
-        shares(2, &bakers),
+        shares(NodeId(2), &bakers),
         Err("this node's share belongs to node 1".to_owned())
     );
 }
@@ -222,7 +223,7 @@ fn storing_a_new_share_keeps_the_older_ones() {
     let dir = keys.key_dir();
     let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
     let key = full_key.public_key().hash();
-    let shares = [(); 3].map(|()| split(&full_key).remove(&1).unwrap());
+    let shares = [(); 3].map(|()| split(&full_key).remove(&NodeId(1)).unwrap());
     let order = || -> Vec<_> {
         share_file::read_all(&dir)
             .unwrap()

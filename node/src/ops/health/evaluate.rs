@@ -1,5 +1,6 @@
 //! The readiness checks behind `/readyz` and `/leader`.
 
+use rules::NodeId;
 use rules::member::DiskHealth;
 use status::Verdict;
 use tokio::time::Instant;
@@ -12,7 +13,7 @@ use crate::config::Times;
 pub struct Health {
     pub role: NodeRole,
     /// The leader, if a quorum follows it.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     /// The failing checks. The node is ready if there are none.
     pub failed: Vec<Check>,
     /// Whether this node is ready, and a quorum has recently acknowledged it as the leader.
@@ -149,7 +150,7 @@ fn passes_key_check(facts: &Facts, role: NodeRole) -> bool {
     role != NodeRole::Leader || !facts.capabilities.keys_as_leader().is_empty()
 }
 
-fn role(me: Option<u64>, leader: Option<u64>) -> NodeRole {
+fn role(me: Option<NodeId>, leader: Option<NodeId>) -> NodeRole {
     match (me, leader) {
         (None, _) => NodeRole::Unformed,
         (Some(_), None) => NodeRole::Leaderless,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use rules::NodeId;
 use rules::member::DiskHealth;
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,9 +19,9 @@ use crate::request::reply::Reply;
 fn leader() -> Facts {
     Facts {
         view: View {
-            me: Some(1),
-            voters: [1, 2, 3].into(),
-            leader: Some(1),
+            me: Some(NodeId(1)),
+            voters: [1, 2, 3].map(NodeId).into(),
+            leader: Some(NodeId(1)),
             is_leader: true,
             quorum_ack_at: ago(20),
             ..View::default()
@@ -37,10 +38,10 @@ fn follower() -> Facts {
     let mut facts = leader();
     let mut peer = PeerState::default();
     peer.hello_at = ago(100);
-    facts.view.leader = Some(2);
+    facts.view.leader = Some(NodeId(2));
     facts.view.is_leader = false;
     facts.view.quorum_ack_at = None;
-    facts.view.peers = BTreeMap::from([(2, peer)]);
+    facts.view.peers = BTreeMap::from([(NodeId(2), peer)]);
     facts.capabilities.can_sign = [(key(), false)].into();
     facts
 }
@@ -60,7 +61,7 @@ fn health(facts: &Facts) -> Health {
 #[test]
 fn an_idle_cluster_of_one_node_is_ready() {
     let mut facts = leader();
-    facts.view.voters = [1].into();
+    facts.view.voters = [NodeId(1)].into();
     facts.view.quorum_ack_at = None;
     assert!(health(&facts).failed.is_empty());
 }
@@ -82,7 +83,7 @@ fn each_condition_of_readiness_has_a_check() {
     let rows: [(Facts, Change, Check); 10] = [
         (
             leader(),
-            |facts| facts.view.voters = [2, 3].into(),
+            |facts| facts.view.voters = [2, 3].map(NodeId).into(),
             Check::Voter,
         ),
         (
@@ -139,7 +140,7 @@ fn each_condition_of_readiness_has_a_check() {
 }
 
 fn leader_peer(facts: &mut Facts) -> &mut PeerState {
-    facts.view.peers.get_mut(&2).unwrap()
+    facts.view.peers.get_mut(&NodeId(2)).unwrap()
 }
 
 #[test]

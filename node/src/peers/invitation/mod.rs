@@ -10,6 +10,7 @@ mod code;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::NodeId;
 use rules::member::Member;
 use rules::names::{Address, NodeName, Version};
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ pub struct Invitation {
     /// When the invitation expires, in seconds since the Unix epoch.
     pub ends_at_s: u64,
     /// The members to replace. If this is empty, the cluster grows by two nodes.
-    pub replaces: BTreeSet<u64>,
+    pub replaces: BTreeSet<NodeId>,
     /// The joining nodes that have registered so far.
     pub guests: Vec<Guest>,
     /// Set when the operator confirms, to the keys that the new nodes will receive. With `--yes`,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::hello::Boot;
+use rules::NodeId;
 use rules::member::Member;
 use tokio::sync::watch;
 
@@ -27,7 +28,7 @@ impl Clients {
     /// Sends a request to exactly the address in `member`, whether or not the peer is trusted.
     pub async fn call(
         &self,
-        to: u64,
+        to: NodeId,
         member: &Member,
         kind: RequestKind,
         body: Vec<u8>,
@@ -44,7 +45,7 @@ impl Clients {
     /// Sends a request to a trusted peer at its current address, and returns the response's body.
     pub async fn call_trusted(
         &self,
-        to: u64,
+        to: NodeId,
         member: &Member,
         kind: RequestKind,
         body: Vec<u8>,
@@ -68,13 +69,13 @@ impl Clients {
     }
 
     /// Returns whether the peer's host actively refuses connections to its port.
-    pub async fn is_refused(&self, peer: u64, member: &Member) -> bool {
+    pub async fn is_refused(&self, peer: NodeId, member: &Member) -> bool {
         let member = self.with_current_address(peer, member);
         self.transport.is_refused(&member).await
     }
 
     /// The membership records where a node was when it joined, but it may have moved since.
-    fn with_current_address(&self, peer: u64, member: &Member) -> Member {
+    fn with_current_address(&self, peer: NodeId, member: &Member) -> Member {
         let address = self.peers.address(peer);
         Member {
             address: address.unwrap_or_else(|| member.address.clone()),

@@ -15,6 +15,7 @@ use openraft::{OptionalSend, RaftLogReader as _, RaftNetworkFactory, RaftNetwork
 use raft_store::codec::{self, Request, Response};
 use raft_store::database::Log;
 use raft_store::types::{Types, Vote};
+use rules::NodeId;
 use rules::member::Member;
 
 use super::clients::Clients;
@@ -30,7 +31,7 @@ pub struct Links(pub Clients, pub Log);
 impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
-    async fn new_client(&mut self, target: u64, member: &Member) -> Link {
+    async fn new_client(&mut self, target: NodeId, member: &Member) -> Link {
         let Self(clients, log) = self;
         Link {
             client: RaftClient {

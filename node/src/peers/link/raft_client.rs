@@ -8,6 +8,7 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use raft_store::codec::{self, Request, Response};
 use raft_store::types::{LogId, Types};
+use rules::NodeId;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 
@@ -18,7 +19,7 @@ use crate::peers::transport::RequestKind;
 #[derive(Clone, Debug)]
 pub(super) struct RaftClient {
     pub(super) clients: Clients,
-    pub(super) target: u64,
+    pub(super) target: NodeId,
     pub(super) member: Member,
 }
 
@@ -46,7 +47,7 @@ impl RaftClient {
             return Err(self.unexpected_response());
         };
         tracing::trace!(
-            peer = self.target,
+            peer = self.target.0,
             before = ?previous,
             ?last,
             known = ?known_stored,
@@ -100,7 +101,7 @@ impl RaftClient {
         match result {
             Ok(response) => codec::decode_form(&response).map_err(|error| network_error(&error)),
             Err(error) => {
-                tracing::debug!(peer = self.target, %error, "no response to a Raft message");
+                tracing::debug!(peer = self.target.0, %error, "no response to a Raft message");
                 Err(RPCError::Unreachable(Unreachable::new(&error)))
             }
         }

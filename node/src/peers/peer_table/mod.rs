@@ -31,6 +31,7 @@ use raft_store::hello::{Boot, Hello};
 use raft_store::types::{LogId, Vote};
 use rules::member::Member;
 use rules::names::Address;
+use rules::{ClusterId, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -60,7 +61,7 @@ struct Inner {
     /// The highest values that each peer has reported. Unlike `peers`, these survive a restart.
     records: PeerRecords,
     timeout: Duration,
-    peers: Mutex<BTreeMap<u64, PeerState>>,
+    peers: Mutex<BTreeMap<NodeId, PeerState>>,
     changes: watch::Sender<()>,
 }
 
@@ -80,7 +81,7 @@ impl PeerTable {
     pub(crate) fn receive_hello(
         &self,
         peer: Peer,
-        cluster: [u8; 16],
+        cluster: ClusterId,
         received: &ReceivedHello,
         leadership: Option<LeaderPosition>,
     ) -> PeerTrust {
@@ -113,7 +114,7 @@ impl PeerTable {
         let boot = hello.boot.counter;
         for (tag, error) in new_errors {
             tracing::warn!(
-                peer,
+                peer = peer.0,
                 boot,
                 ?tag,
                 "ignoring a malformed part of the peer's status message: {error}"
@@ -121,10 +122,10 @@ impl PeerTable {
         }
         if is_new_verdict {
             match trust.reason() {
-                Some(reason) => tracing::error!(peer, boot, "peer not trusted: {reason}"),
+                Some(reason) => tracing::error!(peer = peer.0, boot, "peer not trusted: {reason}"),
                 // The outage log will report that the peer is back.
                 None if is_in_outage => {}
-                None => tracing::info!(peer, boot, "peer trusted"),
+                None => tracing::info!(peer = peer.0, boot, "peer trusted"),
             }
         }
 
@@ -138,7 +139,7 @@ impl PeerTable {
         &self,
         state: &PeerState,
         peer: Peer,
-        cluster: [u8; 16],
+        cluster: ClusterId,
         hello: &Hello,
         leadership: Option<LeaderPosition>,
     ) -> PeerTrust {
@@ -182,7 +183,7 @@ impl PeerTable {
 
     /// Extends a peer's record with what it has acknowledged to this leader since its last hello.
     /// Otherwise, a rollback by less than the interval between hellos would go unnoticed.
-    fn add_acks_to_record(&self, state: &PeerState, peer: u64, leadership: LeaderPosition) {
+    fn add_acks_to_record(&self, state: &PeerState, peer: NodeId, leadership: LeaderPosition) {
         let Some(acked) = state.acked_to(leadership.vote) else {
             return;
         };
@@ -206,14 +207,14 @@ impl PeerTable {
         let recorded = self.0.records.check(peer, &implied_hello);
         if recorded.is_err() {
             tracing::warn!(
-                peer,
+                peer = peer.0,
                 "the peer acknowledged entries that contradict its status message"
             );
         }
     }
 
     /// Records that a peer has acknowledged the log up to `last` while this node led with `vote`.
-    pub fn record_ack(&self, peer: u64, vote: Vote, last: LogId) {
+    pub fn record_ack(&self, peer: NodeId, vote: Vote, last: LogId) {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
 
@@ -223,14 +224,14 @@ impl PeerTable {
     }
 
     /// Records that a peer voted for this node in `term`, with a log that is a prefix of ours.
-    pub(super) fn record_vote(&self, peer: u64, term: u64, log_end: LogId) {
+    pub(super) fn record_vote(&self, peer: NodeId, term: u64, log_end: LogId) {
         let mut peers = self.0.peers.lock();
         peers.entry(peer).or_default().granted_vote = Some(GrantedVote { term, log_end });
     }
 
     /// Permanently distrusts a boot that has lost data while running, which means that its machine
     /// was restored from a memory snapshot.
-    pub(crate) fn record_restore(&self, peer: u64, boot: Boot, evidence: &str) {
+    pub(crate) fn record_restore(&self, peer: NodeId, boot: Boot, evidence: &str) {
         let reason = format!("{evidence}: its machine was restored from a snapshot");
 
         let mut peers = self.0.peers.lock();
@@ -243,7 +244,7 @@ impl PeerTable {
     }
 
     /// Records that a boot has exited, so that its successor isn't mistaken for a clone.
-    pub(crate) fn record_end(&self, peer: u64, boot: Boot) {
+    pub(crate) fn record_end(&self, peer: NodeId, boot: Boot) {
         let mut peers = self.0.peers.lock();
         if let Some(state) = peers.get_mut(&peer)
             && state.trusted == Some(boot)
@@ -261,7 +262,7 @@ impl PeerTable {
     /// boot.
     pub fn record_exchange(
         &self,
-        peer: u64,
+        peer: NodeId,
         address: Address,
         trust: PeerTrust,
         round_trip: Duration,
@@ -291,7 +292,7 @@ impl PeerTable {
         is_newly_trusted
     }
 
-    pub fn record_call_error(&self, peer: u64, error: String) {
+    pub fn record_call_error(&self, peer: NodeId, error: String) {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         state
@@ -302,7 +303,7 @@ impl PeerTable {
 
     /// Returns why messages from this boot of a peer must be rejected, or `None` if it is trusted.
     #[must_use]
-    pub fn untrusted_because(&self, peer: u64, boot: Boot) -> Option<String> {
+    pub fn untrusted_because(&self, peer: NodeId, boot: Boot) -> Option<String> {
         let peers = self.0.peers.lock();
         if let Some(state) = peers.get(&peer) {
             if state.trusted == Some(boot) {
@@ -324,7 +325,7 @@ impl PeerTable {
 
     /// Returns whether any boot of the peer is trusted, which makes it worth calling.
     #[must_use]
-    pub fn is_trusted(&self, peer: u64) -> bool {
+    pub fn is_trusted(&self, peer: NodeId) -> bool {
         let peers = self.0.peers.lock();
         peers
             .get(&peer)
@@ -333,13 +334,13 @@ impl PeerTable {
 
     /// Returns whether a peer has reported that it trusts this node.
     #[must_use]
-    pub fn trusts_this_node(&self, peer: u64) -> bool {
+    pub fn trusts_this_node(&self, peer: NodeId) -> bool {
         let peers = self.0.peers.lock();
         peers.get(&peer).is_some_and(PeerState::trusts_this_node)
     }
 
     /// Returns each peer's trusted boot, leaving out those that are known to have exited.
-    pub(crate) fn trusted_boots(&self) -> BTreeMap<u64, Boot> {
+    pub(crate) fn trusted_boots(&self) -> BTreeMap<NodeId, Boot> {
         let peers = self.0.peers.lock();
         peers
             .iter()
@@ -349,7 +350,7 @@ impl PeerTable {
 
     /// Returns the address at which a peer last responded, or else the one in its persistent
     /// record.
-    pub(super) fn address(&self, peer: u64) -> Option<Address> {
+    pub(super) fn address(&self, peer: NodeId) -> Option<Address> {
         let peers = self.0.peers.lock();
         peers
             .get(&peer)
@@ -358,7 +359,7 @@ impl PeerTable {
     }
 
     /// Returns the addresses of the peers that this node can currently reach.
-    pub fn addresses(&self) -> BTreeMap<u64, Address> {
+    pub fn addresses(&self) -> BTreeMap<NodeId, Address> {
         let peers = self.0.peers.lock();
         peers
             .iter()
@@ -374,7 +375,7 @@ impl PeerTable {
     /// 3. Its address in the membership.
     /// 4. Where other peers reach it.
     #[must_use]
-    pub fn possible_addresses(&self, peer: u64, member: &Member) -> Vec<Address> {
+    pub fn possible_addresses(&self, peer: NodeId, member: &Member) -> Vec<Address> {
         // `address` takes the lock itself, so it must be called first.
         let mut candidates = Vec::from_iter(self.address(peer));
 
@@ -394,7 +395,7 @@ impl PeerTable {
     }
 
     /// Returns the peers whose last call failed, and that haven't responded within the timeout.
-    pub fn unreachable(&self) -> BTreeSet<u64> {
+    pub fn unreachable(&self) -> BTreeSet<NodeId> {
         let peers = self.0.peers.lock();
         peers
             .iter()
@@ -405,12 +406,12 @@ impl PeerTable {
 
     /// Calls `read` with a peer's state, adding an empty entry if the peer is unknown. The table is
     /// locked during the call, so `read` must not use it.
-    pub(crate) fn read<T>(&self, peer: u64, read: impl FnOnce(&PeerState) -> T) -> T {
+    pub(crate) fn read<T>(&self, peer: NodeId, read: impl FnOnce(&PeerState) -> T) -> T {
         read(self.0.peers.lock().entry(peer).or_default())
     }
 
     /// Returns a snapshot of the table.
-    pub fn all(&self) -> BTreeMap<u64, PeerState> {
+    pub fn all(&self) -> BTreeMap<NodeId, PeerState> {
         self.0.peers.lock().clone()
     }
 
@@ -426,12 +427,11 @@ impl PeerTable {
 }
 
 /// Checks that a hello names this cluster, and the key that its sender authenticated with.
-fn check_identity(peer: Peer, cluster: [u8; 16], hello: &Hello) -> Result<(), String> {
+fn check_identity(peer: Peer, cluster: ClusterId, hello: &Hello) -> Result<(), String> {
     if hello.cluster != cluster {
-        let ours = hex::encode(cluster);
-        let theirs = hex::encode(hello.cluster);
+        let theirs = hello.cluster;
         return Err(format!(
-            "it belongs to cluster {theirs}, but this node belongs to {ours}"
+            "it belongs to cluster {theirs}, but this node belongs to {cluster}"
         ));
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rules::NodeId;
 use tokio::time::Instant;
 
 /// How many timeouts an outage must last to be logged, which filters out restarts and brief stalls.
@@ -17,23 +18,23 @@ pub(super) struct OutageLog {
 }
 
 impl OutageLog {
-    pub(super) fn record_failure(&mut self, peer: u64, reason: &str, timeout: Duration) {
+    pub(super) fn record_failure(&mut self, peer: NodeId, reason: &str, timeout: Duration) {
         let since = self.since.get_or_insert_with(Instant::now);
         let threshold = timeout.saturating_mul(TIMEOUTS_BEFORE_LOGGING);
 
         if !self.logged && since.elapsed() >= threshold {
             self.logged = true;
             tracing::warn!(
-                peer,
+                peer = peer.0,
                 "the peer is unreachable: {reason}; see `quorate status`"
             );
         }
     }
 
     /// Ends the outage. `boot` is the peer's boot counter, which shows whether it has restarted.
-    pub(super) fn record_response(&mut self, peer: u64, boot: Option<u64>) {
+    pub(super) fn record_response(&mut self, peer: NodeId, boot: Option<u64>) {
         if self.logged {
-            tracing::info!(peer, boot, "the peer is reachable again");
+            tracing::info!(peer = peer.0, boot, "the peer is reachable again");
         }
         *self = Self::default();
     }

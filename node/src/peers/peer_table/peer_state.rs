@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft_store::hello::{Boot, Hello};
 use raft_store::types::{LogId, Vote};
+use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use tokio::time::Instant;
@@ -182,7 +183,7 @@ impl PeerState {
     }
 
     /// Returns whether the peer trusts the given boot of a third node.
-    pub(crate) fn trusts(&self, node: u64, boot: Boot) -> bool {
+    pub(crate) fn trusts(&self, node: NodeId, boot: Boot) -> bool {
         let Some(extensions) = self.trusted_extensions() else {
             return false;
         };

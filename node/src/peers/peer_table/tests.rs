@@ -1,5 +1,7 @@
 //! Tests how the peer table handles reordered hellos, malformed extensions and address changes.
 
+use rules::{ClusterId, NodeId};
+
 use super::*;
 use crate::hello::Tag;
 use crate::peers::candidate_filter::tests::{hello, id};
@@ -8,15 +10,20 @@ use crate::peers::candidate_filter::tests::{hello, id};
 fn a_peer_that_moved_is_found_through_another_peer() {
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
     let mut hello = hello(2, id(1, 5), id(1, 5));
-    hello.peer_addresses = [(3, "new:7101".parse().unwrap())].into();
+    hello.peer_addresses = [(NodeId(3), "new:7101".parse().unwrap())].into();
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
-    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None);
+    table.receive_hello(
+        Peer { id: NodeId(2), key },
+        ClusterId([0; 16]),
+        &numbered.decode(),
+        None,
+    );
     let member = Member {
         address: "old:7101".parse().unwrap(),
         ..Member::default()
     };
-    let possible = table.possible_addresses(3, &member);
+    let possible = table.possible_addresses(NodeId(3), &member);
     assert_eq!(
         possible,
         ["old:7101", "new:7101"].map(|address| address.parse().unwrap())
@@ -24,12 +31,12 @@ fn a_peer_that_moved_is_found_through_another_peer() {
 
     let round_trip = Duration::ZERO;
     table.record_exchange(
-        3,
+        NodeId(3),
         "new:7101".parse().unwrap(),
         PeerTrust::Trusted,
         round_trip,
     );
-    assert_eq!(table.address(3).as_deref(), Some("new:7101"));
+    assert_eq!(table.address(NodeId(3)).as_deref(), Some("new:7101"));
 }
 
 #[test]
@@ -39,7 +46,12 @@ fn a_delayed_hello_after_a_local_restart_is_not_a_rollback_r11() {
         let hello = hello(2, committed, committed);
         let key = hello.fingerprint;
         let numbered = NumberedHello { sequence, hello };
-        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None)
+        table.receive_hello(
+            Peer { id: NodeId(2), key },
+            ClusterId([0; 16]),
+            &numbered.decode(),
+            None,
+        )
     };
     let early = (1, id(1, 5));
     let late = (2, id(1, 6));
@@ -50,14 +62,14 @@ fn a_delayed_hello_after_a_local_restart_is_not_a_rollback_r11() {
     let restarted = PeerTable::new(records, Duration::ZERO);
     let trust = receive(&restarted, early);
     assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
-    assert!(!restarted.is_trusted(2));
+    assert!(!restarted.is_trusted(NodeId(2)));
     assert_eq!(receive(&restarted, late), PeerTrust::Trusted);
 }
 
 #[test]
 fn reordered_hellos_from_two_boots_are_not_a_rollback_r11() {
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
-    let vote = Vote::new(1, 1);
+    let vote = Vote::new(1, NodeId(1));
     let committed = id(1, 9);
     let receive = |counter, sequence| {
         let mut hello = hello(2, id(1, 5), id(1, 5));
@@ -65,11 +77,16 @@ fn reordered_hellos_from_two_boots_are_not_a_rollback_r11() {
         let key = hello.fingerprint;
         let leadership = Some(LeaderPosition { vote, committed });
         let numbered = NumberedHello { sequence, hello };
-        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), leadership)
+        table.receive_hello(
+            Peer { id: NodeId(2), key },
+            ClusterId([0; 16]),
+            &numbered.decode(),
+            leadership,
+        )
     };
     assert_eq!(receive(2, 1), PeerTrust::Trusted);
 
-    table.record_ack(2, vote, committed.unwrap());
+    table.record_ack(NodeId(2), vote, committed.unwrap());
     assert_ne!(receive(1, 7), PeerTrust::Trusted);
     assert_eq!(receive(2, 2), PeerTrust::Trusted);
 }

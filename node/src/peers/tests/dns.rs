@@ -3,6 +3,8 @@
 use std::net::UdpSocket;
 use std::thread;
 
+use rules::NodeId;
+
 use super::*;
 use crate::peers::tls_transport::{TlsTransport, key_at};
 use crate::peers::transport::Transport as _;
@@ -95,7 +97,7 @@ impl Caller {
             },
         };
         self.transport
-            .call(1, &self.peer, request, limit)
+            .call(NodeId(1), &self.peer, request, limit)
             .await
             .map(drop)
     }

@@ -1,5 +1,7 @@
 //! Tests that only pinned keys can connect, and that rejections are logged (R22).
 
+use rules::NodeId;
+
 use super::*;
 
 #[tokio::test]
@@ -151,7 +153,7 @@ async fn pins_change_without_a_restart() {
 
     let key_4 = NodeKey::generate().unwrap();
     let mut pins = pinned(&port.nodes, &[1, 2]);
-    pins.insert(key_4.fingerprint(), 4);
+    pins.insert(key_4.fingerprint(), NodeId(4));
     port.pins.replace(pins);
     let client = port.client(&key_4, 1, port.nodes[&1].fingerprint());
     assert_eq!(send(&client, WHO_AM_I).await.unwrap(), "4");

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use raft_store::hello::Boot;
 use raft_store::identity::NodeKey;
+use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::ServerName;
@@ -164,7 +165,7 @@ async fn start_port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Peer
 
 fn pinned(nodes: &BTreeMap<u64, NodeKey>, ids: &[u64]) -> Pins {
     ids.iter()
-        .map(|id| (nodes[id].fingerprint(), *id))
+        .map(|id| (nodes[id].fingerprint(), NodeId(*id)))
         .collect()
 }
 
@@ -176,7 +177,7 @@ impl PeerPort {
         };
         PeerClient::new(
             &OwnKey::new(key).unwrap(),
-            node,
+            NodeId(node),
             &member,
             &Addresses::default(),
         )
@@ -189,7 +190,7 @@ impl PeerPort {
 
     fn config_for(&self, node: u64) -> ClientConfig {
         let key = OwnKey::new(&self.nodes[&node]).unwrap();
-        client_config(&key, 1, self.nodes[&1].fingerprint()).unwrap()
+        client_config(&key, NodeId(1), self.nodes[&1].fingerprint()).unwrap()
     }
 
     /// Opens a raw TLS connection, bypassing [`PeerClient`].
@@ -316,7 +317,7 @@ async fn a_connection_flood_from_many_addresses_does_not_block_members() {
         fingerprint: port.nodes[&2].fingerprint(),
     };
     let key = OwnKey::new(&port.nodes[&1]).unwrap();
-    let call = PeerClient::new(&key, 2, &member, &port.members).unwrap();
+    let call = PeerClient::new(&key, NodeId(2), &member, &port.members).unwrap();
     send(&call, WHO_AM_I).await.unwrap_err();
 
     let _strangers = port.open_idle_connections(2..20).await;

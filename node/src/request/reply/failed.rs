@@ -4,6 +4,7 @@
 
 use hyper::StatusCode;
 use raft_store::replica::CommitError;
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use status::Reason;
 use tezos::PublicKeyHash;
@@ -29,7 +30,7 @@ pub enum Failed {
     },
     /// The request didn't reach the current leader. The client's node retries it.
     #[error("{}; try again", describe_leader(*leader))]
-    NotLeader { leader: Option<u64> },
+    NotLeader { leader: Option<NodeId> },
     /// The deadline passed.
     #[error(
         "timed out waiting for a quorum or the keystore; the message may have been signed, but it \
@@ -50,7 +51,7 @@ pub enum Failed {
     CannotSign {
         key: PublicKeyHash,
         /// The leader.
-        node: u64,
+        node: NodeId,
         /// The keystore's error, which never contains a secret.
         #[serde(deserialize_with = "read_line")]
         reason: String,
@@ -73,7 +74,7 @@ pub enum Failed {
     )]
     StatesDiffer {
         /// The other voter.
-        node: u64,
+        node: NodeId,
         /// The entry at which the states differ.
         entry: u64,
     },
@@ -124,7 +125,7 @@ fn describe_wait(waited_ms: u64) -> String {
     }
 }
 
-fn describe_leader(leader: Option<u64>) -> String {
+fn describe_leader(leader: Option<NodeId>) -> String {
     match leader {
         Some(leader) => format!("node {leader} is the leader, not this one"),
         None => "this node is not the leader, and no leader is known".to_owned(),

@@ -23,6 +23,7 @@ use prometheus_client::metrics::counter::Counter;
 use raft_store::audit::{AuditEvent, AuditSink};
 use raft_store::data_dir::file_id;
 use raft_store::state_machine::run_blocking;
+use rules::NodeId;
 use rustix::fs::{Access, access};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
@@ -49,7 +50,7 @@ pub struct AuditFile {
 struct Line<'a> {
     /// Microseconds on `CLOCK_MONOTONIC`.
     at_us: u64,
-    node: u64,
+    node: NodeId,
     #[serde(flatten)]
     event: AuditEvent<'a>,
     /// The wall-clock time in UTC, for human readers. It can jump backward.
@@ -119,7 +120,7 @@ impl AuditFile {
         &self.lost
     }
 
-    fn write_line(&self, node: u64, event: AuditEvent<'_>) {
+    fn write_line(&self, node: NodeId, event: AuditEvent<'_>) {
         // Read the clock under the lock, so that the lines are in timestamp order.
         let mut appender = self.appender.lock();
         let mut time = String::new();
@@ -154,7 +155,7 @@ impl AuditFile {
 }
 
 impl AuditSink for AuditFile {
-    fn emit(&self, node: u64, event: AuditEvent<'_>) {
+    fn emit(&self, node: NodeId, event: AuditEvent<'_>) {
         // If the write hangs, the other tasks must keep running so that this node can step down.
         run_blocking(|| self.write_line(node, event));
     }

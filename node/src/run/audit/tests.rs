@@ -2,6 +2,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use raft_store::types::EntryId;
+use rules::NodeId;
 use tezos::{Curve, PublicKeyHash, Signature};
 
 use super::*;
@@ -36,7 +37,7 @@ fn emit_release(audit: &AuditFile, replayed: bool) -> Signature {
     let key: PublicKeyHash = KEY.parse().unwrap();
     let entry = EntryId { term: 2, index: 9 };
     audit.emit(
-        3,
+        NodeId(3),
         AuditEvent::Released {
             entry: (!replayed).then_some(entry),
             key,
@@ -44,7 +45,7 @@ fn emit_release(audit: &AuditFile, replayed: bool) -> Signature {
             signature: &signature,
             replayed,
             decided: entry,
-            forwarded_by: Some(1),
+            forwarded_by: Some(NodeId(1)),
         },
     );
     signature

@@ -1,5 +1,7 @@
 //! Tests message validation, request authentication and key policies through the sign path.
 
+use rules::NodeId;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -15,7 +17,9 @@ async fn an_undecodable_message_is_refused() {
         vec![0xff; 50],
         Vec::new(),
     ] {
-        let reply = world.send(1, sign_request(&signer.key(), bytes)).await;
+        let reply = world
+            .send(NodeId(1), sign_request(&signer.key(), bytes))
+            .await;
         assert_eq!(reply.http().status(), 400, "{reply:?}");
     }
 
@@ -27,7 +31,7 @@ async fn unknown_keys_and_plain_http_are_refused() {
     let (world, signer) = start_cluster(3, Curve::Ed25519).await;
     let stranger = TestSigner::deterministic(Curve::Ed25519).key();
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         let reply = world
             .send(node, sign_request(&stranger, attestation(10, 1)))
             .await;
@@ -40,7 +44,7 @@ async fn unknown_keys_and_plain_http_are_refused() {
         panic!()
     };
     sign.authorized_only = true;
-    let reply = world.send(2, plain).await;
+    let reply = world.send(NodeId(2), plain).await;
     assert_eq!(
         (reply.http().status().as_u16(), reply.reason()),
         (403, Some("plain_http"))
@@ -76,12 +80,17 @@ async fn only_authorized_clients_get_a_signature() {
         (2, authenticated(&stranger, &message), 403),
         (3, authenticated(&client, &attestation(11, 1)), 403),
     ] {
-        assert_eq!(world.send(node, request).await.http().status(), status);
+        assert_eq!(
+            world.send(NodeId(node), request).await.http().status(),
+            status
+        );
     }
 
     assert_eq!(signer.signed(), 0);
 
-    let reply = world.send(2, authenticated(&client, &message)).await;
+    let reply = world
+        .send(NodeId(2), authenticated(&client, &message))
+        .await;
     assert_eq!(reply.http().status(), 200);
 }
 
@@ -93,7 +102,7 @@ async fn every_node_refuses_a_disabled_key() {
         .command(OperatorCommand::Disable { key, generation: 1 })
         .await;
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         let reply = world.sign(node, &signer, attestation(10, 1)).await;
         assert_eq!(refusal(&reply), Refusal::Disabled);
         assert_eq!(reply.http().status(), 409);

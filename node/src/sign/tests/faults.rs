@@ -1,6 +1,8 @@
 //! Tests requests during leader failures and partitions. These faults can make a request fail by
 //! its deadline, but must never cause a refusal.
 
+use rules::NodeId;
+
 use super::*;
 use crate::cluster::tests::simulation::Hops;
 use crate::config::Times;
@@ -17,7 +19,7 @@ async fn a_forwarded_request_is_not_forwarded_again_r21() {
     let path = Arc::clone(&world.nodes[&follower].path);
     let request = sign_request(&signer.key(), attestation(10, 1));
     let forwarded = Forwarded {
-        from: 9,
+        from: NodeId(9),
         remaining: Duration::from_secs(1),
     };
 
@@ -86,14 +88,14 @@ async fn a_lost_reply_is_a_failure_and_the_level_stays_reserved_r15() {
 #[tokio::test(start_paused = true)]
 async fn requests_fail_by_their_deadline_without_a_quorum_p4() {
     let (world, signer) = start_cluster(3, Curve::Ed25519).await;
-    assert_signed(&world.sign(1, &signer, attestation(10, 1)).await);
+    assert_signed(&world.sign(NodeId(1), &signer, attestation(10, 1)).await);
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         world.cut(node);
     }
     let unknown_key = TestSigner::deterministic(Curve::Ed25519).key();
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         for request in [
             sign_request(&signer.key(), attestation(11, 1)),
             sign_request(&signer.key(), attestation(10, 2)),
@@ -108,10 +110,10 @@ async fn requests_fail_by_their_deadline_without_a_quorum_p4() {
     }
     assert_eq!(signer.signed(), 1);
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         world.reconnect(node);
     }
-    assert_signed(&world.sign(1, &signer, attestation(12, 1)).await);
+    assert_signed(&world.sign(NodeId(1), &signer, attestation(12, 1)).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -122,7 +124,7 @@ async fn requests_fail_immediately_after_one_full_leader_wait() {
     let leader_wait = Times::default().leader_wait;
 
     for _outage in 0..2 {
-        for node in 1..=3 {
+        for node in (1..=3).map(NodeId) {
             world.cut(node);
         }
         let started = Instant::now();
@@ -139,7 +141,7 @@ async fn requests_fail_immediately_after_one_full_leader_wait() {
             started.elapsed()
         );
 
-        for node in 1..=3 {
+        for node in (1..=3).map(NodeId) {
             world.reconnect(node);
         }
         world.leader().await;
@@ -153,7 +155,7 @@ async fn a_node_that_lags_decides_nothing_r20() {
     let lagging = world.follower().await;
 
     world.cut(lagging);
-    let other = [1, 2, 3].into_iter().find(|node| *node != lagging).unwrap();
+    let other = (1..=3).map(NodeId).find(|node| *node != lagging).unwrap();
     assert_signed(&world.sign(other, &signer, attestation(20, 1)).await);
 
     let reply = world.sign(lagging, &signer, attestation(10, 1)).await;

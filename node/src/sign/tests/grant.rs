@@ -2,6 +2,7 @@
 
 use futures_util::future::select_all;
 use raft_store::replica::{CommitError, Grant, Permit, Released, Signed};
+use rules::NodeId;
 use tezos::{Level, LevelRound, OperationName, Round, SecretKey};
 
 use super::*;
@@ -91,7 +92,7 @@ async fn release(replica: &Replica, signed: Signed) -> Released {
 #[tokio::test(start_paused = true)]
 async fn a_grant_owns_its_message_and_yields_one_signature() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Deterministic).await;
-    let replica = world.nodes[&1].path.replica();
+    let replica = world.nodes[&NodeId(1)].path.replica();
     let key = secret.public_key();
     let message = attestation(10, 1);
 
@@ -130,7 +131,7 @@ async fn only_the_granted_message_is_granted_again() {
 #[tokio::test(start_paused = true)]
 async fn a_wrong_signature_is_refused_r29() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Deterministic).await;
-    let replica = world.nodes[&1].path.replica();
+    let replica = world.nodes[&NodeId(1)].path.replica();
     let key = secret.public_key();
     let message = attestation(10, 1);
     let other_key = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -182,7 +183,7 @@ async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
 #[tokio::test(start_paused = true)]
 async fn a_permit_needs_a_signature_by_the_enrolled_key() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Recorded).await;
-    let replica = world.nodes[&1].path.replica();
+    let replica = world.nodes[&NodeId(1)].path.replica();
     let key = secret.public_key();
 
     let first = permit(replica, allow(replica, key, noop())).await;
@@ -200,7 +201,7 @@ async fn a_permit_needs_a_signature_by_the_enrolled_key() {
 #[tokio::test(start_paused = true)]
 async fn an_ordinary_signature_is_rejected_as_a_proof_of_possession() {
     let (world, secret) = start(1, Curve::Bls12_381, SignatureMode::Deterministic).await;
-    let replica = world.nodes[&1].path.replica();
+    let replica = world.nodes[&NodeId(1)].path.replica();
     let request = ProveRequest {
         key: secret.public_key().hash(),
         bls_pk: None,
@@ -227,7 +228,7 @@ async fn an_ordinary_signature_is_rejected_as_a_proof_of_possession() {
 #[tokio::test(start_paused = true)]
 async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Recorded).await;
-    let replica = world.nodes[&1].path.replica();
+    let replica = world.nodes[&NodeId(1)].path.replica();
     let key = secret.public_key();
     assert_eq!(replica.outstanding(), None);
 
@@ -261,7 +262,7 @@ async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn an_uncommitted_request_is_outstanding() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Deterministic).await;
-    let node = &world.nodes[&1];
+    let node = &world.nodes[&NodeId(1)];
     let replica = node.path.replica();
     let applied = replica.state().applied().unwrap().index;
 
@@ -299,7 +300,7 @@ async fn a_commit_timeout_never_allows_two_conflicting_grants_r15() {
     let leader = world.leader().await;
     let replica = world.nodes[&leader].path.replica();
     let key = secret.public_key();
-    let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
+    let followers: Vec<NodeId> = (1..=3).map(NodeId).filter(|node| *node != leader).collect();
 
     // The leader still holds its lease, so it appends the entry.
     for node in &followers {
@@ -368,7 +369,7 @@ async fn a_request_waits_until_the_new_leader_can_commit() {
 async fn a_key_in_memory_signs_only_if_both_copies_match_the_enrolled_key() {
     for curve in [Curve::Ed25519, Curve::P256] {
         let (world, secret) = start(1, curve, SignatureMode::Deterministic).await;
-        let replica = world.nodes[&1].path.replica();
+        let replica = world.nodes[&NodeId(1)].path.replica();
         let key = secret.public_key().clone();
         let message = attestation(10, 1);
 

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Mutex;
 
 use raft_store::types::EntryId;
+use rules::NodeId;
 use tezos::SecretKey;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -39,7 +40,7 @@ fn logged_fields(context: &RequestContext<'_>, reply: &Reply) -> serde_json::Val
         .with_writer(lines.clone());
     let subscriber = tracing_subscriber::registry().with(layer);
     tracing::subscriber::with_default(subscriber, || {
-        decision_log::write(context, reply, 2);
+        decision_log::write(context, reply, NodeId(2));
     });
     let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
     assert_eq!(text.lines().count(), 1, "{text}");
@@ -57,7 +58,7 @@ async fn each_decision_is_logged_without_its_signature_r46() {
     let bytes = attestation(10, 1);
     let request = sign_request(secret.public_key(), bytes.clone());
     let message = SignableMessage::decode(Curve::Ed25519, bytes.clone()).unwrap();
-    let mut context = RequestContext::new(&request, Origin::Node(3), Instant::now());
+    let mut context = RequestContext::new(&request, Origin::Node(NodeId(3)), Instant::now());
     context.set_message(&message);
     context.entry = Some(EntryId { term: 4, index: 99 });
     context.is_finished = true;

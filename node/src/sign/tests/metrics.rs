@@ -1,5 +1,7 @@
 //! Tests the metrics for requests and watermarks.
 
+use rules::NodeId;
+
 use super::*;
 use crate::cluster::{Ticker, View};
 use crate::ops::health;
@@ -16,12 +18,12 @@ async fn every_reply_is_counted_by_its_result_r45() {
     refusal(&world.sign(leader, &signer, attestation(10, 2)).await);
     refusal(&world.sign(follower, &signer, attestation(10, 3)).await);
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         world.cut(node);
     }
     world.sign(follower, &signer, attestation(11, 1)).await;
 
-    let scrape = |node: u64| world.nodes[&node].metrics.text().unwrap();
+    let scrape = |node: NodeId| world.nodes[&node].metrics.text().unwrap();
     for (node, line) in [
         (
             leader,
@@ -107,12 +109,12 @@ async fn a_request_retried_during_an_hsm_restart_is_counted_once_r45() {
 #[tokio::test(start_paused = true)]
 async fn the_metrics_show_each_high_watermark() {
     let (world, signer) = start_cluster(1, Curve::Ed25519).await;
-    assert_signed(&world.sign(1, &signer, attestation(10, 1)).await);
+    assert_signed(&world.sign(NodeId(1), &signer, attestation(10, 1)).await);
 
     let source: health::Source = Arc::new(|| health::Facts {
         view: View {
-            me: Some(1),
-            leader: Some(1),
+            me: Some(NodeId(1)),
+            leader: Some(NodeId(1)),
             is_leader: true,
             quorum_ack_at: Some(Instant::now()),
             ..Default::default()
@@ -120,7 +122,7 @@ async fn the_metrics_show_each_high_watermark() {
         ..Default::default()
     });
     let monitor = health::Monitor::start(source, &Times::default(), Ticker::start());
-    let node = &world.nodes[&1];
+    let node = &world.nodes[&NodeId(1)];
     let replica = node.path.replica().clone();
     node.metrics
         .register_collector(health::ClusterMetrics::new(replica, monitor));

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rules::NodeId;
 use rules::command::{OperatorCommand, Refusal};
 use rules::policy::{ProveRequest, Requester};
 use rules::state::SignatureMode;
@@ -94,7 +95,7 @@ async fn every_node_returns_the_same_signature_p3() {
     let message = attestation(10, 1);
     let mut signatures = Vec::new();
 
-    for node in [1, 2, 3, 1] {
+    for node in [1, 2, 3, 1].map(NodeId) {
         let reply = world
             .send(node, sign_request(&signer.key(), message.clone()))
             .await;
@@ -105,7 +106,7 @@ async fn every_node_returns_the_same_signature_p3() {
     assert!(signatures.iter().all(|other| *other == signatures[0]));
     assert_eq!(
         world.forwarded(),
-        2 + usize::from(world.leader().await != 1),
+        2 + usize::from(world.leader().await != NodeId(1)),
         "one hop each"
     );
 }
@@ -130,7 +131,7 @@ async fn one_of_many_conflicting_messages_is_signed_r3() {
     for level in 10..20 {
         let pending = (0..30_u8).map(|n| {
             let request = sign_request(&signer.key(), attestation(level, n));
-            world.send(u64::from(n % 3) + 1, request)
+            world.send(NodeId(u64::from(n % 3) + 1), request)
         });
         let replies = join_all(pending).await;
         let (signed, refused): (Vec<_>, Vec<_>) = replies
@@ -206,7 +207,7 @@ async fn a_hung_key_does_not_block_other_keys_r43() {
 
     hung.hang().await;
 
-    let flood = (0..20).map(|_| world.sign(1, &hung, attestation(10, 1)));
+    let flood = (0..20).map(|_| world.sign(NodeId(1), &hung, attestation(10, 1)));
     let replies = join_all(flood).await;
     let count = |reason| {
         replies
@@ -217,18 +218,18 @@ async fn a_hung_key_does_not_block_other_keys_r43() {
     assert_eq!(count("overloaded"), 16);
     assert_eq!(count("timeout"), 4);
 
-    let reply = world.sign(1, &healthy, attestation(10, 1)).await;
+    let reply = world.sign(NodeId(1), &healthy, attestation(10, 1)).await;
     assert_signed(&reply);
 
     hung.resume();
-    world.nodes[&1]
+    world.nodes[&NodeId(1)]
         .path
         .admission()
         .in_progress()
         .wait_for(|count| *count == 0)
         .await
         .unwrap();
-    assert_signed(&world.sign(1, &hung, attestation(10, 1)).await);
+    assert_signed(&world.sign(NodeId(1), &hung, attestation(10, 1)).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -239,13 +240,13 @@ async fn a_node_without_the_key_raises_no_watermark() {
         .enroll(&signer.key(), SignatureMode::Deterministic)
         .await;
 
-    let reply = world.sign(1, &signer, attestation(10, 1)).await;
+    let reply = world.sign(NodeId(1), &signer, attestation(10, 1)).await;
     assert!(
         matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
         "{reply:?}"
     );
 
-    let state = world.nodes[&1].path.replica().state();
+    let state = world.nodes[&NodeId(1)].path.replica().state();
     assert!(state.keys[&signer.key().hash()].watermarks.is_empty());
 }
 
@@ -255,7 +256,7 @@ async fn a_randomized_signer_cannot_serve_a_deterministic_key() {
     let world = World::start(1, &[hsm.shared()]).await;
     world.enroll(&hsm.key(), SignatureMode::Deterministic).await;
 
-    let reply = world.sign(1, &hsm, attestation(10, 1)).await;
+    let reply = world.sign(NodeId(1), &hsm, attestation(10, 1)).await;
     assert!(
         matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
         "{reply:?}"
@@ -271,7 +272,7 @@ async fn a_forwarded_request_times_out_at_its_deadline() {
     signer.hang().await;
     let started = Instant::now();
     let forwarded = Forwarded {
-        from: 9,
+        from: NodeId(9),
         remaining: Duration::from_millis(300),
     };
     let path = Arc::clone(&world.nodes[&leader].path);

@@ -1,6 +1,7 @@
 //! Tests that only the first recorded signature of a message is ever released, whatever fails (P2,
 //! R14). Like most HSMs, the signer produces a different signature each time.
 
+use rules::NodeId;
 use tezos::SecretKey;
 use tezos::authentication::authentication_message;
 
@@ -24,11 +25,11 @@ fn released(replies: &[Reply]) -> Vec<Signature> {
 #[tokio::test(start_paused = true)]
 async fn the_random_test_signer_never_repeats_a_signature() {
     let (world, hsm) = start_hsm_cluster().await;
-    let first = signature(&world.sign(1, &hsm, attestation(10, 1)).await);
+    let first = signature(&world.sign(NodeId(1), &hsm, attestation(10, 1)).await);
     let other = TestSigner::deterministic(Curve::P256);
     world.enroll(&other.key(), SignatureMode::Recorded).await;
     hsm.key().verify(&attestation(10, 1), &first).unwrap();
-    let second = signature(&world.sign(1, &hsm, attestation(11, 1)).await);
+    let second = signature(&world.sign(NodeId(1), &hsm, attestation(11, 1)).await);
     assert_ne!(first.as_raw()[..32], second.as_raw()[..32], "k repeats");
     assert_eq!(hsm.signed(), 2);
 }
@@ -37,7 +38,7 @@ async fn the_random_test_signer_never_repeats_a_signature() {
 async fn concurrent_identical_requests_receive_the_same_signature_p2() {
     let (world, hsm) = start_hsm_cluster().await;
     for level in 10..20 {
-        let pending = (0..24).map(|n| world.sign(n % 3 + 1, &hsm, attestation(level, 1)));
+        let pending = (0..24).map(|n| world.sign(NodeId(n % 3 + 1), &hsm, attestation(level, 1)));
         let replies = join_all(pending).await;
         let signatures = released(&replies);
         assert_eq!(signatures.len(), 24, "{replies:?}");
@@ -56,12 +57,12 @@ async fn concurrent_identical_requests_receive_the_same_signature_p2() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_receives_the_recorded_signature_after_a_failover_p3() {
     let (world, hsm) = start_hsm_cluster().await;
-    let first = signature(&world.sign(1, &hsm, attestation(10, 1)).await);
+    let first = signature(&world.sign(NodeId(1), &hsm, attestation(10, 1)).await);
     hsm.hang().await;
     let leader = world.leader().await;
     world.cut(leader);
 
-    for node in (1..=3).filter(|node| *node != leader) {
+    for node in (1..=3).map(NodeId).filter(|node| *node != leader) {
         let reply = world.sign(node, &hsm, attestation(10, 1)).await;
         assert_eq!(
             reply,
@@ -80,16 +81,16 @@ async fn watermarks_and_signatures_survive_a_cluster_wide_power_cut() {
     let (mut world, hsm) = start_hsm_cluster().await;
     let request = |payload| sign_request(&hsm.key(), attestation(10, payload));
 
-    let first = signature(&world.send(1, request(1)).await);
+    let first = signature(&world.send(NodeId(1), request(1)).await);
     world.cut_power(&[hsm.shared()]).await;
-    let conflict = refusal(&world.send(1, request(2)).await);
+    let conflict = refusal(&world.send(NodeId(1), request(2)).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
 
     let repeated = Reply::Signed {
         signature: first,
         replayed: true,
     };
-    assert_eq!(world.send(1, request(1)).await, repeated);
+    assert_eq!(world.send(NodeId(1), request(1)).await, repeated);
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,20 +98,20 @@ async fn a_lost_signature_is_replaced_by_the_first_recorded_one_r14() {
     let (world, hsm) = start_hsm_cluster().await;
     hsm.set_failing(true);
 
-    let reply = world.sign(1, &hsm, attestation(10, 1)).await;
+    let reply = world.sign(NodeId(1), &hsm, attestation(10, 1)).await;
     assert_eq!(reply.reason(), Some("cannot_sign"));
     assert_eq!(hsm.signed(), 1, "signed, then lost");
 
     hsm.set_failing(false);
-    let conflict = world.sign(2, &hsm, attestation(10, 2)).await;
+    let conflict = world.sign(NodeId(2), &hsm, attestation(10, 2)).await;
     assert!(
         matches!(refusal(&conflict), Refusal::Conflict { .. }),
         "the level and round must stay reserved"
     );
 
-    let winner = signature(&world.sign(2, &hsm, attestation(10, 1)).await);
+    let winner = signature(&world.sign(NodeId(2), &hsm, attestation(10, 1)).await);
     assert_eq!(
-        signature(&world.sign(3, &hsm, attestation(10, 1)).await),
+        signature(&world.sign(NodeId(3), &hsm, attestation(10, 1)).await),
         winner
     );
 }
@@ -133,7 +134,7 @@ async fn a_replaced_leader_releases_no_other_signature_r13() {
     assert!(matches!(unknown, Reply::Failed(_)), "{unknown:?}");
     assert_eq!(hsm.signed(), 1);
 
-    let other = [1, 2, 3].into_iter().find(|node| *node != leader).unwrap();
+    let other = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
     let conflict = sign_request(&hsm.key(), attestation(10, 2));
     let conflict = refusal(&world.send(other, conflict).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
@@ -141,7 +142,7 @@ async fn a_replaced_leader_releases_no_other_signature_r13() {
     let winner = signature(&world.send(other, request.clone()).await);
     world.reconnect(leader);
 
-    for node in 1..=3 {
+    for node in (1..=3).map(NodeId) {
         assert_eq!(signature(&world.send(node, request.clone()).await), winner);
     }
     assert_eq!(hsm.signed(), 2);
@@ -189,12 +190,12 @@ async fn no_fault_releases_a_second_signature_p2() {
             }
             world.cut(leader);
         };
-        let pending = (1..=3).map(|node| world.send(node, request()));
+        let pending = (1..=3).map(|node| world.send(NodeId(node), request()));
         let (mut replies, ()) = tokio::join!(join_all(pending), fault);
         hsm.set_failing(false);
         world.reconnect(leader);
 
-        for node in 1..=3 {
+        for node in (1..=3).map(NodeId) {
             replies.push(world.send(node, request()).await);
         }
         let signatures = released(&replies);
@@ -209,12 +210,12 @@ async fn no_fault_releases_a_second_signature_p2() {
 /// Lets a request to a single-node cluster time out while its signature is being committed, and
 /// leaves the disk stalled.
 async fn leave_commit_overdue(world: &World, hsm: &TestSigner, request: SignerRequest) {
-    let node = &world.nodes[&1];
+    let node = &world.nodes[&NodeId(1)];
     hsm.hang().await;
 
     // A short deadline ends the request before the node considers its disk hung.
     let forwarded = Forwarded {
-        from: 9,
+        from: NodeId(9),
         remaining: Duration::from_millis(100),
     };
     let stall_after_grant = async {
@@ -267,10 +268,10 @@ async fn a_request_with_different_authentication_cannot_take_over_an_overdue_com
     });
     leave_commit_overdue(&world, &hsm, original.clone()).await;
 
-    let node = &world.nodes[&1];
+    let node = &world.nodes[&NodeId(1)];
     let (other, retry, ()) = tokio::join!(
-        world.send(1, other),
-        after_ms(10, world.send(1, original)),
+        world.send(NodeId(1), other),
+        after_ms(10, world.send(NodeId(1), original)),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
     assert!(
@@ -309,7 +310,7 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
     let request = sign_request(&hsm.key(), attestation(10, 1));
     leave_commit_overdue(&world, &hsm, request.clone()).await;
 
-    let node = &world.nodes[&1];
+    let node = &world.nodes[&NodeId(1)];
     let replica = node.path.replica();
     let outstanding = replica
         .outstanding()
@@ -319,7 +320,7 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
             OperatorCommand::Disable { key, generation: 1 },
             world::deadline_in_secs(5)
         ),
-        after_ms(10, world.send(1, request.clone())),
+        after_ms(10, world.send(NodeId(1), request.clone())),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
 
@@ -340,11 +341,11 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
 
     // A disabled key signs nothing new, but still replays its recorded signature.
     assert_eq!(
-        refusal(&world.sign(1, &hsm, attestation(11, 1)).await),
+        refusal(&world.sign(NodeId(1), &hsm, attestation(11, 1)).await),
         Refusal::Disabled
     );
     assert_eq!(
-        world.send(1, request).await,
+        world.send(NodeId(1), request).await,
         Reply::Signed {
             signature: signature(&retry),
             replayed: true

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use rules::NodeId;
 use rules::command::Edit;
 use tezos::authentication::authentication_message;
 use tezos::{PublicKeyHash, SecretKey, Sharing};
@@ -20,10 +21,10 @@ struct ThresholdCluster {
     full_key: SecretKey,
     baker: SecretKey,
     /// The old split, and the new one.
-    splits: [BTreeMap<u64, Arc<Share>>; 2],
+    splits: [BTreeMap<NodeId, Arc<Share>>; 2],
 }
 
-fn split(full_key: &SecretKey) -> BTreeMap<u64, Arc<Share>> {
+fn split(full_key: &SecretKey) -> BTreeMap<NodeId, Arc<Share>> {
     let (sharing, secrets) = Sharing::split(full_key, 2, &[1, 2, 3].into()).unwrap();
     let proof = full_key
         .prove_possession(full_key.public_key().as_raw())
@@ -31,8 +32,8 @@ fn split(full_key: &SecretKey) -> BTreeMap<u64, Arc<Share>> {
     secrets
         .into_iter()
         .map(|(holder, secret)| {
-            let share = Share::new(sharing.clone(), holder, proof.clone(), secret).unwrap();
-            (holder, Arc::new(share))
+            let share = Share::new(sharing.clone(), NodeId(holder), proof.clone(), secret).unwrap();
+            (NodeId(holder), Arc::new(share))
         })
         .collect()
 }
@@ -47,8 +48,8 @@ impl ThresholdCluster {
         let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
         let baker = SecretKey::generate(Curve::Ed25519).unwrap();
         let splits = [split(&full_key), split(&full_key)];
-        let holdings: BTreeMap<u64, _> = (1..).zip(holdings).collect();
-        let keyring = |node: u64| {
+        let holdings: BTreeMap<NodeId, _> = (1..).map(NodeId).zip(holdings).collect();
+        let keyring = |node: NodeId| {
             let shares = holdings[&node]
                 .iter()
                 .map(|split| Arc::clone(&splits[*split][&node]));
@@ -83,7 +84,7 @@ impl ThresholdCluster {
         }
     }
 
-    async fn send(&self, node: u64, bytes: Vec<u8>) -> Reply {
+    async fn send(&self, node: NodeId, bytes: Vec<u8>) -> Reply {
         let request = self.request(Some(&self.baker), bytes);
         self.world.send(node, SignerRequest::Sign(request)).await
     }
@@ -126,7 +127,7 @@ async fn any_two_nodes_produce_the_same_signature_as_the_full_key() {
     let cluster = ThresholdCluster::start().await;
     let message = bls_attestation(10, 1);
 
-    for cut in [1, 2, 3] {
+    for cut in [1, 2, 3].map(NodeId) {
         cluster.world.cut(cut);
         let leader = cluster.world.leader().await;
         let combined = signature(&cluster.send(leader, message.clone()).await);
@@ -143,7 +144,7 @@ async fn a_follower_signs_only_what_its_state_granted_last() {
         |bytes| cluster.request_partial(cluster.request(Some(&cluster.baker), bytes));
 
     for level in [9, 10] {
-        assert_signed(&cluster.send(1, bls_attestation(level, 1)).await);
+        assert_signed(&cluster.send(NodeId(1), bls_attestation(level, 1)).await);
     }
     assert_eq!(
         request_partial(bls_attestation(10, 1)).await.unwrap().len(),
@@ -178,7 +179,7 @@ async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() 
     let cluster = ThresholdCluster::start().await;
     let granted = bls_attestation(10, 1);
 
-    assert_signed(&cluster.send(1, granted.clone()).await);
+    assert_signed(&cluster.send(NodeId(1), granted.clone()).await);
     let unsigned = cluster.request(None, granted.clone());
     assert!(
         cluster
@@ -188,7 +189,10 @@ async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() 
             .contains("no authentication")
     );
 
-    let reply = cluster.world.send(1, SignerRequest::Sign(unsigned)).await;
+    let reply = cluster
+        .world
+        .send(NodeId(1), SignerRequest::Sign(unsigned))
+        .await;
     assert_eq!(refusal(&reply), Refusal::NotAuthenticated);
 
     let attacker = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -220,18 +224,21 @@ async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() 
 
     let forged = SignerRequest::Sign(cluster.request(Some(&attacker), bls_attestation(11, 1)));
     assert_eq!(
-        refusal(&cluster.world.send(1, forged).await),
+        refusal(&cluster.world.send(NodeId(1), forged).await),
         Refusal::NotFromBaker
     );
 
     // The forged request must not have used up the level.
-    assert_signed(&cluster.send(1, bls_attestation(11, 2)).await);
+    assert_signed(&cluster.send(NodeId(1), bls_attestation(11, 2)).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_threshold_key_proves_possession_but_refuses_operations() {
     let cluster = ThresholdCluster::start().await;
-    assert_eq!(refusal(&cluster.send(1, drain()).await), Refusal::SharedKey);
+    assert_eq!(
+        refusal(&cluster.send(NodeId(1), drain()).await),
+        Refusal::SharedKey
+    );
 
     let prove = |bls_pk| {
         let request = ProveRequest {
@@ -240,7 +247,7 @@ async fn a_threshold_key_proves_possession_but_refuses_operations() {
             requester: Requester::Operator,
             authorized_only: false,
         };
-        cluster.world.send(2, SignerRequest::Prove(request))
+        cluster.world.send(NodeId(2), SignerRequest::Prove(request))
     };
     let proof = cluster
         .full_key
@@ -260,12 +267,13 @@ async fn signing_requires_two_shares_from_the_same_split() {
     let message = bls_attestation(10, 1);
     for holdings in [[&[0, 1][..], &[0], &[1]], [&[1], &[0, 1], &[0, 1]]] {
         let cluster = ThresholdCluster::with_splits(holdings).await;
-        let combined = signature(&cluster.send(1, message.clone()).await);
+        let combined = signature(&cluster.send(NodeId(1), message.clone()).await);
         assert_eq!(combined, cluster.full_key.sign(&message));
     }
 
     let cluster = ThresholdCluster::with_splits([&[0], &[1], &[]]).await;
-    let Reply::Failed(failed @ Failed::CannotSign { .. }) = cluster.send(1, message).await else {
+    let Reply::Failed(failed @ Failed::CannotSign { .. }) = cluster.send(NodeId(1), message).await
+    else {
         panic!("shares from different splits must not combine");
     };
     let text = failed.to_string();
@@ -289,7 +297,7 @@ impl KeyHolder for ByzantineNode {
 
     fn parts(
         self: Arc<Self>,
-        _: u64,
+        _: NodeId,
         _: PartRequest,
         _: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {

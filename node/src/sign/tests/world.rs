@@ -8,6 +8,7 @@ use std::time::Duration;
 use raft_store::memory::MemoryDisk;
 use raft_store::replica::Committed;
 use raft_store::runtime::{self, Seeded};
+use rules::NodeId;
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Kind, Level, PublicKey};
@@ -26,7 +27,7 @@ use crate::sign::SignPath;
 /// The nodes and the network between them.
 pub(crate) struct World {
     network: Arc<simulation::World>,
-    pub(crate) nodes: BTreeMap<u64, Node>,
+    pub(crate) nodes: BTreeMap<NodeId, Node>,
     /// Makes elections take the same time in each run. Otherwise, two candidates sometimes split
     /// the vote, and a request waits for a leader in vain.
     _seeded: Seeded,
@@ -49,7 +50,7 @@ impl World {
     pub(crate) async fn start_with(
         count: u64,
         limits: &Limits,
-        signers: impl Fn(u64) -> Vec<Arc<dyn Keystore>>,
+        signers: impl Fn(NodeId) -> Vec<Arc<dyn Keystore>>,
     ) -> Self {
         Self::with_keyrings(count, limits, |node| Keyring::of(signers(node))).await
     }
@@ -58,7 +59,7 @@ impl World {
     pub(crate) async fn with_keyrings(
         count: u64,
         limits: &Limits,
-        keyring: impl Fn(u64) -> Keyring,
+        keyring: impl Fn(NodeId) -> Keyring,
     ) -> Self {
         let seeded = runtime::seed(1);
         let network = Arc::<simulation::World>::default();
@@ -90,7 +91,7 @@ impl World {
     }
 
     /// Waits until a quorum confirms a connected node as its leader, and returns that node's ID.
-    pub(crate) async fn leader(&self) -> u64 {
+    pub(crate) async fn leader(&self) -> NodeId {
         loop {
             for (id, node) in self.connected() {
                 if node
@@ -109,7 +110,7 @@ impl World {
     }
 
     /// Returns a follower, once it knows who the leader is.
-    pub(crate) async fn follower(&self) -> u64 {
+    pub(crate) async fn follower(&self) -> NodeId {
         let leader = self.leader().await;
         let (id, node) = self.nodes.iter().find(|(id, _)| **id != leader).unwrap();
         node.node.sees(|view| view.leader == Some(leader)).await;
@@ -142,21 +143,21 @@ impl World {
     }
 
     /// Sends a request to node `to`.
-    pub(crate) async fn send(&self, to: u64, request: SignerRequest) -> Reply {
+    pub(crate) async fn send(&self, to: NodeId, request: SignerRequest) -> Reply {
         self.nodes[&to].path.request(request).await
     }
 
     /// Asks node `to` to sign `message` with the key of `signer`.
-    pub(crate) async fn sign(&self, to: u64, signer: &TestSigner, message: Vec<u8>) -> Reply {
+    pub(crate) async fn sign(&self, to: NodeId, signer: &TestSigner, message: Vec<u8>) -> Reply {
         self.send(to, sign_request(&signer.key(), message)).await
     }
 
     /// Isolates a node from its peers. Bakers can still reach it.
-    pub(crate) fn cut(&self, node: u64) {
+    pub(crate) fn cut(&self, node: NodeId) {
         lock(&self.network.cut).insert(node);
     }
 
-    pub(crate) fn reconnect(&self, node: u64) {
+    pub(crate) fn reconnect(&self, node: NodeId) {
         lock(&self.network.cut).remove(&node);
     }
 
@@ -170,7 +171,7 @@ impl World {
         self.network.forwarded.load(Ordering::SeqCst)
     }
 
-    fn connected(&self) -> impl Iterator<Item = (&u64, &Node)> {
+    fn connected(&self) -> impl Iterator<Item = (&NodeId, &Node)> {
         let cut = lock(&self.network.cut).clone();
         self.nodes.iter().filter(move |(id, _)| !cut.contains(id))
     }

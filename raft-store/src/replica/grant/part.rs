@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use rules::NodeId;
 use rules::command::{Advance, Refusal};
 use rules::mutant::{self, Mutant};
 use rules::policy;
@@ -87,7 +88,11 @@ impl Replica {
 
     /// Authorizes a partial signature for node `asked_by`, provided that the request is for the
     /// most recently granted consensus message according to this node's own applied state.
-    pub fn grant_part(&self, request: BakerRequest, asked_by: u64) -> Result<PartGrant, Refusal> {
+    pub fn grant_part(
+        &self,
+        request: BakerRequest,
+        asked_by: NodeId,
+    ) -> Result<PartGrant, Refusal> {
         // Take the ticket before reading the state. If the key is being disabled concurrently,
         // either the check below sees that, or the operator's command waits for this ticket.
         let ticket = self.ticket();
@@ -142,9 +147,13 @@ impl Grant {
     pub fn combine(
         self,
         sharing: &Sharing,
-        parts: &BTreeMap<u64, Signature>,
+        parts: &BTreeMap<NodeId, Signature>,
     ) -> Result<Signed, Box<Self>> {
-        let Some(signature) = sharing.combine(parts) else {
+        let by_holder = parts
+            .iter()
+            .map(|(node, part)| (node.0, part.clone()))
+            .collect();
+        let Some(signature) = sharing.combine(&by_holder) else {
             return Err(Box::new(self));
         };
         if self.key.verify(self.message(), &signature).is_err() {

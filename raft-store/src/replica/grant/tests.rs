@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, mpsc};
 
+use rules::NodeId;
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Curve, SecretKey};
 
@@ -13,7 +14,7 @@ use crate::replica::outstanding::Outstanding;
 struct SignatureSink(mpsc::Sender<Signature>);
 
 impl AuditSink for SignatureSink {
-    fn emit(&self, _node: u64, event: AuditEvent<'_>) {
+    fn emit(&self, _node: NodeId, event: AuditEvent<'_>) {
         if let AuditEvent::Signed { signature, .. } = event {
             self.0.send(signature.clone()).unwrap();
         }
@@ -24,7 +25,10 @@ impl AuditSink for SignatureSink {
 fn assert_audits_only_the_valid_signature(message: &[u8]) {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let (sender, audited) = mpsc::channel();
-    let outstanding = Outstanding::new(Auditor::new(1, Some(Arc::new(SignatureSink(sender)))));
+    let outstanding = Outstanding::new(Auditor::new(
+        NodeId(1),
+        Some(Arc::new(SignatureSink(sender))),
+    ));
 
     let submit = |signature| {
         let key = secret.public_key().clone();

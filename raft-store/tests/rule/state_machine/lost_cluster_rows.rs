@@ -15,7 +15,7 @@ fn a_snapshot_preserves_lost_cluster_records() {
     let mut machine = machine_with(actions(lost_cluster()));
     let (meta, bytes) = snapshot(&mut machine);
     let rows = rows(&mut machine);
-    let name = [b"l".as_slice(), &ID].concat();
+    let name = [b"l".as_slice(), &ID.0].concat();
     let (_, row) = rows.into_iter().find(|(key, _)| *key == name).unwrap();
     assert_eq!(hex::encode(row), ROW);
 

@@ -3,6 +3,7 @@
 use raft_store::rocks;
 use raft_store::types::Vote;
 use rocksdb::{DB, Options};
+use rules::NodeId;
 
 use super::*;
 
@@ -22,7 +23,7 @@ fn open_legacy(rows: Vec<Row>) -> Result<State, String> {
     put(
         "meta",
         b"vote",
-        codec::encode_form(&Vote::new(1, 1)).unwrap(),
+        codec::encode_form(&Vote::new(1, NodeId(1))).unwrap(),
     );
     put("meta", b"purged", codec::encode_form(&log_id(2)).unwrap());
     put("state", b"applied", codec::encode_form(&log_id(2)).unwrap());
@@ -146,8 +147,8 @@ fn the_bytes_of_a_row_never_change_r34() {
         address: "n1:7101".parse().unwrap(),
         fingerprint: Fingerprint([1; 32]),
     };
-    let nodes = std::collections::BTreeMap::from([(1, node)]);
-    let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
+    let nodes = std::collections::BTreeMap::from([(NodeId(1), node)]);
+    let membership = Membership::new(vec![BTreeSet::from([NodeId(1)])], nodes).unwrap();
     let first_node = Entry {
         log_id: log_id(4),
         payload: EntryPayload::Membership(membership),

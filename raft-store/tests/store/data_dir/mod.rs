@@ -17,6 +17,7 @@ use raft_store::hello::{Hello, PeerCheckError};
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::rollback_guard::{RollbackError, RollbackGuard};
 use rules::member::{DiskHealth, Fingerprint, Member, Power};
+use rules::{ClusterId, NodeId};
 use test_kit::copy;
 
 use crate::entries::{append, id, vote};
@@ -87,19 +88,24 @@ fn binding(me: u64, own: Fingerprint) -> ClusterBinding {
         address: "n:7101".parse().unwrap(),
         fingerprint,
     };
-    let others = [1, 2, 3].map(|id| (id, member(Fingerprint([id.try_into().unwrap(); 32]))));
-    let mut members: BTreeMap<u64, Member> = others.into();
-    members.insert(me, member(own));
+    let others = [1, 2, 3].map(|id| {
+        (
+            NodeId(id),
+            member(Fingerprint([id.try_into().unwrap(); 32])),
+        )
+    });
+    let mut members: BTreeMap<NodeId, Member> = others.into();
+    members.insert(NodeId(me), member(own));
     ClusterBinding {
-        cluster_id: [7; 16],
+        cluster_id: ClusterId([7; 16]),
         members,
-        me,
+        me: NodeId(me),
     }
 }
 
 fn hello_of(dir: &DataDir) -> Hello {
     Hello {
-        cluster: [7; 16],
+        cluster: ClusterId([7; 16]),
         fingerprint: dir.identity().fingerprint(),
         boot: dir.boot(),
         committed: Some(id(1, 5)),
@@ -237,7 +243,7 @@ fn a_node_is_bound_to_one_cluster() {
 
     for other in [
         ClusterBinding {
-            cluster_id: [9; 16],
+            cluster_id: ClusterId([9; 16]),
             ..binding(1, own)
         },
         binding(2, own),
@@ -345,7 +351,7 @@ async fn peer_records_survive_a_restart_r11() {
     let store = dir.open_store(&Auditor::default()).unwrap();
     drop(peer.open().unwrap());
     dir.peer_records()
-        .check(2, &hello_of(&peer.open().unwrap()))
+        .check(NodeId(2), &hello_of(&peer.open().unwrap()))
         .unwrap();
     drop((store, dir));
 
@@ -354,6 +360,6 @@ async fn peer_records_survive_a_restart_r11() {
     let dir = test_dir.open().unwrap();
     let result = dir
         .peer_records()
-        .check(2, &hello_of(&peer.open().unwrap()));
+        .check(NodeId(2), &hello_of(&peer.open().unwrap()));
     assert_eq!(result, Err(PeerCheckError::OlderBoot { before: 2, now: 1 }));
 }

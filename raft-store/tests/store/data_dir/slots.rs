@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use raft_store::codec::{self, CodecError};
+use rules::NodeId;
 use rules::names::Address;
 use test_kit::{contains, wait_for_blocking};
 
@@ -29,7 +30,7 @@ fn wait_for_file(path: &Path, is_ready: impl Fn(&[u8]) -> bool) {
 
 /// Changes peer 2's address, and waits until it's in the guard file.
 fn move_peer(dir: &DataDir, host: &str) {
-    dir.peer_records().set_address(2, &address(host));
+    dir.peer_records().set_address(NodeId(2), &address(host));
     wait_for_file(&dir.path().join(GUARD), |bytes| {
         contains(bytes, host.as_bytes())
     });
@@ -43,7 +44,7 @@ fn crash_image(running: &TestDir) -> TestDir {
 }
 
 fn stored_address(test_dir: &TestDir) -> Option<Address> {
-    test_dir.open().unwrap().peer_records().address(2)
+    test_dir.open().unwrap().peer_records().address(NodeId(2))
 }
 
 fn flip(path: &Path, offset: usize) {
@@ -91,7 +92,7 @@ fn slots_grow_with_the_peer_records() {
     let dir = start(&test_dir);
     for peer in 3..400 {
         dir.peer_records()
-            .set_address(peer, &address("former-member.example"));
+            .set_address(NodeId(peer), &address("former-member.example"));
     }
 
     for host in ["paris", "berlin", "tokyo"] {
@@ -154,7 +155,7 @@ async fn format_1_is_readable_only_after_a_clean_shutdown_and_is_then_current_r3
     }
 
     log.save_vote(&vote(4, 1)).await.unwrap();
-    dir.peer_records().set_address(2, &address("paris"));
+    dir.peer_records().set_address(NodeId(2), &address("paris"));
     dir.close();
     for path in &files {
         let guard = read_as_0_7_0(path).unwrap();

@@ -12,6 +12,7 @@ use openraft::type_config::TypeConfigExt as _;
 use raft_store::database::{Log, StoreError};
 use raft_store::rocks;
 use raft_store::types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, Types, Vote};
+use rules::NodeId;
 use rules::command::{Action, OperatorCommand, Proposal};
 use rules::member::Member;
 
@@ -23,7 +24,7 @@ pub(crate) fn id(term: u64, index: u64) -> LogId {
 }
 
 pub(crate) fn vote(term: u64, node: u64) -> Vote {
-    Vote::new_committed(term, node)
+    Vote::new_committed(term, NodeId(node))
 }
 
 /// Returns an entry that can be recognized by its index.
@@ -52,8 +53,11 @@ pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
     };
     let members = (index..)
         .take(bytes.div_ceil(MEMBER_BYTES).max(1))
-        .map(|id| (id, member.clone()));
-    let membership = Membership::new(vec![[index].into()], members.collect::<BTreeMap<_, _>>());
+        .map(|id| (NodeId(id), member.clone()));
+    let membership = Membership::new(
+        vec![[NodeId(index)].into()],
+        members.collect::<BTreeMap<_, _>>(),
+    );
     Entry::new(
         id(term, index),
         EntryPayload::Membership(membership.unwrap()),

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, LostNode};
 use rules::member::{Fingerprint, Member};
+use rules::{ClusterId, NodeId};
 
 use super::{hash, signature};
 
-pub(crate) const ID: [u8; 16] = [7; 16];
+pub(crate) const ID: ClusterId = ClusterId([7; 16]);
 
 /// Returns a lost cluster with one unfenced node and a signed fencing order.
 pub(crate) fn lost_cluster() -> LostCluster {
@@ -18,7 +19,7 @@ pub(crate) fn lost_cluster() -> LostCluster {
     };
     let stopped = false;
     LostCluster {
-        nodes: BTreeMap::from([(1, LostNode { member, stopped })]),
+        nodes: BTreeMap::from([(NodeId(1), LostNode { member, stopped })]),
         orders: BTreeMap::from([(hash(), signature(6))]),
     }
 }
@@ -35,7 +36,9 @@ pub(crate) fn remember(lost: LostCluster) -> OperatorCommand {
 pub(crate) fn knows(node: u64, stopped: bool, order: u8) -> LostCluster {
     let mut known = lost_cluster();
     let (_, LostNode { member, .. }) = known.nodes.pop_first().unwrap();
-    known.nodes.insert(node, LostNode { member, stopped });
+    known
+        .nodes
+        .insert(NodeId(node), LostNode { member, stopped });
     known.orders.insert(hash(), signature(order));
     known
 }

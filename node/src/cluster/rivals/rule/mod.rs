@@ -26,6 +26,7 @@ use rules::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::state::{Chains, EnrolledKey, NodeStatus, State};
+use rules::{ClusterId, NodeId};
 use status::Verdict;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
@@ -45,7 +46,7 @@ const LOST_NODES_MAX: usize = 64;
 /// The facts about this cluster that an announcement is evaluated against.
 #[derive(Debug)]
 pub(super) struct LocalCluster<'a> {
-    pub(super) cluster: Option<[u8; 16]>,
+    pub(super) cluster: Option<ClusterId>,
     pub(super) state: &'a State,
     pub(super) me: Fingerprint,
     pub(super) members: BTreeSet<Fingerprint>,
@@ -88,7 +89,7 @@ impl LocalCluster<'_> {
             // A cluster that was restored from old disks may have assigned the same ID twice.
             let free_id = [*announced_id]
                 .into_iter()
-                .chain(1..)
+                .chain((1..).map(NodeId))
                 .find(|id| !nodes.contains_key(id))?;
             nodes.insert(
                 free_id,
@@ -293,7 +294,7 @@ impl LocalCluster<'_> {
     pub(super) fn lost_cluster_of(
         &self,
         fingerprint: Fingerprint,
-    ) -> Option<([u8; 16], &LostCluster)> {
+    ) -> Option<(ClusterId, &LostCluster)> {
         self.lost_clusters().find(|(_, lost)| {
             lost.nodes
                 .values()
@@ -302,7 +303,7 @@ impl LocalCluster<'_> {
     }
 
     /// Returns the lost clusters by ID, excluding this cluster, which 0.6.0 could list by mistake.
-    pub(super) fn lost_clusters(&self) -> impl Iterator<Item = ([u8; 16], &LostCluster)> {
+    pub(super) fn lost_clusters(&self) -> impl Iterator<Item = (ClusterId, &LostCluster)> {
         self.state
             .lost_clusters
             .iter()

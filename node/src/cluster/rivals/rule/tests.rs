@@ -3,6 +3,7 @@
 use rules::command::Edit;
 use rules::member::Member;
 use rules::state::{HighWatermark, WatermarkState};
+use rules::{ClusterId, NodeId};
 use tezos::{Curve, Digest, SecretKey};
 
 use super::*;
@@ -92,20 +93,24 @@ impl<'a> TestCluster<'a> {
             member: member(THEIRS),
             stopped: false,
         };
-        let fencing_order = self.secret.sign(StopOrder::new([THEIRS; 16]).bytes());
+        let fencing_order = self
+            .secret
+            .sign(StopOrder::new(ClusterId([THEIRS; 16])).bytes());
         let orders = has_order.then(|| (self.secret.public_key().hash(), fencing_order));
         let lost = LostCluster {
-            nodes: [(1, node)].into(),
+            nodes: [(NodeId(1), node)].into(),
             orders: Orders::from_iter(orders),
         };
-        self.state.lost_clusters.insert([THEIRS; 16], lost);
+        self.state
+            .lost_clusters
+            .insert(ClusterId([THEIRS; 16]), lost);
         self
     }
 
     fn local(&self) -> LocalCluster<'_> {
         let me = member(self.number).fingerprint;
         LocalCluster {
-            cluster: Some([self.number; 16]),
+            cluster: Some(ClusterId([self.number; 16])),
             state: &self.state,
             me,
             members: [me].into(),
@@ -120,10 +125,10 @@ impl<'a> TestCluster<'a> {
 
         let lost = self.state.lost_clusters.iter();
         Card {
-            cluster: Some([self.number; 16]),
+            cluster: Some(ClusterId([self.number; 16])),
             address: own.address.clone(),
             majority: [own.fingerprint].into(),
-            members: [(1, own)].into(),
+            members: [(NodeId(1), own)].into(),
             stopped: BTreeSet::new(),
             orders: lost.map(|(id, lost)| (*id, lost.orders.clone())).collect(),
             claims,
@@ -136,9 +141,12 @@ impl<'a> TestCluster<'a> {
 }
 
 fn verdict_on(local: &LocalCluster<'_>, mut announcement: Card) -> Option<Verdict> {
-    local.verify(announcement.members[&1].fingerprint, &mut announcement);
+    local.verify(
+        announcement.members[&NodeId(1)].fingerprint,
+        &mut announcement,
+    );
     local.worst_verdict(
-        announcement.members[&1].fingerprint,
+        announcement.members[&NodeId(1)].fingerprint,
         &announcement,
         &announcement.claims[0],
     )
@@ -182,7 +190,7 @@ fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
     );
 
     announcement.stopped.insert(sender);
-    announcement.members.insert(2, member(7));
+    announcement.members.insert(NodeId(2), member(7));
     assert_eq!(
         ours.local().handover(member(7).fingerprint, &announcement),
         None,
@@ -198,8 +206,10 @@ fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
         &rules::command::Proposal { at_s: 0, action },
     );
     assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
-    let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
-    assert_eq!(missing, [(2, &member(7))]);
+    let missing: Vec<_> = ours.state.lost_clusters[&ClusterId([THEIRS; 16])]
+        .missing()
+        .collect();
+    assert_eq!(missing, [(NodeId(2), &member(7))]);
     assert_eq!(ours.local().handover(sender, &announcement), None);
     assert_eq!(ours.verdict_on(announcement), None);
 }
@@ -375,7 +385,7 @@ fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
     assert_eq!(verdict_on(&local, announcement.clone()), None);
 
     local.trusted.remove(&sender);
-    announcement.members.insert(2, member(OURS));
+    announcement.members.insert(NodeId(2), member(OURS));
     assert_eq!(verdict_on(&local, announcement), None);
 }
 
@@ -435,7 +445,7 @@ fn an_announcement_with_a_malformed_address_is_invalid() {
         assert!(!bad_sender.is_valid(), "{address:?}");
 
         let mut bad_member = announcement.clone();
-        bad_member.members.insert(1, stored);
+        bad_member.members.insert(NodeId(1), stored);
         assert!(!bad_member.is_valid(), "{address:?}");
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use raft_store::data_dir::DataDir;
 use raft_store::replica::{CommitError, GrantDecision};
+use rules::NodeId;
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::policy::{self, PolicyDecision, Request};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
@@ -38,10 +39,10 @@ pub(super) fn deadline() -> Instant {
 
 /// Three nodes and their data directories.
 pub(super) struct World {
-    pub(super) nodes: BTreeMap<u64, Cluster>,
+    pub(super) nodes: BTreeMap<NodeId, Cluster>,
     /// Additional nodes that run from a copied data directory.
     copies: Mutex<Vec<(Cluster, PathBuf)>>,
-    addresses: BTreeMap<u64, SocketAddr>,
+    addresses: BTreeMap<NodeId, SocketAddr>,
     _reserved: Vec<TcpSocket>,
     pub(super) members: Vec<MemberSpec>,
     key: SecretKey,
@@ -102,7 +103,7 @@ impl World {
             key: SecretKey::generate(Curve::Ed25519).unwrap(),
             root,
         };
-        for (id, address) in (1..).zip(addresses) {
+        for (id, address) in (1..).map(NodeId).zip(addresses) {
             let fingerprint = DataDir::create(&world.directory(id)).unwrap();
             world
                 .members
@@ -159,12 +160,12 @@ impl World {
         self.key.public_key().hash()
     }
 
-    pub(super) fn directory(&self, id: u64) -> PathBuf {
+    pub(super) fn directory(&self, id: NodeId) -> PathBuf {
         self.root.path().join(format!("node{id}"))
     }
 
     /// Waits until all running nodes know the same leader, and returns it.
-    pub(super) async fn leader(&self) -> u64 {
+    pub(super) async fn leader(&self) -> NodeId {
         let common_leader = || async {
             let seen: Vec<_> = self
                 .nodes
@@ -183,7 +184,7 @@ impl World {
     }
 
     /// Returns the two nodes other than `id`, both of which must be running.
-    pub(super) fn peers_of(&self, id: u64) -> [u64; 2] {
+    pub(super) fn peers_of(&self, id: NodeId) -> [NodeId; 2] {
         let mut peers = self.nodes.keys().copied().filter(|peer| *peer != id);
         [peers.next().unwrap(), peers.next().unwrap()]
     }
@@ -220,7 +221,7 @@ impl World {
 
     pub(super) async fn try_request_grant(
         &self,
-        node: u64,
+        node: NodeId,
         level: u32,
         salt: u8,
     ) -> Result<GrantDecision, CommitError> {
@@ -274,7 +275,7 @@ impl World {
     }
 
     /// Stops a node without transferring leadership first.
-    pub(super) async fn stop(&mut self, id: u64) {
+    pub(super) async fn stop(&mut self, id: NodeId) {
         let node = self.nodes.remove(&id).unwrap();
         node.end().await;
         drop(node);
@@ -282,18 +283,18 @@ impl World {
     }
 
     /// Stops two nodes at the same time, without waiting for them to unlock their data directories.
-    pub(super) async fn stop_both(&mut self, ids: [u64; 2]) {
+    pub(super) async fn stop_both(&mut self, ids: [NodeId; 2]) {
         let [first, second] = ids.map(|id| self.nodes.remove(&id).unwrap());
         tokio::join!(first.end(), second.end());
     }
 
     /// Waits until a stopped node has unlocked its data directory.
-    pub(super) async fn wait_until_free(&self, id: u64) {
+    pub(super) async fn wait_until_free(&self, id: NodeId) {
         wait_until_unlocked(&self.directory(id)).await;
     }
 
     /// Starts a node at its reserved address.
-    pub(super) async fn start(&mut self, id: u64) {
+    pub(super) async fn start(&mut self, id: NodeId) {
         let directory = DataDir::open(&self.directory(id), None).unwrap();
         let listener = listen(self.addresses[&id]).await;
         self.nodes
@@ -321,24 +322,24 @@ impl World {
         }
     }
 
-    pub(super) fn address(&self, id: u64) -> SocketAddr {
+    pub(super) fn address(&self, id: NodeId) -> SocketAddr {
         self.addresses[&id]
     }
 
     /// Copies the data directory of a node that is not running.
-    pub(super) fn copy(&self, id: u64, name: &str) -> PathBuf {
+    pub(super) fn copy(&self, id: NodeId, name: &str) -> PathBuf {
         let to = self.root.path().join(name);
         test_kit::copy(&self.directory(id), &to);
         to
     }
 
     /// Removes the data directory of a node.
-    pub(super) fn wipe(&self, id: u64) {
+    pub(super) fn wipe(&self, id: NodeId) {
         fs::remove_dir_all(self.directory(id)).unwrap();
     }
 
     /// Waits until all other nodes trust this boot of a node.
-    pub(super) async fn wait_until_trusted(&self, id: u64, boot: u64) {
+    pub(super) async fn wait_until_trusted(&self, id: NodeId, boot: u64) {
         for other in self.nodes.keys().filter(|other| **other != id) {
             self.wait_for_view(*other, "the new boot", |view| {
                 let hello = view.peers[&id].hello.as_ref();
@@ -351,7 +352,7 @@ impl World {
     /// Waits until the view of a node meets a condition.
     pub(super) async fn wait_for_view(
         &self,
-        id: u64,
+        id: NodeId,
         description: &str,
         condition: impl Fn(&View) -> bool,
     ) -> View {

@@ -1,5 +1,7 @@
 //! The expected HTTP response for each refusal and failure.
 
+use rules::NodeId;
+
 use super::*;
 
 /// A reply, followed by its expected HTTP status, reason label and message.
@@ -324,7 +326,10 @@ fn failures() -> Vec<Row> {
             "no leader; try again, and check the nodes with `quorate cluster status`",
         ),
         (
-            Failed::NotLeader { leader: Some(2) }.into(),
+            Failed::NotLeader {
+                leader: Some(NodeId(2)),
+            }
+            .into(),
             502,
             "not_leader",
             "node 2 is the leader, not this one; try again",
@@ -336,7 +341,11 @@ fn failures() -> Vec<Row> {
             "this node is not the leader, and no leader is known; try again",
         ),
         (
-            Failed::StatesDiffer { node: 3, entry: 9 }.into(),
+            Failed::StatesDiffer {
+                node: NodeId(3),
+                entry: 9,
+            }
+            .into(),
             502,
             "states_differ",
             "node 3 and the leader have different states at log entry 9; start the remaining nodes \
@@ -408,7 +417,7 @@ fn failures() -> Vec<Row> {
 fn cannot_sign(reason: &str, soon: bool) -> Reply {
     Failed::CannotSign {
         key: key(),
-        node: 3,
+        node: NodeId(3),
         reason: reason.to_owned(),
         soon,
     }
