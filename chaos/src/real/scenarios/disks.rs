@@ -1,5 +1,7 @@
 //! Disks that fail: a failed fsync, and a full disk.
 
+use std::time::Duration;
+
 use lossyfs::Survival;
 use rand::RngExt as _;
 
@@ -95,15 +97,25 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     other_leader(context, node).await?;
     context.wait_for_signatures(BETWEEN).await?;
     disk.enospc_after(0);
+
+    // The node overwrites its rollback guard in place and has reserved space for its log, so it
+    // may not need a new block until its next snapshot, thousands of entries later.
+    let next_snapshot = Duration::from_secs(360);
+    cli::dev::deadline::wait_for("a write that needs space", next_snapshot, || async {
+        match disk.stats().enospcs {
+            0 => Err("every write has succeeded".to_owned()),
+            _ => Ok(()),
+        }
+    })
+    .await
+    .map_err(|error| ScenarioError::no_effect(FULL, error))?;
+
     let code = context.world_mut()?.ended(node, PATIENCE).await?;
     let refused = disk.stats().enospcs;
     let proof = format!(
         "with 4 MiB left, it transferred the leadership; then {refused} writes failed, and it exited \
          with {code:?}"
     );
-    if refused == 0 {
-        return Err(ScenarioError::no_effect(FULL, &proof));
-    }
     if code != EXIT_IO {
         return Err(ScenarioError::step(format!("node {node}: {proof}")));
     }
