@@ -1,4 +1,4 @@
-//! Reads the nodes' audit files.
+//! Converts the nodes' audit files and key reports into the checker's history format.
 
 use std::fs;
 use std::io;
@@ -11,60 +11,63 @@ use serde::Deserialize;
 use super::error::ScenarioError;
 use crate::convert;
 
-/// Events that the history does not need. The answer shows a refusal, and a proof of possession has
-/// no level.
+/// Events that the history doesn't need. The bakers already record refusals, and a proof of
+/// possession has no level.
 const IGNORED: [&str; 2] = ["refused", "proved"];
 
-/// Reads the audit file of a node. Returns no lines if there is no file, because the node never
-/// joined a cluster. Leaves out an incomplete last line: the process was killed before it did what
-/// the line says.
+/// Reads a node's audit file, which doesn't exist if the node never joined a cluster.
 pub(crate) fn read(file: &Path) -> Result<Vec<Line>, ScenarioError> {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(ScenarioError::file(file)(error)),
     };
-    let whole = text
-        .rfind('\n')
-        .map_or("", |end| text.get(..end).unwrap_or_default());
+
+    // An incomplete last line means that the process was killed before it acted on that line.
+    let Some((complete, _)) = text.rsplit_once('\n') else {
+        return Ok(Vec::new());
+    };
+
     let mut lines = Vec::new();
-    for (number, line) in whole.lines().enumerate() {
-        match parse(line) {
-            Ok(Some(line)) => lines.push(line),
-            Ok(None) => {}
-            Err(error) => {
-                let place = format!("{} line {}", file.display(), number.saturating_add(1));
-                return Err(ScenarioError::step(format!(
-                    "{place} is no line of a history: {error}"
-                )));
-            }
-        }
+    for (number, line) in (1_usize..).zip(complete.lines()) {
+        let parsed = parse(line).map_err(|error| {
+            let file = file.display();
+            ScenarioError::step(format!(
+                "{file} line {number} is not a valid event: {error}"
+            ))
+        })?;
+        lines.extend(parsed);
     }
     Ok(lines)
 }
 
-/// Parses a line. Returns `None` for an empty one: it follows an incomplete line.
+/// Returns `None` for an ignored event, or for the blank line that follows an incomplete one.
 fn parse(line: &str) -> serde_json::Result<Option<Line>> {
     #[derive(Deserialize)]
     struct Named {
         event: String,
     }
+
     if line.is_empty() {
         return Ok(None);
     }
+
     let Named { event } = serde_json::from_str(line)?;
-    match IGNORED.contains(&event.as_str()) {
-        true => Ok(None),
-        false => serde_json::from_str(line).map(Some),
+    if IGNORED.contains(&event.as_str()) {
+        return Ok(None);
     }
+    serde_json::from_str(line).map(Some)
 }
 
 /// Converts the watermarks that a node reports.
 pub(crate) fn watermarks(keys: &[KeyReport]) -> Vec<HighWatermark> {
     let mut all = Vec::new();
     for report in keys {
-        let enrolled = report.enrolled.iter();
-        for watermark in enrolled.flat_map(|enrolled| &enrolled.watermarks) {
+        let Some(enrolled) = &report.enrolled else {
+            continue;
+        };
+
+        for watermark in &enrolled.watermarks {
             let digest = watermark.digest.map(|digest| digest.to_string());
             all.push(HighWatermark {
                 key: report.public_key_hash.to_string(),
@@ -93,15 +96,16 @@ mod tests {
         read(&file)
     }
 
-    /// These lines are like those of `node/src/run/audit/line.rs`.
+    /// In the format of `node/src/run/audit/line.rs`.
     const APPLIED: &str = r#"{"at_us":7,"event":"applied","node":2,"entry":{"term":3,"index":9},"watermark":{"key":"tz1","chain":"Net","kind":"preattestation","level":5,"round":0,"digest":"aa"},"recorded":null,"time":"2026-11-21T11:00:00Z"}"#;
     const REFUSED: &str = r#"{"at_us":8,"event":"refused","node":2,"entry":null,"key":"tz1","bytes":"12","reason":"below","asked":null,"forwarded_by":null,"time":""}"#;
 
     #[test]
     fn an_audit_line_is_a_line_of_the_history() {
         let lines = of(&format!("{APPLIED}\n\n{REFUSED}\n")).unwrap();
+
         let [line] = &lines[..] else {
-            panic!("one line: {lines:?}");
+            panic!("expected one line: {lines:?}");
         };
         let Event::Applied {
             node,
@@ -123,6 +127,7 @@ mod tests {
         let half = &APPLIED[..40];
         assert_eq!(of(&format!("{APPLIED}\n{half}")).unwrap().len(), 1);
         assert_eq!(of(half).unwrap().len(), 0);
+
         let error = of(&format!("{half}\n{APPLIED}\n")).unwrap_err();
         assert!(error.to_string().contains("line 1"), "{error}");
     }

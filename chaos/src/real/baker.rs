@@ -1,4 +1,4 @@
-//! A baker. It sends each message to one node after the other until it gets a decision.
+//! A mock baker that fails over between the nodes and records every request in the history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,13 @@ use super::journal::Journal;
 use super::test_keys::BAKER_SECRET;
 use super::world::World;
 
-/// How long a baker tries to get a decision. No fault lasts that long, so a message without a
-/// decision is lost.
+/// How long to keep retrying. No fault lasts this long, so a message that is still undecided counts
+/// as lost.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-/// The pause after all nodes have failed. octez has one too.
+/// The delay before retrying once every node has failed, as in Octez.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A baker.
 #[derive(Clone, Debug)]
 pub(crate) struct Baker {
     number: u64,
@@ -29,12 +28,9 @@ pub(crate) struct Baker {
     journal: Arc<Journal>,
 }
 
-/// The result for a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Decision {
-    /// A node signed it.
     Signed,
-    /// A node refused to sign it.
     Refused,
     /// No node answered in time.
     Undecided,
@@ -46,18 +42,18 @@ impl Baker {
         world: &World,
         journal: Arc<Journal>,
     ) -> Result<Self, ScenarioError> {
-        let no_client = |error: &dyn ToString| ScenarioError::step(error.to_string());
         let mut clients = Vec::new();
         for machine in world.machines() {
             let url = machine.process().signer_url();
-            let endpoint = url.parse().map_err(|error| no_client(&error))?;
+            let endpoint = url.parse().map_err(client_error)?;
             let options = Options {
                 authentication: SecretKey::parse(BAKER_SECRET).ok(),
                 ..Options::default()
             };
-            let client = Client::new(vec![endpoint], options);
-            clients.push((machine.id(), client.map_err(|error| no_client(&error))?));
+            let client = Client::new(vec![endpoint], options).map_err(client_error)?;
+            clients.push((machine.id(), client));
         }
+
         Ok(Self {
             number,
             clients: Arc::new(clients),
@@ -74,12 +70,15 @@ impl Baker {
         message: &[u8],
     ) -> Decision {
         let deadline = Deadline::after(TIMEOUT);
-        for (tried, (node, client)) in (1_usize..).zip(self.clients.iter().cycle().skip(first)) {
+        let clients = self.clients.iter().cycle().skip(first);
+
+        for (tried, (node, client)) in (1_usize..).zip(clients) {
             match self.request(*node, client, key, message).await {
                 Decision::Undecided if deadline.passed() => break,
                 Decision::Undecided => {}
                 decision @ (Decision::Signed | Decision::Refused) => return decision,
             }
+
             if tried.is_multiple_of(self.clients.len()) {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -87,12 +86,12 @@ impl Baker {
         Decision::Undecided
     }
 
-    /// Requests a signature from one node, once.
+    /// Sends a single request to `node`, and returns whether it was signed.
     pub(crate) async fn is_signed_by(&self, node: u64, key: &PublicKey, message: &[u8]) -> bool {
-        match self.clients.iter().find(|(id, _)| *id == node) {
-            Some((_, client)) => self.request(node, client, key, message).await == Decision::Signed,
-            None => false,
-        }
+        let Some((_, client)) = self.clients.iter().find(|(id, _)| *id == node) else {
+            return false;
+        };
+        self.request(node, client, key, message).await == Decision::Signed
     }
 
     async fn request(
@@ -110,6 +109,7 @@ impl Baker {
             key: key.hash().to_string(),
             bytes: hex::encode(message),
         });
+
         let answer = client.sign(key, message).await;
         let (status, signature, text) = parts(answer);
         let decision = match (status, &signature) {
@@ -117,6 +117,7 @@ impl Baker {
             (400..=499, _) => Decision::Refused,
             _ => Decision::Undecided,
         };
+
         self.journal.record(Event::Answered {
             request,
             status,
@@ -127,13 +128,14 @@ impl Baker {
     }
 }
 
-/// Returns the status, signature and message of an answer. A 200 without a valid signature keeps
-/// its status, so that the checker finds it.
+/// Returns a response's status, signature and error message. A 200 with an invalid signature keeps
+/// its status, so that the checker reports it.
 fn parts(answer: Result<tezos::Signature, ClientError>) -> (u16, Option<String>, String) {
     let error = match answer {
         Ok(signature) => return (200, Some(signature.to_string()), String::new()),
         Err(error) => error,
     };
+
     match error {
         ClientError::ErrorResponse {
             status, message, ..
@@ -145,4 +147,8 @@ fn parts(answer: Result<tezos::Signature, ClientError>) -> (u16, Option<String>,
         },
         ClientError::InvalidSignature { .. } => (200, None, error.to_string()),
     }
+}
+
+fn client_error(error: impl ToString) -> ScenarioError {
+    ScenarioError::step(error.to_string())
 }

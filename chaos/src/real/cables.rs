@@ -1,5 +1,7 @@
-//! Carries the packets between the hosts of a network. Each host has a TUN device, as with WireGuard, so that this needs
-//! no module of the kernel.
+//! Virtual network links that can delay and drop packets.
+//!
+//! Each host has a TUN device, and threads forward packets between the devices. Unlike netem, this
+//! needs no additional kernel module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,76 +15,90 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tun_tap::Iface;
 
-/// What the cables do with packets, and what they have seen.
+/// The faults that are currently injected, and traffic statistics. Links are directional and keyed
+/// by `(from, to)`.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
-    /// The round trip between two of the `far` hosts, give or take a tenth.
+    /// The round-trip time between two `remote_hosts`, with 10% jitter.
     pub(crate) round_trip: Duration,
-    /// How many of 100 packets between them are lost, in each direction.
+    /// The packet loss between two `remote_hosts`, in each direction.
     pub(crate) lost_percent: f64,
-    /// The hosts that are far from each other.
+    /// The hosts that are subject to latency and packet loss.
     pub(crate) far: BTreeSet<u64>,
-    /// The directions that lose all packets.
+    /// The links that drop every packet.
     pub(crate) cut: BTreeSet<(u64, u64)>,
-    /// The disks of the hosts. While one has no power, its host has none either.
+    /// A host is unreachable while its disk has no power.
     pub(crate) disks: BTreeMap<u64, Control>,
-    /// The number of packets that were lost or cut.
+    /// The number of packets dropped for any reason.
     pub(crate) dropped: u64,
     /// The length of the largest packet in each direction.
     pub(crate) largest: BTreeMap<(u64, u64), usize>,
-    /// How often each host has tried to connect to another.
+    /// The number of TCP connection attempts on each link.
     pub(crate) connections: BTreeMap<(u64, u64), u64>,
 }
 
-/// The cables of a network. Their threads end when the devices are deleted.
+/// A full mesh of links. Its threads exit when the devices are deleted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cables(Arc<Mutex<Conditions>>);
 
-/// A packet, and when it arrives.
-type OnTheWay = (Instant, Vec<u8>);
+struct DelayedPacket {
+    due: Instant,
+    bytes: Vec<u8>,
+}
 
 impl Cables {
-    /// Connects each of these hosts with all others.
     pub(crate) fn connect(devices: &BTreeMap<u64, Arc<Iface>>) -> Self {
         let cables = Self::default();
-        for (from, device) in devices {
-            let others = devices.iter().filter(|(to, _)| *to != from);
-            let ways = others.map(|(to, device)| {
-                let ((sender, packets), device) = (channel(), Arc::clone(device));
-                thread::spawn(move || deliver(&packets, &device));
-                (*to, sender)
-            });
-            let (cables, from, device, ways) =
-                (cables.clone(), *from, Arc::clone(device), ways.collect());
-            thread::spawn(move || cables.carry(from, &device, &ways));
+
+        for (&from, source) in devices {
+            // Each link has its own thread, so that a delayed packet doesn't hold up other links.
+            let mut ways = BTreeMap::new();
+            for (&to, destination) in devices.iter().filter(|(to, _)| **to != from) {
+                let (sender, packets) = channel();
+                let destination = Arc::clone(destination);
+                thread::spawn(move || deliver(&packets, &destination));
+                ways.insert(to, sender);
+            }
+
+            let cables = cables.clone();
+            let source = Arc::clone(source);
+            thread::spawn(move || cables.carry(from, &source, &ways));
         }
+
         cables
     }
 
-    /// Returns the conditions, to change them.
     pub(crate) fn conditions(&self) -> MutexGuard<'_, Conditions> {
         self.0.lock()
     }
 
-    fn carry(&self, from: u64, device: &Iface, ways: &BTreeMap<u64, Sender<OnTheWay>>) {
-        let (mut buffer, mut random) = ([0; 2048], ChaCha8Rng::seed_from_u64(from));
+    fn carry(&self, from: u64, device: &Iface, ways: &BTreeMap<u64, Sender<DelayedPacket>>) {
+        let mut buffer = [0; 2048];
+        let mut random = ChaCha8Rng::seed_from_u64(from);
+
         while let Ok(length) = device.recv(&mut buffer) {
             let packet = buffer.get(..length).unwrap_or_default();
-            // An IPv4 header without options ends with the address of the receiver.
-            let to = packet.get(19).filter(|_| packet.first() == Some(&0x45));
-            if let Some((to, way)) = to.and_then(|to| ways.get_key_value(&u64::from(*to)))
-                && let Some(delay) = self.conditions().delay((from, *to), packet, &mut random)
+            let Some(to) = destination_host(packet) else {
+                continue;
+            };
+            let Some(queue) = ways.get(&to) else {
+                continue;
+            };
+
+            let delay = self.conditions().transmit((from, to), packet, &mut random);
+            if let Some(delay) = delay
                 && let Some(due) = Instant::now().checked_add(delay)
             {
-                way.send((due, packet.to_vec())).ok();
+                let bytes = packet.to_vec();
+                queue.send(DelayedPacket { due, bytes }).ok();
             }
         }
     }
 }
 
 impl Conditions {
-    /// Draws how long a packet takes; `None` if it is lost.
-    fn delay(
+    /// Counts a packet and draws its delay. Returns `None` if the packet is dropped.
+    fn transmit(
         &mut self,
         way: (u64, u64),
         packet: &[u8],
@@ -90,32 +106,59 @@ impl Conditions {
     ) -> Option<Duration> {
         let largest = self.largest.entry(way).or_default();
         *largest = packet.len().max(*largest);
-        // TCP, with only the flag SYN.
-        if packet.get(9) == Some(&6) && packet.get(33) == Some(&2) {
+        if is_tcp_syn(packet) {
             let connections = self.connections.entry(way).or_default();
             *connections = connections.saturating_add(1);
         }
-        let ends = [way.0, way.1];
-        let is_far = ends.iter().all(|host| self.far.contains(host));
-        let is_dark = |host| {
-            self.disks
-                .get(host)
-                .is_some_and(|disk| disk.is_cut().is_some())
-        };
+
+        let (from, to) = way;
+        let is_far = self.far.contains(&from) && self.far.contains(&to);
         let is_lost = is_far && random.random_range(0.0..100.0) < self.lost_percent;
-        if is_lost || self.cut.contains(&way) || ends.iter().any(is_dark) {
+        if is_lost
+            || self.cut.contains(&way)
+            || self.is_powered_off(from)
+            || self.is_powered_off(to)
+        {
             self.dropped = self.dropped.saturating_add(1);
             return None;
         }
+
         let one_way = self.round_trip.mul_f64(random.random_range(0.45..0.55));
         Some(if is_far { one_way } else { Duration::ZERO })
     }
-}
 
-/// Delivers the packets of one direction, in their order.
-fn deliver(packets: &Receiver<OnTheWay>, device: &Iface) {
-    for (due, packet) in packets {
-        thread::sleep(due.saturating_duration_since(Instant::now()));
-        device.send(&packet).ok();
+    fn is_powered_off(&self, host: u64) -> bool {
+        self.disks
+            .get(&host)
+            .is_some_and(|disk| disk.is_cut().is_some())
     }
 }
+
+/// Delivers one link's packets in order.
+fn deliver(packets: &Receiver<DelayedPacket>, device: &Iface) {
+    for DelayedPacket { due, bytes } in packets {
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        device.send(&bytes).ok();
+    }
+}
+
+/// Returns the last byte of the destination address, which identifies the host.
+fn destination_host(packet: &[u8]) -> Option<u64> {
+    if packet.first() != Some(&IPV4_WITHOUT_OPTIONS) {
+        return None;
+    }
+    packet.get(DESTINATION_HOST_OFFSET).copied().map(u64::from)
+}
+
+fn is_tcp_syn(packet: &[u8]) -> bool {
+    packet.get(PROTOCOL_OFFSET) == Some(&TCP) && packet.get(TCP_FLAGS_OFFSET) == Some(&SYN)
+}
+
+/// The first byte of a 20-byte IPv4 header, which the offsets below assume.
+const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
+const PROTOCOL_OFFSET: usize = 9;
+const DESTINATION_HOST_OFFSET: usize = 19;
+const TCP_FLAGS_OFFSET: usize = 33;
+
+const TCP: u8 = 6;
+const SYN: u8 = 2;

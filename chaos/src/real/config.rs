@@ -9,7 +9,6 @@ use super::test_keys::BAKER;
 /// Settings that a scenario adds to every `node.toml`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
-    /// Whether the nodes write no audit file.
     pub(crate) without_audit: bool,
     /// Extra lines with dotted keys, such as `times.heartbeat_ms = 50`.
     pub(crate) lines: Vec<String>,

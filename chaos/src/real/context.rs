@@ -1,4 +1,4 @@
-//! What a scenario works with: a cluster, its bakers, and the history.
+//! The state that a scenario operates on: a cluster, its bakers and the history.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Event, Line};
+use cli::dev::process::NodeProcess;
+use node::run::audit::monotonic_us;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-
-use node::run::audit::monotonic_us;
 
 use super::audit;
 use super::baker::Baker;
@@ -21,23 +21,25 @@ use super::machine::DiskKind;
 use super::measure;
 use super::network::{Network, Requests};
 use super::test_keys::{TestKey, TestKeys};
-use super::world::{NODES, PATIENCE, World};
+use super::world::{NODES, PATIENCE, World, WorldConfig};
 use crate::results::Measured;
 
 /// How long the cluster may take to sign a new level with every key after healing. On separate
 /// machines it takes about a second. Here, three nodes and their bakers share two cores.
 const HEAL_LIMIT: Duration = Duration::from_secs(20);
 
-/// A running scenario. Dropping it ends all its processes.
+/// How long the nodes may take to apply the same entries once the bakers have stopped.
+const CONVERGENCE_TIMEOUT_US: u64 = 10_000_000;
+
+const LOG_TAIL_LINES: usize = 15;
+
+/// A running scenario. Dropping it kills all its processes.
 #[derive(Debug)]
 pub(crate) struct ScenarioContext {
-    /// The random numbers of the scenario.
     pub(crate) random: ChaCha8Rng,
-    /// The events that the test records.
     pub(crate) journal: Arc<Journal>,
-    /// Measurements during the run.
     pub(crate) measured: Vec<Measured>,
-    /// Nodes that their fault stopped permanently. They need not return at the end.
+    /// Nodes that a fault has stopped permanently, and that aren't expected to recover.
     pub(crate) lost: BTreeSet<u64>,
     /// The network, if the nodes are not on loopback.
     pub(crate) network: Option<Network>,
@@ -52,7 +54,6 @@ pub(crate) struct ScenarioContext {
 }
 
 impl ScenarioContext {
-    /// Creates the context of a scenario, with its own directory.
     pub(crate) fn new(
         scenario: &'static str,
         seed: u64,
@@ -92,7 +93,8 @@ impl ScenarioContext {
         self.create_cluster().await
     }
 
-    /// Like [`Self::cluster_with`], with lossy disks and in a network. A power cut then also silences the machine.
+    /// Like [`Self::cluster_with`], with lossy disks and a virtual network, so that a power cut
+    /// also disconnects the machine.
     pub(crate) async fn cluster_with_power(
         &mut self,
         settings: &Settings,
@@ -108,6 +110,7 @@ impl ScenarioContext {
         for id in NODES {
             network.connect(self.world_mut()?, id)?;
         }
+
         let config = self.directory.join("haproxy.cfg");
         network.balance(&self.world()?.machines(), requests, &config)?;
         self.network = Some(network);
@@ -134,35 +137,35 @@ impl ScenarioContext {
         let world = self.world_mut()?;
         world.enroll(1, &keys).await?;
         world.ready(&NODES).await?;
+
         self.write_first_line(&keys);
         self.start_bakers(&keys)?;
         self.wait_for_signatures(3).await
     }
 
-    /// Creates three machines with empty disks, on which nothing runs.
+    /// Replaces any existing machines with three new ones that have empty disks and aren't running.
     pub(crate) fn machines(
         &mut self,
         disk_kind: DiskKind,
         settings: &Settings,
     ) -> Result<(), ScenarioError> {
-        let journal = Arc::clone(&self.journal);
-        let (directory, test_keys) = (self.directory.clone(), Arc::clone(&self.test_keys));
-        // End the old nodes and remove their files first.
+        // The old nodes must exit and release their disks before their files can be removed.
         self.world = None;
-        match std::fs::remove_dir_all(&directory) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(ScenarioError::file(&directory)(error));
-            }
-            Ok(()) | Err(_) => {}
+        let removed = std::fs::remove_dir_all(&self.directory);
+        if let Err(error) = removed
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            return Err(ScenarioError::file(&self.directory)(error));
         }
-        let world = World::make(
-            &directory,
-            &self.program,
-            test_keys,
-            journal,
+
+        let world = World::make(WorldConfig {
+            directory: &self.directory,
+            program: &self.program,
+            test_keys: Arc::clone(&self.test_keys),
+            journal: Arc::clone(&self.journal),
             disk_kind,
             settings,
-        )?;
+        })?;
         self.world = Some(world);
         Ok(())
     }
@@ -178,18 +181,21 @@ impl ScenarioContext {
         self.journal.record_at(self.begun_us, begun);
     }
 
-    /// Lets two bakers use these keys.
+    /// Adds `keys` to the load, starting the two bakers on first use.
     pub(crate) fn start_bakers(&mut self, keys: &[TestKey]) -> Result<(), ScenarioError> {
         if self.load.is_none() {
             let baker = |client| Baker::new(client, self.world()?, Arc::clone(&self.journal));
             let bakers = [baker(1)?, baker(2)?];
             self.load = Some(Load::new(bakers, self.seed));
         }
+
         let load = self
             .load
             .as_mut()
             .ok_or_else(|| ScenarioError::step("no baker is running"))?;
-        keys.iter().for_each(|key| load.add_key(key));
+        for key in keys {
+            load.add_key(key);
+        }
         Ok(())
     }
 
@@ -198,46 +204,56 @@ impl ScenarioContext {
         self.load()?.wait_for_each_key(count, PATIENCE).await
     }
 
-    /// Draws one of these nodes.
     pub(crate) fn one_of(&mut self, nodes: &[u64]) -> Result<u64, ScenarioError> {
         let chosen = self.random.random_range(0..nodes.len().max(1));
         let node = nodes.get(chosen).copied();
         node.ok_or_else(|| ScenarioError::step("there is no node to choose"))
     }
 
-    /// Returns the bakers.
     pub(crate) fn load(&self) -> Result<&Load, ScenarioError> {
         self.load
             .as_ref()
             .ok_or_else(|| ScenarioError::step("no baker is running"))
     }
 
-    /// Returns the machines.
     pub(crate) fn world(&self) -> Result<&World, ScenarioError> {
         self.world
             .as_ref()
             .ok_or_else(|| ScenarioError::step("there are no machines yet"))
     }
 
-    /// Returns the machines, to start and stop them.
     pub(crate) fn world_mut(&mut self) -> Result<&mut World, ScenarioError> {
         self.world
             .as_mut()
             .ok_or_else(|| ScenarioError::step("there are no machines yet"))
     }
 
-    /// Returns the network, to cut it.
+    pub(crate) fn process(&self, node: u64) -> Result<&NodeProcess, ScenarioError> {
+        Ok(self.world()?.machine(node)?.process())
+    }
+
+    /// Returns the controls of a node's lossy disk.
+    pub(crate) fn disk(&self, node: u64) -> Result<lossyfs::Control, ScenarioError> {
+        self.world()?.machine(node)?.disk()
+    }
+
+    /// Returns the nodes that no fault has stopped permanently.
+    pub(crate) fn surviving_nodes(&self) -> Vec<u64> {
+        NODES
+            .into_iter()
+            .filter(|id| !self.lost.contains(id))
+            .collect()
+    }
+
     pub(crate) fn network(&self) -> Result<&Network, ScenarioError> {
         let network = self.network.as_ref();
         network.ok_or_else(|| ScenarioError::step("the nodes are on loopback"))
     }
 
-    /// Returns the keys of all clusters.
     pub(crate) fn test_keys(&self) -> Vec<TestKey> {
         self.test_keys.keys.clone()
     }
 
-    /// Returns the directory of this scenario.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
@@ -265,45 +281,45 @@ impl ScenarioContext {
         fault
     }
 
-    /// Records the end of a fault.
     pub(crate) fn fault_ended(&self, fault: u64) {
         self.journal.record(Event::FaultEnded { fault });
     }
 
-    /// Ends the scenario: from now on there are no faults. Every node that is not in `lost` must
-    /// return, sign with every key, and apply the same entries as the others. The checker finds out
-    /// whether signatures are missing.
+    /// Marks the end of all faults. Every surviving node must then become ready and apply the same
+    /// entries, and the cluster must sign with every key.
     pub(crate) async fn heal(&mut self) -> Result<(), ScenarioError> {
-        let nodes: Vec<u64> = NODES
-            .into_iter()
-            .filter(|id| !self.lost.contains(id))
-            .collect();
+        let nodes = self.surviving_nodes();
         self.journal.record(Event::Healed {
             bound_us: u64::try_from(HEAL_LIMIT.as_micros()).unwrap_or(u64::MAX),
             nodes: nodes.clone(),
         });
+
+        // Stop the bakers even if a wait fails, so that their last requests are in the history.
         let signed = self.load()?.wait_for_each_key(2, HEAL_LIMIT).await;
         let ready = self.world_mut()?.ready(&nodes).await;
         if let Some(load) = &mut self.load {
             load.stop().await?;
         }
         ready.and(signed)?;
+
         self.record_states(&nodes).await
     }
 
     /// Waits until these nodes have applied the same entries, and records their watermarks.
     async fn record_states(&self, nodes: &[u64]) -> Result<(), ScenarioError> {
-        let until = monotonic_us().saturating_add(10_000_000);
+        let until = monotonic_us().saturating_add(CONVERGENCE_TIMEOUT_US);
         loop {
             let mut reports = Vec::new();
             for id in nodes {
                 reports.push((*id, self.world()?.keys(*id).await?));
             }
+
             let applied: BTreeSet<u64> = reports.iter().map(|(_, (applied, _))| *applied).collect();
             if applied.len() > 1 && monotonic_us() < until {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             }
+
             for (node, (_, keys)) in reports {
                 let watermarks = audit::watermarks(&keys);
                 self.journal.record(Event::State { node, watermarks });
@@ -312,7 +328,7 @@ impl ScenarioContext {
         }
     }
 
-    /// Ends all processes, and returns the events of the bakers and the nodes in order of time.
+    /// Kills all nodes, and returns the bakers' and nodes' events in chronological order.
     pub(crate) fn history(&mut self) -> Result<Vec<Line>, ScenarioError> {
         self.load = None;
         let mut lines = Vec::new();
@@ -321,7 +337,8 @@ impl ScenarioContext {
             lines = world.audits()?;
         }
         lines.extend(self.journal.lines());
-        // The sort is stable: the line of a node stays before the baker's line with the same time.
+
+        // The sort is stable, so a node's event precedes a baker's event with the same timestamp.
         lines.sort_by_key(|line| (line.at_us, !matches!(line.event, Event::Run { .. })));
         Ok(lines)
     }
@@ -331,12 +348,13 @@ impl ScenarioContext {
         let Some(world) = &self.world else {
             return String::new();
         };
+
         let mut text = String::new();
         for machine in world.machines() {
             let log = std::fs::read_to_string(machine.process().log()).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let last = lines
-                .get(lines.len().saturating_sub(15)..)
+                .get(lines.len().saturating_sub(LOG_TAIL_LINES)..)
                 .unwrap_or_default();
             text.push_str(&format!(
                 "--- node {}:\n{}\n",

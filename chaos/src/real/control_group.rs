@@ -1,4 +1,4 @@
-//! Limits the processor time of a process with a control group (`cpu.cfs_quota_us` in version 1,
+//! Limits the CPU time of a process with a control group (`cpu.cfs_quota_us` in version 1,
 //! `cpu.max` in version 2).
 
 use std::fs::{self, OpenOptions};
@@ -18,7 +18,7 @@ pub(super) const NAME: &str = "quorate-chaos-";
 /// The period for which the limit applies.
 const PERIOD_US: u32 = 100_000;
 
-/// A limited process. Dropping this removes the limit.
+/// A CPU quota for one process. Dropping it lifts the quota.
 #[derive(Debug)]
 pub(crate) struct ControlGroup {
     pid: u32,
@@ -31,26 +31,15 @@ impl ControlGroup {
     /// machine has no writable control groups.
     pub(crate) fn of(pid: u32, share_ms: u32) -> Result<Self, ScenarioError> {
         let quota_us = share_ms.saturating_mul(1_000);
-        let (root, limits) = match Path::new(VERSION_1).join("cpu.cfs_quota_us").exists()
-            || Path::new(VERSION_1).join("cgroup.procs").exists()
-        {
-            true => (
-                VERSION_1,
-                vec![
-                    ("cpu.cfs_period_us", PERIOD_US.to_string()),
-                    ("cpu.cfs_quota_us", quota_us.to_string()),
-                ],
-            ),
-            false => (
-                VERSION_2,
-                vec![("cpu.max", format!("{quota_us} {PERIOD_US}"))],
-            ),
-        };
-        let root = PathBuf::from(root);
+        let v1_root = Path::new(VERSION_1);
+        let is_v1 =
+            v1_root.join("cpu.cfs_quota_us").exists() || v1_root.join("cgroup.procs").exists();
+        let root = PathBuf::from(if is_v1 { VERSION_1 } else { VERSION_2 });
+
         let directory = root.join(format!("{NAME}{pid}"));
         let missing = |error: io::Error| {
             ScenarioError::Missing(format!(
-                "no control group can be made in {}: {error}",
+                "cannot create a control group in {}: {error}",
                 root.display()
             ))
         };
@@ -60,19 +49,26 @@ impl ControlGroup {
             root: root.clone(),
             directory,
         };
-        for (name, value) in limits {
-            write(&group.directory.join(name), &value).map_err(missing)?;
+
+        let set =
+            |name: &str, value: String| write(&group.directory.join(name), &value).map_err(missing);
+        if is_v1 {
+            set("cpu.cfs_period_us", PERIOD_US.to_string())?;
+            set("cpu.cfs_quota_us", quota_us.to_string())?;
+        } else {
+            set("cpu.max", format!("{quota_us} {PERIOD_US}"))?;
         }
-        write(&group.directory.join("cgroup.procs"), &pid.to_string()).map_err(missing)?;
+        set("cgroup.procs", pid.to_string())?;
         Ok(group)
     }
 
-    /// Returns how long the kernel has delayed the process.
+    /// Returns how long the kernel has throttled the process.
     pub(crate) fn throttled(&self) -> Result<Duration, ScenarioError> {
         let file = self.directory.join("cpu.stat");
         let text = fs::read_to_string(&file).map_err(ScenarioError::file(&file))?;
-        throttled(&text)
-            .ok_or_else(|| ScenarioError::step(format!("{} says {text:?}", file.display())))
+        throttled(&text).ok_or_else(|| {
+            ScenarioError::step(format!("cannot parse {}: {text:?}", file.display()))
+        })
     }
 }
 
@@ -98,7 +94,7 @@ fn write(file: &Path, value: &str) -> io::Result<()> {
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
-        // If the process has ended, it is in no group.
+        // Only an empty group can be removed. Moving the process fails harmlessly if it has exited.
         drop(write(
             &self.root.join("cgroup.procs"),
             &self.pid.to_string(),
@@ -115,6 +111,7 @@ mod tests {
     fn both_cgroup_versions_report_the_delay() {
         let first = "nr_periods 40\nnr_throttled 38\nthrottled_time 2880000000\n";
         assert_eq!(throttled(first), Some(Duration::from_millis(2_880)));
+
         let second = "usage_usec 5\nnr_throttled 3\nthrottled_usec 1500\n";
         assert_eq!(throttled(second), Some(Duration::from_micros(1_500)));
         assert_eq!(throttled("usage_usec 5\n"), None);

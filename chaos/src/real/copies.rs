@@ -14,11 +14,12 @@ use super::config::{self, Settings};
 use super::error::ScenarioError;
 use super::machine::Machine;
 
-/// Copies a directory. Leaves out sockets, because they belong to the process that created them.
+/// Copies a directory. Skips sockets, because they belong to the process that created them.
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), ScenarioError> {
     disk::create_dir(to).map_err(ScenarioError::file(to))?;
     for entry in entries(from)? {
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         let kind = entry.file_type().map_err(ScenarioError::file(&source))?;
         if kind.is_dir() {
             copy(&source, &target)?;
@@ -35,29 +36,32 @@ pub(crate) fn empty(directory: &Path) -> Result<usize, ScenarioError> {
     for entry in entries(directory)? {
         let path = entry.path();
         let kind = entry.file_type().map_err(ScenarioError::file(&path))?;
-        let removed = match kind.is_dir() {
-            true => fs::remove_dir_all(&path),
-            false => fs::remove_file(&path),
+        let removed = if kind.is_dir() {
+            fs::remove_dir_all(&path)
+        } else {
+            fs::remove_file(&path)
         };
         removed.map_err(ScenarioError::file(&path))?;
     }
     Ok(count)
 }
 
-/// Replaces the content of a directory by a copy.
+/// Replaces the contents of a directory with a copy.
 pub(crate) fn put(copied: &Path, directory: &Path) -> Result<(), ScenarioError> {
     empty(directory)?;
     copy(copied, directory)
 }
 
-/// Makes a node forget that others rejected its data directory, so that they must do it again.
+/// Restores the identity file, where a node records that its peers rejected its data directory. The
+/// peers then have to detect the problem again.
 pub(crate) fn forget_rejection(copied: &Path, data_dir: &Path) -> Result<(), ScenarioError> {
-    let (from, to) = (copied.join("identity"), data_dir.join("identity"));
+    let from = copied.join("identity");
+    let to = data_dir.join("identity");
     fs::copy(&from, &to).map_err(ScenarioError::file(&to))?;
     Ok(())
 }
 
-/// Exchanges two directories.
+/// Exchanges two directories atomically.
 pub(crate) fn swap(one: &Path, other: &Path) -> Result<(), ScenarioError> {
     let exchanged = rustix::fs::renameat_with(
         rustix::fs::CWD,
@@ -81,6 +85,7 @@ pub(crate) fn files(directory: &Path) -> Result<Vec<PathBuf>, ScenarioError> {
             found.push(path);
         }
     }
+
     found.sort();
     Ok(found)
 }
@@ -90,7 +95,7 @@ fn entries(directory: &Path) -> Result<Vec<fs::DirEntry>, ScenarioError> {
     entries.map_err(ScenarioError::file(directory))
 }
 
-/// A second node on a copy of a data directory, with its own ports. Dropping it ends its process.
+/// A second node on a copy of a data directory, with its own ports. Dropping it kills its process.
 #[derive(Debug)]
 pub(crate) struct ClonedNode {
     process: NodeProcess,
@@ -98,8 +103,7 @@ pub(crate) struct ClonedNode {
 }
 
 impl ClonedNode {
-    /// Creates a node on a copy of `data`, which is not running. Its files are in `directory`, and
-    /// `program` starts it.
+    /// Sets up a clone of `machine` in `directory` from a copy of `data`, without starting it.
     pub(crate) fn of(
         machine: Machine<'_>,
         data: &Path,
@@ -109,27 +113,26 @@ impl ClonedNode {
         let free = Ports::plan(0, 1)?;
         let ports = free.first().copied();
         let ports = ports.ok_or_else(|| ScenarioError::step("no free ports"))?;
+
         disk::create_dir(directory).map_err(ScenarioError::file(directory))?;
         let process = NodeProcess::new(machine.id(), program, directory.to_owned(), ports);
         config::write(&process, &Settings::default())?;
         copy(data, &process.data_dir())?;
+
         Ok(Self {
             process,
             directory: directory.to_owned(),
         })
     }
 
-    /// Returns its data directory.
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.process.data_dir()
     }
 
-    /// Returns its audit file.
     pub(crate) fn audit(&self) -> PathBuf {
         self.directory.join("audit.jsonl")
     }
 
-    /// Returns its process.
     pub(crate) const fn process_mut(&mut self) -> &mut NodeProcess {
         &mut self.process
     }
@@ -140,7 +143,6 @@ impl ClonedNode {
         Ok(self.process.wait_ended(limit).await?)
     }
 
-    /// Returns the last line of its log.
     pub(crate) fn last_log_line(&self) -> String {
         last_log_line(&self.process.log())
     }
@@ -170,14 +172,18 @@ mod tests {
 
     #[test]
     fn a_copy_has_all_files() {
-        let (directory, other) = (directory(), tempfile::tempdir().unwrap());
+        let directory = directory();
+        let other = tempfile::tempdir().unwrap();
         let copied = other.path().join("copy");
+
         copy(directory.path(), &copied).unwrap();
         let names = ["db/1.log", "identity"].map(|name| copied.join(name));
         assert_eq!(files(&copied).unwrap(), names);
         assert_eq!(fs::read_to_string(&names[0]).unwrap(), "one");
+
         assert_eq!(empty(directory.path()).unwrap(), 2);
         assert!(files(directory.path()).unwrap().is_empty());
+
         put(&copied, directory.path()).unwrap();
         assert_eq!(files(directory.path()).unwrap().len(), 2);
     }
@@ -188,7 +194,9 @@ mod tests {
         let [one, other] = ["one", "other"].map(|name| parent.path().join(name));
         copy(directory().path(), &one).unwrap();
         disk::create_dir(&other).unwrap();
+
         swap(&one, &other).unwrap();
+
         assert!(files(&one).unwrap().is_empty());
         assert_eq!(files(&other).unwrap().len(), 2);
     }

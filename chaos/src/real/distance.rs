@@ -1,4 +1,6 @@
-//! Measures three nodes that are far apart, for `quorate-chaos bench --round-trip`. The baker is next to each of them.
+//! Benchmarks signing and failover under network latency, for `quorate-chaos bench --round-trip`.
+//!
+//! Only the links between nodes are delayed. The baker reaches every node directly.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,24 +22,26 @@ use super::network::{NEEDS, Requests};
 use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
 use super::world::{NODES, PATIENCE};
 
-/// The entries before the measurement. A new leader needs more round trips for a long log.
-const ENTRIES: usize = 5_000;
-/// How often each signature is timed, and how often a cable is pulled.
-const REQUESTS: usize = 11;
-const PULLS: usize = 5;
-/// A longer time without a signature ends the measurement.
-const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// Log entries to write before measuring, because a new leader needs more round trips when the log
+/// is long.
+const WARMUP_ENTRIES: usize = 5_000;
+const WARMUP_CONCURRENCY: usize = 8;
 
-/// The times at one round trip.
+const SIGNATURE_SAMPLES: usize = 11;
+const FAILOVER_SAMPLES: usize = 5;
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The results for one round-trip time.
 #[derive(Debug, Default)]
 pub(crate) struct Times {
-    /// Signatures at the leader: `deterministic`, `recorded` and with shares. Then `deterministic` at a follower.
+    /// Signing latency at the leader for a `deterministic`, a `recorded` and a threshold key, then
+    /// at a follower for the `deterministic` key.
     pub(crate) signatures: [Vec<Duration>; 4],
-    /// From pulling the cable of the leader until the next signature. Empty if none came.
+    /// The time from isolating the leader to the next signature. Empty if any failover failed.
     pub(crate) pauses: Vec<Duration>,
-    /// The requests that were not signed at the first try, before any cable was pulled.
+    /// Requests that failed while signing latency was being measured.
     pub(crate) failed: usize,
-    /// The elections in that time.
+    /// Elections during the same period.
     pub(crate) elections: u64,
 }
 
@@ -57,6 +61,7 @@ pub(crate) async fn measure(
     if let Some(missing) = NEEDS.iter().find_map(|need| need.missing()) {
         return Err(format!("--round-trip needs network namespaces: {missing}").into());
     }
+
     let all = Arc::new(TestKeys::generate()?);
     let whole = |mode| {
         all.keys
@@ -69,21 +74,22 @@ pub(crate) async fn measure(
         all.keys.first(),
     ];
     let keys: Vec<_> = keys.into_iter().flatten().cloned().collect();
+
+    let settings = Settings {
+        without_audit: true,
+        ..Settings::default()
+    };
     let mut context = ScenarioContext::new("distance", 0, directory, program, Arc::clone(&all));
-    context.machines(
-        DiskKind::Plain,
-        &Settings {
-            without_audit: true,
-            ..Settings::default()
-        },
-    )?;
+    context.machines(DiskKind::Plain, &settings)?;
     context.connect(Requests::Direct)?;
+
     let world = context.world_mut()?;
     world.init().await?;
     world.start(&NODES)?;
     world.bootstrap().await?;
     world.enroll(1, &keys).await?;
     world.ready(&NODES).await?;
+
     let baker = Baker::new(1, context.world()?, Arc::clone(&context.journal))?;
     let mut run = Run {
         context,
@@ -103,100 +109,124 @@ impl Run {
         let first = keys
             .first()
             .ok_or_else(|| ScenarioError::step("there is no key"))?;
-        let leader = self.context.world()?.leader().await?;
-        let message = self.next_message(first);
-        for _ in 0..ENTRIES / 8 {
-            join_all(
-                [(); 8].map(|()| self.baker.is_signed_by(leader, &first.public_key, &message)),
-            )
-            .await;
-        }
+        self.warm_up(first).await?;
+
         let (leader, followers) = self.context.world()?.roles().await?;
-        let term = self.context.world()?.status(leader).await?.term;
+        let term_before = self.context.world()?.status(leader).await?.term;
         self.context
             .network()?
             .move_apart(&NODES, round_trip_ms, lost_percent);
         sleep(Duration::from_secs(4)).await;
-        let (mut times, follower) = (Times::default(), self.context.one_of(&followers)?);
-        let ways = || {
-            keys.iter()
-                .map(|key| (leader, key))
-                .chain([(follower, first)])
-        };
-        for _ in 0..REQUESTS {
-            for ((node, key), of_way) in ways().zip(&mut times.signatures) {
-                let (message, began) = (self.next_message(key), Instant::now());
-                match self
-                    .baker
-                    .is_signed_by(node, &key.public_key, &message)
-                    .await
-                {
-                    true => of_way.push(began.elapsed()),
-                    false => times.failed = times.failed.saturating_add(1),
+
+        let follower = self.context.one_of(&followers)?;
+        let mut cases: Vec<_> = keys.iter().map(|key| (leader, key)).collect();
+        cases.push((follower, first));
+
+        let mut times = Times::default();
+        for _ in 0..SIGNATURE_SAMPLES {
+            for (&(node, key), samples) in cases.iter().zip(&mut times.signatures) {
+                match self.time_signature(node, key).await {
+                    Some(latency) => samples.push(latency),
+                    None => times.failed = times.failed.saturating_add(1),
                 }
                 sleep(Duration::from_millis(50)).await;
             }
         }
-        times.elections = self
-            .context
-            .world()?
-            .status(leader)
-            .await?
-            .term
-            .saturating_sub(term);
-        for _ in 0..PULLS {
-            match self.pull(first).await {
-                Ok(pause) => times.pauses.push(pause),
-                Err(_no_end) => {
-                    return Ok(Times {
-                        pauses: Vec::new(),
-                        ..times
-                    });
-                }
-            }
+
+        let term_after = self.context.world()?.status(leader).await?.term;
+        times.elections = term_after.saturating_sub(term_before);
+
+        for _ in 0..FAILOVER_SAMPLES {
+            let Ok(downtime) = self.pull(first).await else {
+                times.pauses.clear();
+                break;
+            };
+            times.pauses.push(downtime);
         }
         Ok(times)
     }
 
-    /// Pulls the cable of the leader of a whole cluster, and returns the time until a follower returns a signature.
+    async fn warm_up(&mut self, key: &TestKey) -> Result<(), ScenarioError> {
+        let leader = self.context.world()?.leader().await?;
+        let message = self.next_message(key);
+
+        for _ in 0..WARMUP_ENTRIES / WARMUP_CONCURRENCY {
+            let requests = (0..WARMUP_CONCURRENCY)
+                .map(|_| self.baker.is_signed_by(leader, &key.public_key, &message));
+            join_all(requests).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the latency of one request, or `None` if it wasn't signed.
+    async fn time_signature(&mut self, node: u64, key: &TestKey) -> Option<Duration> {
+        let message = self.next_message(key);
+
+        let began = Instant::now();
+        let is_signed = self
+            .baker
+            .is_signed_by(node, &key.public_key, &message)
+            .await;
+        if !is_signed {
+            return None;
+        }
+        Some(began.elapsed())
+    }
+
+    /// Isolates the leader of a healthy cluster, and measures how long it takes until a follower
+    /// returns a signature.
     async fn pull(&mut self, key: &TestKey) -> Result<Duration, ScenarioError> {
         let world = self.context.world()?;
         for id in NODES {
             let is_whole = || async {
                 let status = world.status(id).await.map_err(|error| error.to_string())?;
-                (status.may_fail == Some(1))
-                    .then_some(())
-                    .ok_or_else(|| status.warnings.join("; "))
+                if status.may_fail != Some(1) {
+                    return Err(status.warnings.join("; "));
+                }
+                Ok(())
             };
-            wait_for("one node may fail", PATIENCE, is_whole).await?;
+            wait_for("a fault tolerance of one node", PATIENCE, is_whole).await?;
         }
         sleep(Duration::from_secs(3)).await;
+
         let (leader, followers) = world.roles().await?;
-        let (follower, message) = (self.context.one_of(&followers)?, self.next_message(key));
-        let (network, began) = (self.context.network()?, Instant::now());
+        let follower = self.context.one_of(&followers)?;
+        let message = self.next_message(key);
+        let network = self.context.network()?;
+
+        let began = Instant::now();
         network.pull_cable(leader);
-        let is_signed = || async {
+        let attempt = || async {
             let is_signed = self
                 .baker
                 .is_signed_by(follower, &key.public_key, &message)
                 .await;
-            is_signed
-                .then_some(began.elapsed())
-                .ok_or_else(|| "none".to_owned())
+            if !is_signed {
+                return Err("the request failed".to_owned());
+            }
+            Ok(began.elapsed())
         };
-        let pause = wait_for("a signature", PAUSE_MAX, is_signed).await;
+        let downtime = wait_for("a signature", FAILOVER_TIMEOUT, attempt).await;
+
         sleep(Duration::from_secs(2)).await;
         network.heal();
-        Ok(pause?)
+        Ok(downtime?)
     }
 
     /// Returns an attestation for the next round.
     fn next_message(&mut self, key: &TestKey) -> Vec<u8> {
         self.round = self.round.saturating_add(1);
-        let at = Level::new(FIRST_LEVEL)
-            .zip(Round::new(self.round))
-            .map(|(level, round)| LevelRound::new(level, round));
-        at.map(|at| consensus(key.public_key.curve(), Kind::Attestation, CHAIN, at, 0))
-            .unwrap_or_default()
+        let (Some(level), Some(round)) = (Level::new(FIRST_LEVEL), Round::new(self.round)) else {
+            return Vec::new();
+        };
+
+        let level_round = LevelRound::new(level, round);
+        consensus(
+            key.public_key.curve(),
+            Kind::Attestation,
+            CHAIN,
+            level_round,
+            0,
+        )
     }
 }

@@ -1,13 +1,12 @@
-//! The events that the test itself records: requests, answers and faults.
+//! The events that the test itself records: requests, responses and faults.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use checker::history::{Event, Line};
-
 use node::run::audit::monotonic_us;
 use parking_lot::Mutex;
 
-/// The recorded events. Many tasks write them at the same time.
+/// An event log that is shared between tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     lines: Mutex<Vec<Line>>,
@@ -15,15 +14,13 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Records an event that happens now.
     pub(crate) fn record(&self, event: Event) {
         self.record_at(monotonic_us(), event);
     }
 
-    /// Records an event that happened at `at_us`, for example a fault that is proved only now.
+    /// Records an event retroactively, such as a fault whose effect has only now been confirmed.
     pub(crate) fn record_at(&self, at_us: u64, event: Event) {
-        let mut lines = self.lines.lock();
-        lines.push(Line { at_us, event });
+        self.lines.lock().push(Line { at_us, event });
     }
 
     /// Returns a new number for a request, command or fault.
@@ -33,7 +30,6 @@ impl Journal {
 
     /// Returns all lines, in the order in which they were recorded.
     pub(crate) fn lines(&self) -> Vec<Line> {
-        let lines = self.lines.lock();
-        lines.clone()
+        self.lines.lock().clone()
     }
 }

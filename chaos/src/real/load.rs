@@ -1,4 +1,5 @@
-//! The load: two bakers that share every key and send different messages for each level and round.
+//! Generates load that tries to provoke double signing: two bakers use the same keys and send
+//! conflicting messages for every level and round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,13 +21,13 @@ use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 /// The minimum time for each level and round of a key. This is a hundred times faster than mainnet.
 const INTERVAL: Duration = Duration::from_millis(40);
 
-/// The same for a shared key, which all three nodes sign with on the cores of one machine.
+/// Threshold keys get more time, because all three nodes sign and they share this machine's CPUs.
 const SHARED_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The rounds of each level. The signer requires that a level takes more than a second.
+/// Enough rounds for each level to take more than a second, which the signer requires.
 const ROUNDS: u32 = 50;
 
-/// How many old messages to remember, to request some of them again.
+/// How many past messages to keep for replaying.
 const OLD_MESSAGES: usize = 40;
 
 /// How long a baker may take to finish its current request.
@@ -63,7 +64,7 @@ struct KeyLoad {
 }
 
 impl Load {
-    /// Creates bakers without a key.
+    /// Creates a load that is idle until a key is added.
     pub(crate) fn new(bakers: [Baker; 2], seed: u64) -> Self {
         Self {
             bakers,
@@ -74,7 +75,7 @@ impl Load {
         }
     }
 
-    /// Lets the bakers use this key.
+    /// Starts requesting signatures with `key`.
     pub(crate) fn add_key(&mut self, key: &TestKey) {
         let number = u64::try_from(self.keys.len()).unwrap_or_default();
         let counts = Arc::<Counts>::default();
@@ -85,14 +86,17 @@ impl Load {
             old: VecDeque::new(),
             counts: Arc::clone(&counts),
         };
+
         self.keys.push((key.clone(), counts));
         self.tasks.spawn(load.run(Arc::clone(&self.stop)));
     }
 
-    /// Returns for how many levels and rounds a message was signed, with all keys.
+    /// Returns the number of signed levels and rounds, summed over all keys.
     pub(crate) fn signed(&self) -> usize {
-        let counts = self.keys.iter().map(|(_, counts)| counts);
-        counts.map(|one| one.signed.load(Ordering::Relaxed)).sum()
+        self.keys
+            .iter()
+            .map(|(_, counts)| counts.signed.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Waits until `more` messages were signed with every key.
@@ -116,6 +120,7 @@ impl Load {
             let now = counts.signed.load(Ordering::Relaxed);
             wanted.push((key, counts, now.saturating_add(more)));
         }
+
         let what = format!("{more} more signatures with every key");
         let check = || async {
             for (key, counts, wanted) in &wanted {
@@ -136,10 +141,12 @@ impl Load {
     /// same level and round were refused.
     pub(crate) async fn stop(&mut self) -> Result<(), ScenarioError> {
         self.stop.store(true, Ordering::Relaxed);
-        let all = async { while self.tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(STOP_LIMIT, all).await.is_err() {
+        let join_tasks = async { while self.tasks.join_next().await.is_some() {} };
+        let joined = tokio::time::timeout(STOP_LIMIT, join_tasks).await;
+        if joined.is_err() {
             return Err(ScenarioError::step("a baker did not stop"));
         }
+
         for (key, counts) in &self.keys {
             let count = counts.refused_to_both.load(Ordering::Relaxed);
             if count > 0 {
@@ -154,18 +161,22 @@ impl Load {
 
 impl KeyLoad {
     async fn run(mut self, stop: Arc<AtomicBool>) {
-        let mut interval = tokio::time::interval(match self.key.is_shared() {
-            true => SHARED_INTERVAL,
-            false => INTERVAL,
-        });
+        let period = if self.key.is_shared() {
+            SHARED_INTERVAL
+        } else {
+            INTERVAL
+        };
+        let mut interval = tokio::time::interval(period);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let kinds = match self.key.role {
             "companion" => &[Kind::Attestation],
             _ => Kind::ALL,
         };
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let levels = (FIRST_LEVEL..).map_while(Level::new);
         let rounds = || (0..ROUNDS).filter_map(Round::new);
         let all = levels.flat_map(|level| rounds().map(move |round| LevelRound::new(level, round)));
+
         for (level_round, kind) in all.zip(kinds.iter().cycle()) {
             if stop.load(Ordering::Relaxed) {
                 return;
@@ -175,30 +186,33 @@ impl KeyLoad {
         }
     }
 
-    /// Both bakers request a signature for the same level and round. Then one message is requested
-    /// again, and sometimes also an old one.
+    /// Races two conflicting messages, retries one of them, and occasionally replays an old one.
     async fn request(&mut self, at: LevelRound, kind: Kind) {
         let key = &self.key.public_key;
         let curve = key.curve();
-        let [mine, theirs] = [0, 1].map(|variant| consensus(curve, kind, CHAIN, at, variant));
-        let [first, second, third] = [0; 3].map(|_| self.random.random_range(0..3));
+        let mine = consensus(curve, kind, CHAIN, at, 0);
+        let theirs = consensus(curve, kind, CHAIN, at, 1);
+
+        let first = self.random.random_range(0..3);
+        let second = self.random.random_range(0..3);
+        let third = self.random.random_range(0..3);
+
         let [one, other] = &self.bakers;
         let decided = tokio::join!(
             one.request_until_decided(first, key, &mine),
             other.request_until_decided(second, key, &theirs)
         );
         self.counts.add(decided);
-        let again = if self.random.random_bool(0.5) {
-            &mine
-        } else {
-            &theirs
-        };
+
+        let should_retry_a = self.random.random_bool(0.5);
+        let again = if should_retry_a { &mine } else { &theirs };
         one.request_until_decided(third, key, again).await;
-        if self.random.random_bool(0.1)
-            && let Some(old) = self.old.front()
-        {
+
+        let should_replay = self.random.random_bool(0.1);
+        if should_replay && let Some(old) = self.old.front() {
             other.request_until_decided(first, key, old).await;
         }
+
         self.old.push_back(mine);
         self.old.push_back(theirs);
         while self.old.len() > OLD_MESSAGES {

@@ -1,7 +1,7 @@
 //! A machine of the cluster: a `quorate node` process, its disk and its audit file.
 
-use std::fs::{self, OpenOptions};
-use std::io::{Read as _, Seek as _, SeekFrom};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use cli::dev::deadline::wait_for;
@@ -16,10 +16,9 @@ use super::error::ScenarioError;
 /// The file system of a data directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum DiskKind {
-    /// Its own file system, which can lose unsynced writes. It keeps a file name only if the
-    /// directory was fsynced too.
+    /// A lossyfs mount, which can lose unsynced writes, including directory entries.
     Lossy,
-    /// The disk of this computer.
+    /// The host's own file system.
     Plain,
 }
 
@@ -41,41 +40,39 @@ impl<'a> Machine<'a> {
         Self { process, disk }
     }
 
-    /// Returns the ID of its node.
     pub(crate) const fn id(&self) -> u64 {
         self.process.id()
     }
 
-    /// Returns its process.
     pub(crate) const fn process(&self) -> &'a NodeProcess {
         self.process
     }
 
-    /// Returns its directory, with the configuration, log, audit file and data directory.
+    /// Returns the directory that contains the configuration, log, audit file and data directory.
     pub(crate) fn directory(&self) -> &'a Path {
         &self.process.dir
     }
 
-    /// Returns its audit file.
     pub(crate) fn audit(&self) -> PathBuf {
         self.process.dir.join(AUDIT)
     }
 
-    /// Returns its lossy disk.
     pub(crate) fn disk(&self) -> Result<Control, ScenarioError> {
         let disk = self.disk.map(Mount::control);
-        disk.ok_or_else(|| self.broken("this scenario gave it no lossy disk"))
+        disk.ok_or_else(|| self.broken("this scenario doesn't use lossy disks"))
     }
 
-    /// Pauses its process with SIGSTOP, and waits until every thread has left the kernel and stands still.
+    /// Sends SIGSTOP, and waits until every thread has left the kernel and stopped.
     pub(crate) async fn pause(&self) -> Result<(), ScenarioError> {
         self.process.signal(Signal::STOP)?;
+
         let threads = format!("/proc/{}/task", self.process.pid().unwrap_or_default());
         let look = || async {
             for thread in fs::read_dir(&threads).map_err(|error| error.to_string())? {
                 let stat = thread
                     .and_then(|thread| fs::read_to_string(thread.path().join("stat")))
                     .map_err(|error| error.to_string())?;
+
                 // The state follows the name, which is in parentheses and may contain anything.
                 let rest = stat.rsplit(')').next().unwrap_or_default();
                 match rest.split_whitespace().next() {
@@ -85,10 +82,9 @@ impl<'a> Machine<'a> {
             }
             Ok(())
         };
-        Ok(wait_for("a process to stand still", PAUSE_LIMIT, look).await?)
+        Ok(wait_for("a process to stop", PAUSE_LIMIT, look).await?)
     }
 
-    /// Lets its paused process continue.
     pub(crate) fn resume(&self) -> Result<(), ScenarioError> {
         Ok(self.process.signal(Signal::CONT)?)
     }
@@ -100,23 +96,22 @@ impl<'a> Machine<'a> {
         limit: Duration,
     ) -> Result<(), ScenarioError> {
         let control = self.disk()?;
-        let frozen = wait_for("the cut", limit, || async {
+        let check = || async {
             let stats = control.stats();
             if stats.is_cut {
-                Ok(())
-            } else {
-                Err(format!(
-                    "{} fsyncs, and the disk still has power",
-                    stats.fsyncs
-                ))
+                return Ok(());
             }
-        });
-        frozen
+            Err(format!(
+                "the disk still has power after {} fsyncs",
+                stats.fsyncs
+            ))
+        };
+
+        wait_for("the power cut", limit, check)
             .await
             .map_err(|error| ScenarioError::no_effect(fault, error))
     }
 
-    /// Creates an error about its disk.
     pub(crate) fn broken(&self, what: impl Into<String>) -> ScenarioError {
         ScenarioError::Disk {
             node: self.id(),
@@ -134,24 +129,26 @@ pub(super) fn mount(node: u64, at: &Path) -> Result<Mount, ScenarioError> {
     })
 }
 
-/// Removes an incomplete last line of an audit file. The process was killed before it did what the
-/// line says.
+/// Removes an audit file's incomplete last line. That is safe, because the process was killed
+/// before it acted on the line.
 pub(super) fn seal(file: &Path) -> Result<(), ScenarioError> {
     let opened = OpenOptions::new().read(true).write(true).open(file);
     let mut audit = match opened {
         Ok(audit) => audit,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(ScenarioError::file(file)(error)),
     };
-    let sealed = (|| {
-        let length = audit.metadata()?.len();
-        let mut tail = Vec::new();
-        audit.seek(SeekFrom::Start(length.saturating_sub(LINE_BYTES_MAX)))?;
-        audit.read_to_end(&mut tail)?;
-        let torn = tail.iter().rev().take_while(|byte| **byte != b'\n').count();
-        audit.set_len(length.saturating_sub(u64::try_from(torn).unwrap_or(u64::MAX)))
-    })();
-    sealed.map_err(ScenarioError::file(file))
+    truncate_after_last_newline(&mut audit).map_err(ScenarioError::file(file))
+}
+
+fn truncate_after_last_newline(file: &mut File) -> io::Result<()> {
+    let length = file.metadata()?.len();
+    let mut tail = Vec::new();
+    file.seek(SeekFrom::Start(length.saturating_sub(LINE_BYTES_MAX)))?;
+    file.read_to_end(&mut tail)?;
+
+    let torn = tail.iter().rev().take_while(|byte| **byte != b'\n').count();
+    file.set_len(length.saturating_sub(u64::try_from(torn).unwrap_or(u64::MAX)))
 }
 
 /// The maximum length of a line in an audit file. Messages are short here.
@@ -165,7 +162,8 @@ mod tests {
     fn an_incomplete_last_line_is_removed() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join(AUDIT);
-        seal(&file).unwrap(); // none yet
+        seal(&file).unwrap(); // A missing file is not an error.
+
         for (written, left) in [
             ("", ""),
             ("one\n", "one\n"),

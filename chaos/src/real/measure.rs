@@ -1,7 +1,7 @@
-//! Measures what each signature needs: an fdatasync and a round trip.
+//! Measures the two costs that every signature includes: an fdatasync and a network round trip.
 
-use std::fs::OpenOptions;
-use std::io::{Seek as _, Write as _};
+use std::fs::{self, File};
+use std::io::{self, Seek as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -13,39 +13,37 @@ const SAMPLES: usize = 200;
 /// The size of a write: about one log entry.
 const WRITE: usize = 512;
 
-/// Measures fdatasync after a write of 512 bytes. The file has its blocks already, like the
-/// write-ahead log.
+/// Measures fdatasync on a file that is preallocated, like the write-ahead log.
 pub(crate) fn fdatasync(directory: &Path) -> Result<Measured, ScenarioError> {
     let file = directory.join("fdatasync.probe");
-    let series = (|| {
-        let mut options = OpenOptions::new();
-        let mut probe = options
-            .create(true)
-            .write(true)
-            .truncate(true)
-            .open(&file)?;
-        probe.write_all(&[0; SAMPLES * WRITE])?;
-        probe.sync_all()?;
-        probe.rewind()?;
-        let mut series = Vec::new();
-        for _ in 0..SAMPLES {
-            let start = Instant::now();
-            probe.write_all(&[0x51; WRITE])?;
-            probe.sync_data()?;
-            series.push(start.elapsed());
-        }
-        std::fs::remove_file(&file)?;
-        Ok(series)
-    })();
-    let series = series.map_err(ScenarioError::file(&file))?;
+    let series = sample_fdatasync(&file).map_err(ScenarioError::file(&file))?;
     Ok(measured("fdatasync of 512 bytes", series))
 }
 
-/// Measures an HTTP request to a node over an open connection. A Raft message needs TLS and
-/// processing too.
+fn sample_fdatasync(file: &Path) -> io::Result<Vec<Duration>> {
+    let mut probe = File::create(file)?;
+    probe.write_all(&[0; SAMPLES * WRITE])?;
+    probe.sync_all()?;
+    probe.rewind()?;
+
+    let mut series = Vec::new();
+    for _ in 0..SAMPLES {
+        let start = Instant::now();
+        probe.write_all(&[0x51; WRITE])?;
+        probe.sync_data()?;
+        series.push(start.elapsed());
+    }
+
+    fs::remove_file(file)?;
+    Ok(series)
+}
+
+/// Measures an HTTP request over an open connection. This is a lower bound for a Raft message,
+/// which also needs TLS and processing.
 pub(crate) async fn round_trip(ops_url: &str) -> Result<Measured, ScenarioError> {
     let url = format!("{ops_url}/livez");
     let http = super::world::http()?;
+
     let mut series = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();
@@ -63,6 +61,7 @@ fn measured(what: &str, mut series: Vec<Duration>) -> Measured {
         let time = series.get(rank.saturating_sub(1)).copied();
         u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
     };
+
     Measured {
         what: what.to_owned(),
         p50_us: percentile(50),

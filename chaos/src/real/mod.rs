@@ -1,7 +1,7 @@
-//! The command `quorate-chaos run`: starts three real nodes, causes faults under load, and checks
-//! the history.
+//! `quorate-chaos run` starts three real nodes, injects faults under load and checks the resulting
+//! history.
 //!
-//! **Invariant:** all processes are ended by their ID, and none outlives the main thread.
+//! **Invariant:** processes are only ever killed by their ID, and none outlives the main thread.
 
 mod audit;
 mod baker;
@@ -64,21 +64,21 @@ pub struct Args {
 /// The options of `quorate-chaos long`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct LongArgs {
-    /// How long: 90s, 20m or 8h. Stops earlier if a promise is broken
+    /// How long: 90s, 20m or 8h. Stops early if a scenario fails
     #[arg(value_name = "DURATION", value_parser = duration)]
     pub limit: Duration,
     #[command(flatten)]
     args: Args,
 }
 
-/// Runs scenarios again and again with new seeds. Call it on the main thread, like [`run`].
+/// Repeats scenarios with new seeds. Like [`run`], it must be called on the main thread.
 #[must_use]
 pub fn long(args: &LongArgs) -> ExitCode {
     run_rounds(&args.args, Some(args.limit))
 }
 
-/// Runs each scenario once. Call it on the main thread: the kernel ends the nodes with the thread
-/// that started them.
+/// Runs each scenario once. It must be called on the main thread, because the kernel kills a node
+/// when the thread that started it exits.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
     run_rounds(args, None)
@@ -87,10 +87,8 @@ pub fn run(args: &Args) -> ExitCode {
 /// Lists each scenario's name and what it needs from the machine.
 pub fn catalog() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
     scenarios::all().into_iter().map(|scenario| {
-        (
-            scenario.name,
-            scenario.needs.iter().map(|need| need.name()).collect(),
-        )
+        let needs = scenario.needs.iter().map(|need| need.name()).collect();
+        (scenario.name, needs)
     })
 }
 
@@ -104,6 +102,7 @@ fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
         screen::note("no scenario has this name; see `quorate-chaos run --list`");
         return ExitCode::FAILURE;
     }
+
     match start(args, limit, &chosen) {
         Ok(code) => code,
         Err(error) => {
@@ -123,18 +122,20 @@ fn start(
     stale::sweep(place);
     let scratch = Scratch::of_this_process(place);
     let runner = create_runner(&dir, &scratch)?;
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .map_err(ScenarioError::system("cannot start tokio"))?;
-    // Drop the scenario before `scratch`: this ends its processes and unmounts their disks.
+
+    // Drop the scenario before `scratch`: this kills its processes and unmounts their disks.
     runtime.block_on(async {
         let mut stop = Stop::listen().map_err(ScenarioError::system("cannot handle signals"))?;
         tokio::select! {
             code = run_all(args, limit, &runner, chosen) => code,
             code = stop.wait() => {
-                screen::note("\nstopped: all nodes have ended, all disks are unmounted");
+                screen::note("\nstopped: all nodes have exited, all disks are unmounted");
                 Ok(code)
             }
         }
@@ -150,10 +151,12 @@ async fn run_all(
     let default = || results_dir().join("run.json");
     let file = args.results.clone().unwrap_or_else(default);
     remove_old_results(&file)?;
+
     let began = Instant::now();
     let mut tally = Tally::start();
     let mut results = Results::of(Origin::here());
     let mut seed = args.seed.unwrap_or_else(monotonic_us);
+
     let written = loop {
         screen::note(&format!("seed {seed}: {} scenarios", chosen.len()));
         for scenario in chosen {
@@ -165,16 +168,18 @@ async fn run_all(
             results.scenarios.push(row);
         }
         report::progress(&tally);
-        // After each round, because the next one may be interrupted.
+
+        // Write the results after every round, because the next one may be interrupted.
         let written = results.write(&file);
+
         // Stop after a failure, so that its files can be inspected.
-        match limit {
-            Some(limit) if began.elapsed() < limit && tally.is_ok() && written.is_ok() => {
-                seed = seed.wrapping_add(1);
-            }
-            Some(_) | None => break written,
+        let has_time_left = limit.is_some_and(|limit| began.elapsed() < limit);
+        if !has_time_left || !tally.is_ok() || written.is_err() {
+            break written;
         }
+        seed = seed.wrapping_add(1);
     };
+
     report::table(&results.scenarios);
     match &written {
         Ok(()) => screen::note(&format!("seed {seed}; results in {}", file.display())),
@@ -191,12 +196,12 @@ async fn run_all(
             has_recorded_skip |= test_kit::record_skip(reason);
         }
     }
+
     let may_skip = has_recorded_skip && tally.failed() == 0;
-    Ok(if (tally.is_ok() || may_skip) && written.is_ok() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    if (tally.is_ok() || may_skip) && written.is_ok() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    Ok(ExitCode::FAILURE)
 }
 
 /// Removes the results of an earlier run, so that nobody reads them if this run is interrupted.
@@ -219,8 +224,10 @@ fn count(row: &ScenarioResult, tally: &mut Tally) {
 
 fn choose(only: &[String]) -> Vec<Scenario> {
     let is_wanted = |scenario: &Scenario| {
-        let mut parts = only.iter();
-        only.is_empty() || parts.any(|part| scenario.name.contains(part.as_str()))
+        only.is_empty()
+            || only
+                .iter()
+                .any(|part| scenario.name.contains(part.as_str()))
     };
     scenarios::all().into_iter().filter(is_wanted).collect()
 }
@@ -233,6 +240,7 @@ fn create_runner(dir: &Path, scratch: &Scratch) -> Result<ScenarioRunner, Scenar
         let text = format!("{program} does not exist; build it with `make build`");
         return Err(ScenarioError::step(text));
     }
+
     Ok(ScenarioRunner {
         program,
         scratch: scratch.path().to_owned(),
@@ -247,6 +255,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     let unit = text.chars().next_back().ok_or_else(wrong)?;
     let number = text.strip_suffix(unit).unwrap_or_default();
     let number: u64 = number.parse().map_err(|_not_a_number| wrong())?;
+
     let seconds = match unit {
         's' => Some(number),
         'm' => number.checked_mul(60),
@@ -265,6 +274,7 @@ mod tests {
         assert_eq!(duration("90s"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("20m"), Ok(Duration::from_secs(1_200)));
         assert_eq!(duration("8h"), Ok(Duration::from_secs(28_800)));
+
         for wrong in ["", "s", "90", "1d", "-1s", "99999999999999999999h"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
@@ -274,10 +284,12 @@ mod tests {
     fn old_results_are_removed_and_errors_name_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("run.json");
-        remove_old_results(&file).unwrap(); // none yet
+        remove_old_results(&file).unwrap(); // A missing file is not an error.
+
         raft_store::disk::write_atomically(&file, &[b"{}".as_slice()]).unwrap();
         remove_old_results(&file).unwrap();
         assert!(!file.exists());
+
         let error = remove_old_results(directory.path())
             .unwrap_err()
             .to_string();
@@ -291,6 +303,7 @@ mod tests {
     fn scenarios_are_chosen_by_a_part_of_their_name() {
         let all = choose(&[]);
         assert!(all.len() > 5);
+
         let some = choose(&["leader".to_owned()]);
         assert!(!some.is_empty() && some.len() < all.len());
         assert!(choose(&["no such scenario".to_owned()]).is_empty());

@@ -1,5 +1,6 @@
-//! A network for one scenario. Each node has its own network namespace, and the load balancer too.
-//! Their [cables](super::cables) can be long, cut in one direction, and lose packets.
+//! A virtual network in which each node and the load balancer has its own namespace.
+//!
+//! The [links](super::links) between them can add latency, lose packets, or fail in one direction.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,7 +26,7 @@ use super::machine::Machine;
 use super::scenario::Need;
 use super::world::{NODES, World};
 
-/// What the machine must have for a network of machines with lossy disks.
+/// The host requirements for a virtual network with lossy disks.
 pub(crate) const WITH_DISKS: &[Need] = &[
     Need::Fuse,
     Need::Root,
@@ -35,24 +36,26 @@ pub(crate) const WITH_DISKS: &[Need] = &[
     Need::File("/usr/sbin/haproxy", "haproxy"),
 ];
 
-/// The same for plain disks.
+/// The same without FUSE, for plain disks.
 pub(crate) const NEEDS: &[Need] = WITH_DISKS.split_at(1).1;
 
-/// Which node gets a request.
+/// How HAProxy routes requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Requests {
-    /// The one that the configuration in `deploy/` chooses.
+    /// To the node that the configuration in `deploy/` selects.
     Balanced,
-    /// The one that the baker asks, as on loopback.
+    /// To the node that the baker addressed, as on loopback.
     Direct,
 }
 
-/// The load balancer. Each host has the address `10.0.0.HOST`, and those of the nodes are their IDs.
+/// The load balancer's host number. Host `N` has the address `10.0.0.N`, and a node's host number
+/// is its ID.
 pub(crate) const LOAD_BALANCER: u64 = 9;
 
 const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 
-/// How HAProxy passes a request to one node. Its own errors become 502, as for the baker.
+/// HAProxy options for forwarding to a single node. HAProxy's own errors become 502, as they do on
+/// the baker frontend.
 const DIRECT: &str = "    retries 0
     http-reuse never
     http-response set-var(txn.from_node) bool(true)
@@ -71,14 +74,16 @@ pub(crate) struct Network {
 impl Network {
     /// Creates the namespaces, and connects them.
     pub(crate) fn create() -> Result<Self, ScenarioError> {
-        let (mut namespaces, mut devices) = (BTreeMap::new(), BTreeMap::new());
+        let mut namespaces = BTreeMap::new();
+        let mut devices = BTreeMap::new();
         for host in NODES.into_iter().chain([LOAD_BALANCER]) {
             let namespace = namespace()?;
             let device = device(&namespace)
-                .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")));
-            devices.insert(host, Arc::new(device?));
+                .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")))?;
+            devices.insert(host, Arc::new(device));
             namespaces.insert(host, namespace);
         }
+
         let network = Self {
             namespaces,
             cables: Cables::connect(&devices),
@@ -114,58 +119,29 @@ impl Network {
         disk::write_atomically(&program, &[script.as_bytes()])
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .map_err(ScenarioError::file(&program))?;
-        self.conditions()
-            .disks
-            .extend(machine.disk().map(|disk| (id, disk)));
+
+        if let Ok(disk) = machine.disk() {
+            self.conditions().disks.insert(id, disk);
+        }
         world.process_mut(id)?.program = program;
         Ok(())
     }
 
-    /// Starts HAProxy with the configuration in `deploy/`. It has the ports of the nodes on the
-    /// loopback interface of this process. So the bakers reach the nodes only through it, at the
-    /// same URLs as in other scenarios.
+    /// Starts HAProxy with the configuration from `deploy/`.
+    ///
+    /// HAProxy listens on the nodes' ports on this process's loopback interface, so the bakers can
+    /// use the same URLs as in scenarios without a virtual network.
     pub(crate) fn balance(
         &mut self,
         machines: &[Machine<'_>],
         requests: Requests,
         file: &Path,
     ) -> Result<(), ScenarioError> {
-        let mut sockets = Vec::new();
-        let mut listen = |port| {
-            let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).and_then(|socket| {
-                // HAProxy inherits it.
-                fcntl_setfd(&socket, FdFlags::empty())?;
-                Ok(socket)
-            });
-            let socket = socket.map_err(ScenarioError::system("cannot listen for HAProxy"))?;
-            let line = format!("    bind fd@{}\n", socket.as_raw_fd());
-            sockets.push(socket);
-            Ok::<_, ScenarioError>(line)
-        };
-        let (mut text, mut bind) = (HAPROXY.to_owned(), String::new());
-        for machine in machines {
-            let Ports { signer, ops, .. } = machine.process().ports();
-            let host = format!("10.0.0.{}", machine.id());
-            text = text.replace(
-                &format!("{host}:6732 check port 7201"),
-                &format!("{host}:{signer} check port {ops}"),
-            );
-            let mut direct = |port| {
-                let bind = listen(port)?;
-                Ok::<_, ScenarioError>(format!(
-                    "\nlisten port{port}\n{bind}{DIRECT}    server node {host}:{port}\n"
-                ))
-            };
-            text.push_str(&direct(ops)?);
-            match requests {
-                Requests::Direct => text.push_str(&direct(signer)?),
-                Requests::Balanced => bind.push_str(&listen(signer)?),
-            }
-        }
-        let text = text
-            .replace("    user haproxy\n    group haproxy\n", "")
-            .replace("frontend baker\n", &format!("frontend baker\n{bind}"));
-        disk::write_atomically(file, &[text.as_bytes()]).map_err(ScenarioError::file(file))?;
+        // The listeners must stay open until HAProxy has inherited them.
+        let mut listeners = InheritedListeners::default();
+        let config = haproxy_config(machines, requests, &mut listeners)?;
+        disk::write_atomically(file, &[config.as_bytes()]).map_err(ScenarioError::file(file))?;
+
         let haproxy = self
             .command(LOAD_BALANCER)?
             .args("setpriv --pdeathsig KILL /usr/sbin/haproxy -db -f".split(' '))
@@ -173,12 +149,12 @@ impl Network {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .spawn();
-        self.load_balancer = Some(haproxy.map_err(ScenarioError::system("cannot start HAProxy"))?);
+            .spawn()
+            .map_err(ScenarioError::system("cannot start HAProxy"))?;
+        self.load_balancer = Some(haproxy);
         Ok(())
     }
 
-    /// Returns what the cables do, to change it.
     pub(crate) fn conditions(&self) -> MutexGuard<'_, Conditions> {
         self.cables.conditions()
     }
@@ -197,7 +173,7 @@ impl Network {
         self.conditions().cut.extend(ways);
     }
 
-    /// Moves these hosts apart.
+    /// Sets the latency and packet loss between `hosts`, and clears both for all other links.
     pub(crate) fn move_apart(&self, hosts: &[u64], round_trip_ms: u64, lost_percent: f64) {
         let mut conditions = self.conditions();
         conditions.far = hosts.iter().copied().collect();
@@ -205,7 +181,7 @@ impl Network {
         conditions.lost_percent = lost_percent;
     }
 
-    /// Ends all cuts, and returns how many packets were dropped since the last time.
+    /// Restores all links that were cut. Returns the number of packets dropped since the last call.
     pub(crate) fn heal(&self) -> u64 {
         let mut conditions = self.conditions();
         conditions.cut.clear();
@@ -226,7 +202,7 @@ impl Network {
         Err(ScenarioError::step(format!("`{commands}` failed: {error}")))
     }
 
-    /// Starts a command line in the namespace of a host.
+    /// Returns a command that runs its arguments in a host's namespace.
     fn command(&self, host: u64) -> Result<Command, ScenarioError> {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path(host)?));
@@ -247,13 +223,72 @@ impl Drop for Network {
             // If this fails, the kernel kills it when this thread ends.
             drop(haproxy.kill().and_then(|()| haproxy.wait()));
         }
+
         for host in self.namespaces.keys() {
             drop(self.run(*host, "ip link delete eth0"));
         }
     }
 }
 
-/// Creates the device `eth0` in a namespace. Only a thread enters it, so this process stays where it is.
+/// Adapts the configuration from `deploy/` to the ports of `machines`.
+fn haproxy_config(
+    machines: &[Machine<'_>],
+    requests: Requests,
+    listeners: &mut InheritedListeners,
+) -> Result<String, ScenarioError> {
+    let mut config = HAPROXY.to_owned();
+    let mut frontend_binds = String::new();
+
+    for machine in machines {
+        let Ports { signer, ops, .. } = machine.process().ports();
+        let host = format!("10.0.0.{}", machine.id());
+        config = config.replace(
+            &format!("{host}:6732 check port 7201"),
+            &format!("{host}:{signer} check port {ops}"),
+        );
+
+        let ops_bind = listeners.bind(ops)?;
+        config.push_str(&direct_proxy(&ops_bind, &host, ops));
+
+        let signer_bind = listeners.bind(signer)?;
+        match requests {
+            Requests::Direct => config.push_str(&direct_proxy(&signer_bind, &host, signer)),
+            Requests::Balanced => frontend_binds.push_str(&signer_bind),
+        }
+    }
+
+    let frontend = format!("frontend baker\n{frontend_binds}");
+    Ok(config
+        .replace("    user haproxy\n    group haproxy\n", "")
+        .replace("frontend baker\n", &frontend))
+}
+
+/// Returns a `listen` section that forwards to a single node.
+fn direct_proxy(bind: &str, host: &str, port: u16) -> String {
+    format!("\nlisten port{port}\n{bind}{DIRECT}    server node {host}:{port}\n")
+}
+
+/// Loopback sockets in this process's namespace, which HAProxy can't bind from its own.
+#[derive(Default)]
+struct InheritedListeners(Vec<TcpListener>);
+
+impl InheritedListeners {
+    /// Listens on `port`, and returns the `bind` line for HAProxy.
+    fn bind(&mut self, port: u16) -> Result<String, ScenarioError> {
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .map_err(ScenarioError::system("cannot listen for HAProxy"))?;
+        fcntl_setfd(&socket, FdFlags::empty())
+            .map_err(io::Error::from)
+            .map_err(ScenarioError::system("cannot clear close-on-exec"))?;
+
+        let line = format!("    bind fd@{}\n", socket.as_raw_fd());
+        self.0.push(socket);
+        Ok(line)
+    }
+}
+
+/// Creates `eth0` in a namespace. A temporary thread enters the namespace, so that the rest of the
+/// process stays outside it.
 fn device(namespace: &File) -> io::Result<Iface> {
     let create = || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -273,13 +308,14 @@ pub(crate) fn namespace() -> Result<File, ScenarioError> {
             .output()
             .map_err(ScenarioError::system("cannot start ip"))?;
         let error = String::from_utf8_lossy(&output.stderr);
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(ScenarioError::Missing(format!(
-                "no network namespaces: {error}"
-            ))),
+        if output.status.success() {
+            return Ok(());
         }
+        Err(ScenarioError::Missing(format!(
+            "no network namespaces: {error}"
+        )))
     };
+
     ip("add")?;
     let path = Path::new("/run/netns").join(&name);
     let file = File::open(&path).map_err(ScenarioError::file(&path));

@@ -12,7 +12,11 @@ use super::error::ScenarioError;
 /// The exit status of a node that finds damaged data.
 const REFUSED: &str = "exit status: 65";
 
-/// How a disk can lose unsynced writes. After the last one, a node may refuse to start.
+/// Substrings of the errors that RocksDB reports for a missing or damaged file.
+const CORRUPTION_MARKERS: [&str; 3] = ["MANIFEST", "CURRENT", "Corruption"];
+
+/// The ways in which a disk can lose unsynced writes. `Random` comes last, because the node may
+/// refuse to start afterward.
 pub(crate) const MODES: [Survival; 4] = [
     Survival::Drop,
     Survival::Prefix,
@@ -23,7 +27,7 @@ pub(crate) const MODES: [Survival; 4] = [
 /// How long to wait for the fsync at which the power is cut.
 const FSYNC_LIMIT: Duration = Duration::from_secs(20);
 
-/// Machines without power.
+/// A power cut in progress.
 #[derive(Debug)]
 #[must_use = "the machines have no power until it is restored"]
 pub(crate) struct Cut {
@@ -43,23 +47,24 @@ pub(crate) enum Fsync {
 }
 
 impl ScenarioContext {
-    /// Cuts the power of these machines. First freezes their disks, so that no node acknowledges
-    /// later writes. Returns an error if nothing was lost.
+    /// Cuts the power to `nodes`. All disks are frozen before any process is killed, so that no
+    /// node can acknowledge a later write. Fails if there were no unsynced writes to lose.
     pub(crate) fn cut_power(&mut self, name: &str, nodes: &[u64]) -> Result<Cut, ScenarioError> {
         let at_us = monotonic_us();
         for id in nodes {
-            self.world()?.machine(*id)?.disk()?.cut();
+            self.disk(*id)?.cut();
         }
         let cut = self.kill_after_cut(name, nodes, at_us)?;
+
         let mut pending = 0_u64;
         for id in nodes {
-            let stats = self.world()?.machine(*id)?.disk()?.stats();
+            let stats = self.disk(*id)?.stats();
             pending = pending.saturating_add(stats.pending_ops);
         }
-        match pending {
-            0 => Err(ScenarioError::no_effect(&cut.name, "everything was synced")),
-            _ => Ok(cut),
+        if pending == 0 {
+            return Err(ScenarioError::no_effect(&cut.name, "everything was synced"));
         }
+        Ok(cut)
     }
 
     /// Cuts the power of one machine at a chosen fsync.
@@ -83,9 +88,10 @@ impl ScenarioContext {
         at_us: u64,
     ) -> Result<Cut, ScenarioError> {
         self.world_mut()?.kill(nodes)?;
+
         let mut proof = Vec::new();
         for id in nodes {
-            let stats = self.world()?.machine(*id)?.disk()?.stats();
+            let stats = self.disk(*id)?.stats();
             if !stats.is_cut {
                 return Err(ScenarioError::no_effect(
                     name,
@@ -97,6 +103,7 @@ impl ScenarioContext {
                 stats.fsyncs, stats.pending_ops, stats.pending_bytes
             ));
         }
+
         Ok(Cut {
             name: name.to_owned(),
             nodes: nodes.to_vec(),
@@ -105,10 +112,10 @@ impl ScenarioContext {
         })
     }
 
-    /// Restores the disks, but starts no process.
+    /// Restores power to the disks without starting the nodes.
     ///
-    /// Only one machine loses random writes. After that, a file that RocksDB needs may be missing,
-    /// so the node refuses to start. The others must remain a majority.
+    /// [`Survival::Random`] only applies to the first node. It can lose a file that RocksDB needs,
+    /// which keeps the node from starting, and the others must still form a quorum.
     pub(crate) fn restore_disks(
         &mut self,
         cut: Cut,
@@ -120,18 +127,21 @@ impl ScenarioContext {
             at_us,
             mut proof,
         } = cut;
+
         for (number, id) in nodes.iter().enumerate() {
-            let survival = match (survival, number) {
-                (Survival::Random, 1..) => Survival::Torn,
-                (survival, _) => survival,
+            let survival = if survival == Survival::Random && number > 0 {
+                Survival::Torn
+            } else {
+                survival
             };
             let seed = self.random.random();
-            let left = self.world()?.machine(*id)?.disk()?.reboot(survival, seed);
+            let left = self.disk(*id)?.reboot(survival, seed);
             proof.push(format!(
                 "node {id}: {survival} dropped {} of {} changes and tore {} ({} bytes lost)",
                 left.dropped_ops, left.pending_ops, left.torn_ops, left.dropped_bytes
             ));
         }
+
         let fault = self.fault(at_us, &name, &nodes, &proof.join("; "));
         self.fault_ended(fault);
         Ok(())
@@ -161,12 +171,16 @@ impl ScenarioContext {
                 ready?;
                 continue;
             };
-            let names = ["MANIFEST", "CURRENT", "Corruption"];
-            let says = |text: &str| ended.what.contains(text);
-            let refused = says(REFUSED) && names.into_iter().any(says);
-            if survival != Survival::Random || !refused {
+
+            let message = &ended.what;
+            let found_corruption = message.contains(REFUSED)
+                && CORRUPTION_MARKERS
+                    .iter()
+                    .any(|marker| message.contains(*marker));
+            if survival != Survival::Random || !found_corruption {
                 return ready;
             }
+
             self.lost.insert(*id);
             self.journal.record(Event::Ended {
                 node: *id,
@@ -176,7 +190,7 @@ impl ScenarioContext {
         Ok(())
     }
 
-    /// Draws what a disk keeps: all writes up to some point.
+    /// Picks a mode that keeps some prefix of the unsynced writes, so that the node can restart.
     pub(crate) fn draw_survival(&mut self) -> Survival {
         let modes = [Survival::Drop, Survival::Prefix, Survival::Torn];
         let number = self.random.random_range(0..modes.len());
@@ -184,7 +198,7 @@ impl ScenarioContext {
     }
 }
 
-/// Freezes a disk at a chosen fsync.
+/// Schedules a power cut at `fsync`.
 pub(crate) fn arm_power_cut(disk: &lossyfs::Control, fsync: Fsync) {
     match fsync {
         Fsync::Before(n) => disk.cut_at_fsync(n, lossyfs::When::Before),

@@ -30,13 +30,17 @@ pub(super) fn ended(row: &ScenarioResult, histories: &Path) {
     let (ScenarioOutcome::Broken | ScenarioOutcome::Failed(_)) = &row.outcome else {
         return;
     };
+
     if let ScenarioOutcome::Failed(reason) = &row.outcome {
         eprintln!("{reason}");
     }
     for broken in row.violations.iter().take(5) {
-        let (invariant, at_ms) = (&broken.invariant, broken.at_ms);
-        eprintln!("  {invariant} at {at_ms} ms: {}", broken.text);
+        eprintln!(
+            "  {} at {} ms: {}",
+            broken.invariant, broken.at_ms, broken.text
+        );
     }
+
     if let Some(history) = &row.history {
         let file = histories.parent().unwrap_or(histories).join(history);
         eprintln!("  history: {}", file.display());
@@ -60,6 +64,7 @@ pub(super) fn table(rows: &[ScenarioResult]) {
         "{:<36} {:>8} {:>7} {:>7} {:>7} {:>5} {:>8} {:>11} {:>6}  result",
         "scenario", "requests", "signed", "refused", "failed", "lost", "gap ms", "recovery ms", "s"
     );
+
     for row in rows {
         let figures = &row.figures;
         let recovery = figures.recovery_ms.map(|ms| ms.to_string());

@@ -1,4 +1,4 @@
-//! Runs one scenario: prepares it, ends its faults, checks the history, and returns the result.
+//! Runs a scenario, heals the cluster, and checks the history to determine the outcome.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,16 +15,14 @@ use super::test_keys::TestKeys;
 use super::world::NODES;
 use crate::results::{Broken, Figures, Measured, ScenarioOutcome, ScenarioResult};
 
-/// The result of a scenario.
 #[derive(Debug)]
 pub(crate) struct ScenarioRun {
     /// Its row in the results.
     pub(crate) row: ScenarioResult,
-    /// Measurements during the run.
     pub(crate) measured: Vec<Measured>,
 }
 
-/// A scenario after the check of its history.
+/// A scenario's history, and what the checker found in it.
 struct Checked {
     outcome: ScenarioOutcome,
     violations: Vec<Broken>,
@@ -32,16 +30,14 @@ struct Checked {
     measured: Vec<Measured>,
 }
 
-/// Runs scenarios.
 #[derive(Clone, Debug)]
 pub(crate) struct ScenarioRunner {
-    /// The program `quorate`.
+    /// The path of the `quorate` executable.
     pub(crate) program: PathBuf,
-    /// For the directories of clusters. Each is removed after its scenario.
+    /// Holds each cluster's directory while its scenario is running.
     pub(crate) scratch: PathBuf,
-    /// For the histories of failed scenarios.
+    /// Where the histories of failed scenarios are saved.
     pub(crate) histories: PathBuf,
-    /// The keys of all clusters.
     pub(crate) test_keys: Arc<TestKeys>,
 }
 
@@ -65,15 +61,18 @@ impl ScenarioRunner {
             lines,
             measured,
         } = checked;
+
         let is_failure = matches!(
             outcome,
             ScenarioOutcome::Broken | ScenarioOutcome::Failed(_)
         );
-        let history = match is_failure {
-            true => self.save_history(scenario, seed, &lines),
-            false => None,
+        let history = if is_failure {
+            self.save_history(scenario, seed, &lines)
+        } else {
+            None
         };
         drop(fs::remove_dir_all(self.dir(seed)));
+
         let row = ScenarioResult {
             name: scenario.name.to_owned(),
             text: scenario.text.to_owned(),
@@ -96,22 +95,25 @@ impl ScenarioRunner {
             &self.program,
             Arc::clone(&self.test_keys),
         );
-        let result = run_and_heal(scenario, &mut context).await;
+        let mut result = run_and_heal(scenario, &mut context).await;
+
         let logs = context.last_log_lines();
         let history = context.history();
         let measured = std::mem::take(&mut context.measured);
-        // Ends all processes and unmounts all disks.
+        // Kills all processes and unmounts all disks.
         drop(context);
-        let (lines, history) = match history {
-            Ok(lines) => (lines, Ok(())),
-            Err(error) => (Vec::new(), Err(error)),
-        };
+
+        // Only the first error is reported.
+        let mut lines = Vec::new();
+        match history {
+            Ok(history) => lines = history,
+            Err(error) => result = result.and(Err(error)),
+        }
+        if let Some(mismatch) = self.test_keys.other_signature(&lines) {
+            result = result.and(Err(ScenarioError::step(mismatch)));
+        }
+
         let violations = violations(&lines);
-        let other = self
-            .test_keys
-            .other_signature(&lines)
-            .map_or(Ok(()), |what| Err(ScenarioError::step(what)));
-        let result = result.and(history).and(other);
         let outcome = outcome(scenario, result, &violations, &lines, &logs);
         Checked {
             outcome,
@@ -128,16 +130,18 @@ impl ScenarioRunner {
     /// Saves a history, and the configuration and log of each node. Returns its name.
     fn save_history(&self, scenario: &Scenario, seed: u64, lines: &[Line]) -> Option<String> {
         let stem = format!("{}-{seed}", scenario.name.replace([' ', ',', '\''], "-"));
+
         for node in NODES {
             let node = format!("node{node}");
-            let (from, to) = (self.dir(seed).join(&node), self.histories.join(&stem));
-            let to = to.join(&node);
+            let from = self.dir(seed).join(&node);
+            let to = self.histories.join(&stem).join(&node);
             fs::create_dir_all(&to).ok()?;
             for file in ["node.log", "node.toml", "audit.jsonl"] {
                 // A scenario that failed early may not have all of them.
                 drop(fs::copy(from.join(file), to.join(file)));
             }
         }
+
         let text: Result<Vec<String>, _> = lines.iter().map(serde_json::to_string).collect();
         let mut text = text.ok()?.join("\n");
         text.push('\n');
@@ -185,19 +189,26 @@ fn outcome(
     lines: &[Line],
     logs: &str,
 ) -> ScenarioOutcome {
-    let promises = violations
+    // An `evidence` violation means that the history is inconclusive, not that Quorate misbehaved.
+    let is_violated = violations
         .iter()
-        .filter(|broken| broken.invariant != "evidence");
-    match (scenario.must_fail, promises.count(), result) {
-        // Such a scenario may also fail in another way.
-        (true, 1.., _) => ScenarioOutcome::FoundAsExpected(names(violations)),
-        (false, 1.., _) => ScenarioOutcome::Broken,
-        (_, 0, Err(ScenarioError::Missing(what))) => ScenarioOutcome::Skipped(what),
-        (_, 0, Err(error)) => ScenarioOutcome::Failed(format!("{error}\n{logs}")),
-        (true, 0, Ok(())) => {
-            ScenarioOutcome::Failed("the checker found no broken promise".to_owned())
+        .any(|broken| broken.invariant != "evidence");
+
+    // A violation takes precedence over a failed step, which it may well have caused.
+    if is_violated && scenario.must_fail {
+        return ScenarioOutcome::FoundAsExpected(names(violations));
+    }
+    if is_violated {
+        return ScenarioOutcome::Broken;
+    }
+
+    match result {
+        Err(ScenarioError::Missing(what)) => ScenarioOutcome::Skipped(what),
+        Err(error) => ScenarioOutcome::Failed(format!("{error}\n{logs}")),
+        Ok(()) if scenario.must_fail => {
+            ScenarioOutcome::Failed("the checker missed the expected violation".to_owned())
         }
-        (false, 0, Ok(())) => check_evidence(violations, lines),
+        Ok(()) => check_evidence(violations, lines),
     }
 }
 
@@ -209,6 +220,7 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
     if let Some(answer) = unexpected_answer(lines) {
         return ScenarioOutcome::Failed(answer);
     }
+
     match Figures::of(lines).lost {
         0 => ScenarioOutcome::Held,
         lost => ScenarioOutcome::Failed(format!(
@@ -217,7 +229,8 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
     }
 }
 
-/// Finds an answer that no request of the load should get. All requests are valid and allowed.
+/// Finds a response that the bakers should never receive, given that all their requests are valid
+/// and allowed.
 fn unexpected_answer(lines: &[Line]) -> Option<String> {
     lines.iter().find_map(|line| {
         let Event::Answered {
@@ -229,11 +242,15 @@ fn unexpected_answer(lines: &[Line]) -> Option<String> {
         else {
             return None;
         };
+
         let is_expected = matches!(
             (status, signature),
             (200, Some(_)) | (0 | 409 | 500 | 502 | 503, None)
         );
-        (!is_expected).then(|| format!("a baker got the answer {status}: {text}"))
+        if is_expected {
+            return None;
+        }
+        Some(format!("a baker received status {status}: {text}"))
     })
 }
 

@@ -1,4 +1,4 @@
-//! A scenario: three real nodes, and the faults that hit them.
+//! Defines a fault scenario and what it requires of the host.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -7,28 +7,25 @@ use std::time::Duration;
 use super::context::ScenarioContext;
 use super::error::ScenarioError;
 
-/// The future of a scenario. It is not `Send`, because nodes end with the thread that started them:
-/// it must run on the main thread.
+/// Deliberately not `Send`. A node is killed when the thread that started it exits, so scenarios
+/// must stay on the main thread.
 pub(crate) type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = Result<(), ScenarioError>> + 'a>>;
 
-/// A scenario.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scenario {
-    /// Its unique name.
+    /// Must not be a substring of another scenario's name, so that `--only` can select it.
     pub(crate) name: &'static str,
-    /// What it tests, in one sentence.
     pub(crate) text: &'static str,
-    /// What the machine must have.
     pub(crate) needs: &'static [Need],
-    /// Whether it breaks more than Quorate can survive. Then the checker must find a violation.
+    /// Whether the faults exceed what Quorate tolerates, so that the checker must find a violation.
     pub(crate) must_fail: bool,
-    /// Ends a scenario that hangs. Several times longer than the scenario takes beside other tests.
+    /// Only meant to catch hangs, so it's several times the normal duration on a busy machine.
     pub(crate) limit: Duration,
-    /// Runs it. All faults must have ended at the end, except on nodes in `lost`.
+    /// Must clear every fault before returning, except on nodes that it has marked as lost.
     pub(crate) run: for<'a> fn(&'a mut ScenarioContext) -> ScenarioFuture<'a>,
 }
 
-/// Something that a machine may lack.
+/// A host requirement. Scenarios are skipped if one isn't met.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Need {
     /// `/dev/fuse`, and permission to mount.
@@ -39,7 +36,6 @@ pub(crate) enum Need {
     File(&'static str, &'static str),
 }
 
-/// The usual time limit.
 pub(crate) const LIMIT: Duration = Duration::from_secs(480);
 
 impl Need {
@@ -55,10 +51,10 @@ impl Need {
     pub(crate) fn missing(self) -> Option<String> {
         match self {
             Self::Fuse => lossyfs::available().err().map(|error| error.to_string()),
-            Self::Root => (!rustix::process::geteuid().is_root()).then(|| "not root".to_owned()),
-            Self::File(path, package) => {
-                (!Path::new(path).exists()).then(|| format!("no {path} (package {package})"))
-            }
+            Self::Root if rustix::process::geteuid().is_root() => None,
+            Self::Root => Some("not root".to_owned()),
+            Self::File(path, _) if Path::new(path).exists() => None,
+            Self::File(path, package) => Some(format!("no {path} (package {package})")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Removes what interrupted runs have left: directories, mounts and control groups.
+//! Cleans up the directories, mounts and control groups that interrupted runs leave behind.
 
 use std::fs;
 use std::io;
@@ -26,7 +26,6 @@ impl Scratch {
         Self(out.join(format!("{PREFIX}{}", std::process::id())))
     }
 
-    /// Returns the path.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
@@ -39,7 +38,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes the files of interrupted runs. If that fails, they only take space.
+/// Cleans up after interrupted runs. Failures are only reported, because leftovers do no harm.
 pub(crate) fn sweep(out: &Path) {
     for directory in stale(out, PREFIX, THIS_PROGRAM) {
         match remove(&directory) {
@@ -57,10 +56,12 @@ pub(crate) fn sweep(out: &Path) {
             )),
         }
     }
+
     for root in [control_group::VERSION_1, control_group::VERSION_2] {
         for group in stale(Path::new(root), control_group::NAME, NODE) {
-            // This fails if the group still contains a process, so it is not stale.
-            if fs::remove_dir(&group).is_ok() {
+            // The kernel refuses to remove a group that is still in use.
+            let removed = fs::remove_dir(&group);
+            if removed.is_ok() {
                 screen::note(&format!(
                     "removed {} of an interrupted run",
                     group.display()
@@ -77,18 +78,25 @@ fn remove(directory: &Path) -> io::Result<usize> {
     Ok(mounts.len())
 }
 
-/// Finds directories that are named after a process that has ended. The system reuses process IDs,
-/// so another program may have the ID by now. This process has created nothing yet, so its own ID
-/// is stale.
+/// Finds directories that are named after a process that has exited.
+///
+/// Process IDs are reused, so the ID may now belong to another program. It may even be ours,
+/// because this process hasn't created a directory yet.
 fn stale(parent: &Path, prefix: &str, program: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let is_stale = |name: &str| {
         let pid: Option<u32> = name.strip_prefix(prefix).and_then(|pid| pid.parse().ok());
         pid.is_some_and(|pid| pid == std::process::id() || !runs(pid, program))
     };
-    let left = directories.filter(|entry| entry.file_name().to_str().is_some_and(is_stale));
-    left.map(|entry| entry.path()).collect()
+    let Ok(entries) = fs::read_dir(parent) else {
+        return Vec::new();
+    };
+
+    entries
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_stale))
+        .map(|entry| entry.path())
+        .collect()
 }
 
 /// Returns whether a process runs this program.
@@ -119,6 +127,7 @@ mod tests {
             names.sort();
             names
         };
+
         let comm = fs::read_to_string(format!("/proc/{parent}/comm")).unwrap();
         let mut dead = vec![
             out.path().join("quorate-run-4294967295"),
@@ -126,10 +135,12 @@ mod tests {
         ];
         dead.sort();
         assert_eq!(of(comm.trim_end()), dead);
+
         // Another program has the process ID now.
         dead.push(out.path().join(format!("quorate-run-{parent}")));
         dead.sort();
         assert_eq!(of("another program"), dead);
+
         assert!(stale(&out.path().join("none"), PREFIX, THIS_PROGRAM).is_empty());
     }
 
@@ -138,6 +149,7 @@ mod tests {
         let out = tempfile::tempdir().unwrap();
         let directory = out.path().join("quorate-run-4294967295");
         fs::create_dir_all(directory.join("7/node1/data")).unwrap();
+
         assert_eq!(remove(&directory).unwrap(), 0);
         assert!(!directory.exists());
     }

@@ -1,4 +1,4 @@
-//! Handles Ctrl-C and SIGTERM.
+//! Catches Ctrl-C and SIGTERM, so that an interrupted run can kill its nodes and unmount its disks.
 
 use std::io;
 use std::process::ExitCode;
@@ -13,7 +13,6 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    /// Handles the signals from now on.
     pub(super) fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -21,7 +20,7 @@ impl Stop {
         })
     }
 
-    /// Waits for a signal. Returns the usual exit code for it.
+    /// Waits for a signal, and returns the conventional exit code of 128 plus its number.
     pub(super) async fn wait(&mut self) -> ExitCode {
         tokio::select! {
             _ = self.interrupt.recv() => ExitCode::from(130),

@@ -1,4 +1,4 @@
-//! The keys of all clusters. They are generated once for each run.
+//! The signing keys, which are generated once per run and used by every scenario.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,28 +19,25 @@ pub(crate) const CHAIN: ChainId = ChainId(*b"rcut");
 /// The first level that may be signed.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
-/// The key with which the bakers sign their requests: an account of octez's sandbox.
+/// The authorized key that the bakers sign their requests with, from the Octez sandbox.
 pub(crate) const BAKER_SECRET: &str = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
 pub(crate) const BAKER: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
 
-/// A key of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct TestKey {
-    /// The key.
     pub(crate) public_key: PublicKey,
-    /// Its signature mode.
     pub(crate) release: state::SignatureMode,
     /// The value for `--role` of `quorate key enroll`.
     pub(crate) role: &'static str,
     stored: Stored,
 }
 
-/// What the nodes have of a key.
+/// How the nodes store a key.
 #[derive(Clone, Debug)]
 enum Stored {
     /// The content of its key file, in octez's `encrypted:` format.
     Whole(String),
-    /// A share each. Only the test has the key.
+    /// One share per node. Only the test knows the full key.
     Shares(Arc<SecretKey>, BTreeMap<u64, ShareFile>),
 }
 
@@ -48,7 +45,7 @@ enum Stored {
 #[derive(Clone, Debug)]
 pub(crate) struct TestKeys {
     password: String,
-    /// A shared consensus key and its companion key, and one whole key for each curve.
+    /// A threshold consensus key and companion key, followed by one full key for each curve.
     pub(crate) keys: Vec<TestKey>,
 }
 
@@ -56,38 +53,45 @@ impl TestKeys {
     /// Generates the keys. The signatures of the P-256 key are recorded.
     pub(crate) fn generate() -> Result<Self, ScenarioError> {
         let password = format!("chaos {}", node::run::audit::monotonic_us());
-        let shared = ["consensus", "companion"].map(|role| TestKey::shared(role, &password));
-        let whole = [
+        let threshold_keys =
+            ["consensus", "companion"].map(|role| TestKey::shared(role, &password));
+        let full_keys = [
             (Curve::Ed25519, state::SignatureMode::Deterministic),
             (Curve::Secp256k1, state::SignatureMode::Deterministic),
             (Curve::P256, state::SignatureMode::Recorded),
             (Curve::Bls12_381, state::SignatureMode::Deterministic),
-        ];
-        let whole = whole.map(|(curve, release)| TestKey::whole(curve, release, &password));
-        let keys: Result<_, _> = shared.into_iter().chain(whole).collect();
-        let keys = keys.map_err(|error| ScenarioError::step(error.to_string()))?;
+        ]
+        .map(|(curve, mode)| TestKey::whole(curve, mode, &password));
+
+        let keys = threshold_keys
+            .into_iter()
+            .chain(full_keys)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| ScenarioError::step(error.to_string()))?;
         Ok(Self { password, keys })
     }
 
-    /// Writes the password file.
     pub(crate) fn write_password(&self, file: &Path) -> Result<(), ScenarioError> {
         disk::write_atomically(file, &[self.password.as_bytes()]).map_err(ScenarioError::file(file))
     }
 
     /// Writes the key files and shares of a node, and fsyncs them.
     pub(crate) fn write_keys(&self, node: u64, directory: &Path) -> Result<(), ScenarioError> {
-        self.keys
-            .iter()
-            .try_for_each(|key| key.write(node, directory))
+        for key in &self.keys {
+            key.write(node, directory)?;
+        }
+        Ok(())
     }
 
-    /// Finds a signature of a shared key that is not that of the whole key.
+    /// Finds a threshold signature that differs from the one that the full key produces.
     pub(crate) fn other_signature(&self, lines: &[Line]) -> Option<String> {
-        let wholes = self.keys.iter().filter_map(|key| match &key.stored {
-            Stored::Shares(whole, _) => Some((key.public_key.hash().to_string(), whole)),
-            Stored::Whole(_) => None,
-        });
-        let wholes: BTreeMap<_, _> = wholes.collect();
+        let mut wholes = BTreeMap::new();
+        for key in &self.keys {
+            if let Stored::Shares(full_key, _) = &key.stored {
+                wholes.insert(key.public_key.hash().to_string(), full_key);
+            }
+        }
+
         lines.iter().find_map(|line| {
             let Event::Released {
                 key,
@@ -98,9 +102,14 @@ impl TestKeys {
             else {
                 return None;
             };
+
             let expected = wholes.get(key)?.sign(&hex::decode(bytes).ok()?);
-            (expected.to_string() != *signature)
-                .then(|| format!("{signature} is not the signature of the whole key {key}"))
+            if expected.to_string() == *signature {
+                return None;
+            }
+            Some(format!(
+                "{signature} is not the signature of the full key {key}"
+            ))
         })
     }
 }
@@ -129,6 +138,7 @@ impl TestKey {
         let proof = whole
             .prove_possession(public_key.as_raw())
             .ok_or(SharingError::Curve)?;
+
         let mut shares = BTreeMap::new();
         for (holder, secret) in secrets {
             let share = ShareFile {
@@ -148,23 +158,26 @@ impl TestKey {
         })
     }
 
-    /// Returns whether no node has it.
     pub(crate) const fn is_shared(&self) -> bool {
         matches!(self.stored, Stored::Shares(..))
     }
 
-    /// Writes what a node has of it.
+    /// Writes the key file, or the node's share.
     pub(crate) fn write(&self, node: u64, directory: &Path) -> Result<(), ScenarioError> {
         disk::create_dir(directory).map_err(ScenarioError::file(directory))?;
         let file = |extension| directory.join(format!("{}.{extension}", self.public_key.hash()));
+
         match &self.stored {
             Stored::Whole(encrypted) => {
                 disk::write_atomically(&file("key"), &[encrypted.as_bytes()])
                     .map_err(ScenarioError::file(directory))
             }
-            Stored::Shares(_, shares) => Ok(shares
-                .get(&node)
-                .map_or(Ok(()), |share| share.write(&file("share")))?),
+            Stored::Shares(_, shares) => {
+                if let Some(share) = shares.get(&node) {
+                    share.write(&file("share"))?;
+                }
+                Ok(())
+            }
         }
     }
 

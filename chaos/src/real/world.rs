@@ -22,10 +22,9 @@ use super::journal::Journal;
 use super::machine::{self, DiskKind, Machine};
 use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
 
-/// The node IDs.
 pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 
-/// The time limit for every step. It is long, because it only ends steps that hang.
+/// The timeout for each step. It's generous, because it's only meant to catch hangs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns a client for the health ports.
@@ -34,7 +33,7 @@ pub(super) fn http() -> Result<reqwest::Client, ScenarioError> {
     http.map_err(|error| ScenarioError::step(error.to_string()))
 }
 
-/// Three machines. Dropping them ends their processes.
+/// Three machines. Dropping them kills their processes.
 #[derive(Debug)]
 pub(crate) struct World {
     // Fields are dropped in order, so the processes exit before their disks are unmounted.
@@ -44,16 +43,28 @@ pub(crate) struct World {
     journal: Arc<Journal>,
 }
 
+pub(crate) struct WorldConfig<'a> {
+    pub(crate) directory: &'a Path,
+    /// The path of the `quorate` executable.
+    pub(crate) program: &'a Path,
+    pub(crate) test_keys: Arc<TestKeys>,
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) disk_kind: DiskKind,
+    pub(crate) settings: &'a Settings,
+}
+
 impl World {
-    /// Creates three machines with a configuration and an empty disk.
-    pub(crate) fn make(
-        directory: &Path,
-        program: &Path,
-        test_keys: Arc<TestKeys>,
-        journal: Arc<Journal>,
-        disk_kind: DiskKind,
-        settings: &Settings,
-    ) -> Result<Self, ScenarioError> {
+    /// Creates three machines, each with a configuration and an empty disk.
+    pub(crate) fn make(config: WorldConfig<'_>) -> Result<Self, ScenarioError> {
+        let WorldConfig {
+            directory,
+            program,
+            test_keys,
+            journal,
+            disk_kind,
+            settings,
+        } = config;
+
         disk::create_dir(directory).map_err(ScenarioError::file(directory))?;
         test_keys.write_password(&directory.join("password"))?;
 
@@ -68,6 +79,7 @@ impl World {
             config::write(&node, settings)?;
             nodes.push(node);
         }
+
         Ok(Self {
             cluster: Cluster::from_nodes(nodes),
             disks,
@@ -76,7 +88,6 @@ impl World {
         })
     }
 
-    /// Returns a machine.
     pub(crate) fn machine(&self, id: u64) -> Result<Machine<'_>, ScenarioError> {
         Ok(Machine::new(self.cluster.get(id)?, self.disks.get(&id)))
     }
@@ -109,13 +120,13 @@ impl World {
         Ok(())
     }
 
-    /// Writes the key files of a node.
     pub(crate) fn write_key_files(&self, id: u64) -> Result<(), ScenarioError> {
         let directory = self.cluster.get(id)?.data_dir().join("keys");
         self.test_keys.write_keys(id, &directory)
     }
 
-    /// Starts these nodes. Call it on the main thread: they end with that thread.
+    /// Must be called on the main thread, because the nodes are killed when the calling thread
+    /// exits.
     pub(crate) fn start(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
         for &id in ids {
             machine::seal(&self.machine(id)?.audit())?;
@@ -124,12 +135,13 @@ impl World {
         Ok(())
     }
 
-    /// Kills these nodes and waits until their processes have ended.
+    /// Kills these nodes and waits until their processes have exited.
     pub(crate) fn kill(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
         for id in ids {
             let node = self.cluster.node(*id)?;
             let ran = node.pid().is_some();
             node.kill()?;
+
             if ran {
                 self.journal.record(Event::Ended {
                     node: *id,
@@ -162,9 +174,10 @@ impl World {
         let admin = node.admin()?;
         let check = || async {
             let status = admin.status().await.map_err(|error| error.to_string())?;
-            accept(&status)
-                .then_some(())
-                .ok_or_else(|| format!("its leader is {:?}", status.leader))
+            if accept(&status) {
+                return Ok(());
+            }
+            Err(format!("its leader is {:?}", status.leader))
         };
 
         let waited = node
@@ -185,7 +198,9 @@ impl World {
         for node in self.cluster.nodes() {
             node.bootstrap(&members).await?;
         }
-        self.leader().await.map(|_leader| ())
+
+        self.leader().await?;
+        Ok(())
     }
 
     /// Waits until all nodes answer, and returns the members as `quorate init` printed them.
@@ -220,7 +235,6 @@ impl World {
         Ok(self.cluster.first_status(id).await?)
     }
 
-    /// Returns the status of a node.
     pub(crate) async fn status(&self, id: u64) -> Result<Status, ScenarioError> {
         let answer = self.cluster.status(id).await;
         answer.map_err(|error| ScenarioError::step(format!("node {id}: {error}")))

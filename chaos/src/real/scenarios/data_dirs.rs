@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use checker::history::Event;
+use node::run::audit::monotonic_us;
 
 use crate::real::audit;
 use crate::real::context::ScenarioContext;
@@ -11,13 +12,13 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "data directory wiped",
-        text: "A data directory is emptied. The node does not start. When it is created again, the others do not accept \
-                it, and it forms no majority with one of them (R9, R10).",
+        text: "A node refuses to start after its data directory is wiped. Once it's initialized \
+               again, its peers reject it, and it can't form a quorum with either of them (R9, \
+               R10).",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -25,8 +26,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "data directory restored from an older copy",
-        text: "A data directory is replaced by an older copy. The other nodes notice it, and the node exits each time it \
-                is started (R11).",
+        text: "A data directory is replaced with an older copy. The peers detect the rollback, and \
+               the node exits every time it's started (R11).",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -34,8 +35,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "data directory cloned",
-        text: "A second node runs on a copy of a data directory, at the same time as the original and after it. The \
-                others never accept the copy (R11).",
+        text: "A clone runs on a copy of a data directory, first alongside the original and then \
+               without it. The peers never accept the clone (R11).",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -46,43 +47,50 @@ pub(crate) const ALL: &[Scenario] = &[
 /// How long to check that a cluster signs nothing.
 const WATCHED: Duration = Duration::from_secs(2);
 
-/// How long earlier requests may still be answered after the majority is lost.
+/// How long in-flight requests may still complete after quorum is lost.
 const SETTLED: Duration = Duration::from_millis(500);
 
-/// Nodes tell each other twice a second which entries they have. A loss of newer entries may go unnoticed.
+/// Nodes report their log position to their peers twice a second. The loss of entries that haven't
+/// been reported yet can go unnoticed.
 const HELLOS: Duration = Duration::from_secs(1);
 
-/// The exit codes of a node that the others do not trust.
+/// The exit codes of a node that its peers reject.
 const NOT_BELIEVED: [i32; 2] = [65, 66];
 
 async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
+
     context.wait_for_signatures(3).await?;
     let node = context.one_of(&NODES)?;
     let began_us = monotonic_us();
     context.world_mut()?.kill(&[node])?;
-    let data = context.world()?.machine(node)?.process().data_dir();
+    let data = context.process(node)?.data_dir();
+
     let count = copies::empty(&data)?;
     context.journal.record(Event::OtherDisk { node });
+
     let code = ends(context, node, &[66]).await?;
     let proof = format!("{count} files were removed, and the node exited with {code}");
     let fault = context.fault(began_us, "data directory wiped", &[node], &proof);
     context.wait_for_signatures(3).await?;
 
-    // A new node at the old address has another key. It must not form a majority with one other
-    // node.
+    // The new node has the old address but a different identity key, so it must not count toward a
+    // quorum.
     context.world()?.quorate(node, &["init"]).await?;
     context.world()?.write_key_files(node)?;
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.first_status(node).await?;
     without_a_majority(context, node, &[]).await?;
+
     context.world_mut()?.kill(&[node])?;
+
     context.lost.insert(node);
     context.fault_ended(fault);
     Ok(())
 }
 
-/// Kills one of the two other nodes, starts `besides`, and checks that nothing is signed.
+/// Kills one of `suspect`'s peers, starts the nodes in `to_start`, and checks that nothing is
+/// signed.
 async fn without_a_majority(
     context: &mut ScenarioContext,
     doubtful: u64,
@@ -90,20 +98,23 @@ async fn without_a_majority(
 ) -> Result<(), ScenarioError> {
     let sound: Vec<u64> = NODES.into_iter().filter(|id| *id != doubtful).collect();
     let other = context.one_of(&sound)?;
+
     let began_us = monotonic_us();
     context.world_mut()?.kill(&[other])?;
     let name = "second node killed";
     let fault = context.fault(began_us, name, &[other], "its process is gone");
     context.world_mut()?.start(besides)?;
+
     tokio::time::sleep(SETTLED).await;
     let before = context.load()?.signed();
     tokio::time::sleep(WATCHED).await;
     let signed = context.load()?.signed().saturating_sub(before);
     if signed > 0 {
         return Err(ScenarioError::step(format!(
-            "with only one complete node and node {doubtful}, {signed} messages were signed"
+            "with only one healthy node and node {doubtful}, {signed} messages were signed"
         )));
     }
+
     context.world_mut()?.start(&[other])?;
     context.world_mut()?.ready(&sound).await?;
     context.fault_ended(fault);
@@ -118,11 +129,12 @@ async fn ends(
 ) -> Result<i32, ScenarioError> {
     context.world_mut()?.start(&[node])?;
     let code = context.world_mut()?.ended(node, PATIENCE).await?;
-    let log = context.world()?.machine(node)?.process().log();
+
+    let log = context.process(node)?.log();
     match code {
         Some(code) if codes.contains(&code) => Ok(code),
         other => Err(ScenarioError::step(format!(
-            "node {node} ended with {other:?} and not with one of {codes:?}: {}",
+            "node {node} exited with {other:?} instead of one of {codes:?}: {}",
             copies::last_log_line(&log)
         ))),
     }
@@ -130,11 +142,14 @@ async fn ends(
 
 async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
+
     let node = context.one_of(&NODES)?;
-    let data = context.world()?.machine(node)?.process().data_dir();
+    let data = context.process(node)?.data_dir();
     let older = context.directory().join("older");
+
     context.world_mut()?.kill(&[node])?;
     copies::copy(&data, &older)?;
+
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&NODES).await?;
     context.wait_for_signatures(6).await?;
@@ -144,19 +159,23 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.world_mut()?.kill(&[node])?;
     copies::put(&older, &data)?;
     context.journal.record(Event::OtherDisk { node });
+
     let mut codes = Vec::new();
     for _ in 0..3 {
         codes.push(ends(context, node, &NOT_BELIEVED).await?);
         context.wait_for_signatures(2).await?;
         copies::forget_rejection(&older, &data)?;
     }
-    let last_line = copies::last_log_line(&context.world()?.machine(node)?.process().log());
+
+    let last_line = copies::last_log_line(&context.process(node)?.log());
     let proof = format!("the node exited three times, with {codes:?}: {last_line}");
     let name = "data directory restored from an older copy";
     let fault = context.fault(began_us, name, &[node], &proof);
+
     // Once more, with only one other node that can reject it.
     without_a_majority(context, node, &[node]).await?;
     context.world_mut()?.ended(node, PATIENCE).await?;
+
     context.lost.insert(node);
     context.fault_ended(fault);
     Ok(())
@@ -164,19 +183,21 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
+
     let node = context.one_of(&NODES)?;
     context.world_mut()?.kill(&[node])?;
     let mut cloned = clone_node(context, node)?;
-    let data = context.world()?.machine(node)?.process().data_dir();
+    let data = context.process(node)?.data_dir();
     let copy = context.directory().join("copy");
     copies::copy(&data, &copy)?;
+
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&NODES).await?;
     context.wait_for_signatures(3).await?;
 
     let mut proof = Vec::new();
     let began_us = monotonic_us();
-    for round in ["beside the original", "again, counting one start more"] {
+    for round in ["alongside the original", "with a higher start count"] {
         let code = expect_rejection(&mut cloned).await?;
         let last_line = cloned.last_log_line();
         proof.push(format!("{round}, it exited with {code}: {last_line}"));
@@ -184,7 +205,8 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         context.world_mut()?.process_mut(node)?.check_running()?;
         context.wait_for_signatures(3).await?;
     }
-    // Without the original, only the copy has this key, but it lacks committed entries.
+
+    // Without the original, only the clone has this identity key, but it lacks committed entries.
     context.world_mut()?.kill(&[node])?;
     let code = expect_rejection(&mut cloned).await?;
     proof.push(format!(
@@ -198,13 +220,14 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         &[node],
         &proof.join("; "),
     );
+
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&[node]).await?;
     context.fault_ended(fault);
     record_clone(context, &cloned)
 }
 
-/// Creates a copy of a node that is not running.
+/// Clones a node, which must be stopped.
 fn clone_node(context: &ScenarioContext, node: u64) -> Result<ClonedNode, ScenarioError> {
     let machine = context.world()?.machine(node)?;
     let process = machine.process();
@@ -218,14 +241,14 @@ async fn expect_rejection(cloned: &mut ClonedNode) -> Result<i32, ScenarioError>
     match status.code() {
         Some(code) if NOT_BELIEVED.contains(&code) => Ok(code),
         _ => Err(ScenarioError::step(format!(
-            "the copy ended with {status}: {}",
+            "the clone exited with {status}: {}",
             cloned.last_log_line()
         ))),
     }
 }
 
-/// Adds the votes and signatures of the copy to the history, because they count for its node.
-/// Leaves out what is on its disk, because the checker expects one disk for each node.
+/// Adds the clone's votes and signatures to the history, where they count as the original's. Disk
+/// events are omitted, because the checker expects one disk per node.
 fn record_clone(context: &ScenarioContext, cloned: &ClonedNode) -> Result<(), ScenarioError> {
     for line in audit::read(&cloned.audit())? {
         let counts = matches!(

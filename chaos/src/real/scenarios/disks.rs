@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lossyfs::Survival;
+use node::run::audit::monotonic_us;
 use rand::RngExt as _;
 
 use crate::real::context::ScenarioContext;
@@ -10,13 +11,13 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::world::PATIENCE;
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "failed fsync",
-        text: "An fsync of the leader and then one of a follower fails and loses its data. The process exits with 74, and \
-                the others keep signing. The node restarts with what is in its page cache, and then its power is cut.",
+        text: "An fsync fails and loses its data, first on the leader and then on a follower. The \
+               node exits with code 74 while the others keep signing. It restarts from its page \
+               cache, and then loses power.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -36,33 +37,37 @@ pub(crate) const ALL: &[Scenario] = &[
 /// The exit code after a disk error (`EX_IOERR`).
 const EXIT_IO: Option<i32> = Some(74);
 
-/// Signatures with every key between two steps.
+/// How many signatures to wait for with each key between steps.
 const BETWEEN: usize = 4;
 
 const EIO: &str = "failed fsync";
 
 async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Lossy).await?;
+
     for round in 0..2 {
         let (leader, followers) = context.world()?.roles().await?;
-        let node = match round {
-            0 => leader,
-            _ => context.one_of(&followers)?,
+        let node = if round == 0 {
+            leader
+        } else {
+            context.one_of(&followers)?
         };
-        let disk = context.world()?.machine(node)?.disk()?;
+
+        let disk = context.disk(node)?;
         let before = disk.stats();
         disk.eio_at_fsync(context.random.random_range(1..30));
         let code = context.world_mut()?.ended(node, PATIENCE).await?;
         let began_us = monotonic_us();
+
         let after = disk.stats();
+        let failures = after.eios.saturating_sub(before.eios);
+        let lost_bytes = after
+            .eio_dropped_bytes
+            .saturating_sub(before.eio_dropped_bytes);
         let proof = format!(
-            "{} fsyncs failed and lost {} bytes, and the node exited with {code:?}",
-            after.eios.saturating_sub(before.eios),
-            after
-                .eio_dropped_bytes
-                .saturating_sub(before.eio_dropped_bytes)
+            "{failures} fsyncs failed and lost {lost_bytes} bytes; the node exited with {code:?}"
         );
-        if after.eios == before.eios {
+        if failures == 0 {
             return Err(ScenarioError::no_effect(EIO, &proof));
         }
         if code != EXIT_IO {
@@ -70,11 +75,13 @@ async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError
         }
         let fault = context.fault(began_us, EIO, &[node], &proof);
         context.wait_for_signatures(BETWEEN).await?;
-        // It reads the lost data from its page cache, which the kernel has marked as written.
+
+        // The node can still read the lost data, because the kernel keeps those pages as clean.
         context.world_mut()?.start(&[node])?;
         context.world_mut()?.ready(&[node]).await?;
         context.fault_ended(fault);
         context.wait_for_signatures(BETWEEN).await?;
+
         let cut = context.cut_power("power cut after a failed fsync", &[node])?;
         context.restore_power(cut, Survival::Drop)?;
         context.world_mut()?.ready(&[node]).await?;
@@ -130,17 +137,16 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Waits until another node is the leader.
 async fn other_leader(context: &ScenarioContext, old: u64) -> Result<(), ScenarioError> {
-    let moved = cli::dev::deadline::wait_for("a leader with space", PATIENCE, || async {
-        match context.world() {
-            Ok(world) => match world.leader().await {
-                Ok(leader) if leader != old => Ok(()),
-                Ok(leader) => Err(format!("node {leader} is still the leader")),
-                Err(error) => Err(error.to_string()),
-            },
-            Err(error) => Err(error.to_string()),
+    let world = context.world()?;
+    let check = || async {
+        let leader = world.leader().await.map_err(|error| error.to_string())?;
+        if leader == old {
+            return Err(format!("node {leader} is still the leader"));
         }
-    });
-    moved
+        Ok(())
+    };
+
+    cli::dev::deadline::wait_for("a leader with free space", PATIENCE, check)
         .await
         .map_err(|error| ScenarioError::no_effect(FULL, error))
 }

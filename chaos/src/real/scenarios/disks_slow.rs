@@ -1,10 +1,10 @@
-//! Disks that are slow, or answer nothing.
+//! Disks that are slow or hang.
 
 use std::time::Duration;
 
 use cli::dev::deadline::wait_for;
 use lossyfs::Slow;
-
+use node::run::audit::monotonic_us;
 use status::Code;
 
 use crate::real::config::Settings;
@@ -13,12 +13,12 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "slow disk on one node",
-        text: "Every fsync takes 300 ms, first on the leader and then on a follower. The other two nodes keep signing.",
+        text: "Every fsync takes 300 ms, first on the leader and then on a follower. The other two \
+               nodes keep signing.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -26,8 +26,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "slow disk on two nodes",
-        text: "Every fsync of two nodes takes 25 ms, and some take 150 ms. Every majority contains a slow node, and the \
-                cluster keeps signing more slowly.",
+        text: "On two nodes, fsyncs take 25 ms and occasionally 150 ms. Every quorum includes a \
+               slow node, so the cluster keeps signing with higher latency.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -35,8 +35,9 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "frozen disk",
-        text: "The disk of the leader answers nothing, and its audit file is on it. Then the same happens to a follower. The \
-                other two nodes keep signing, and know that neither of them may fail.",
+        text: "The disk that holds a node's data and audit file hangs, first on the leader and \
+               then on a follower. The other two nodes keep signing and report a fault tolerance \
+               of zero.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -44,7 +45,7 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// Signatures with every key while the disks are slow.
+/// How many signatures to wait for with each key, during and after a fault.
 const MEANWHILE: usize = 6;
 
 /// Three heartbeats, so that this disk cannot keep up.
@@ -59,8 +60,10 @@ const BUSY: Slow = Slow::Stalls {
 
 async fn on_one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Lossy).await?;
+
     let leader = context.world()?.leader().await?;
     slowed(context, "slow disk of the leader", &[leader], SICK).await?;
+
     let (_, followers) = context.world()?.roles().await?;
     let follower = context.one_of(&followers)?;
     slowed(context, "slow disk of a follower", &[follower], SICK).await
@@ -68,6 +71,7 @@ async fn on_one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 async fn on_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Lossy).await?;
+
     let (leader, followers) = context.world()?.roles().await?;
     let nodes = [leader, context.one_of(&followers)?];
     slowed(context, "slow disks of two", &nodes, BUSY).await
@@ -77,79 +81,76 @@ async fn frozen(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.machines(DiskKind::Lossy, &Settings::default())?;
     context.world()?.init().await?;
     for machine in context.world()?.machines() {
-        let (audit, on_disk) = (
-            machine.audit(),
-            machine.process().data_dir().join("audit.jsonl"),
-        );
+        let audit = machine.audit();
+        let on_disk = machine.process().data_dir().join("audit.jsonl");
         std::os::unix::fs::symlink(on_disk, &audit).map_err(ScenarioError::file(&audit))?;
     }
     context.start_and_bootstrap().await?;
-    for name in ["frozen disk of the leader", "frozen disk of a follower"] {
-        let (leader, followers) = context.world()?.roles().await?;
-        let node = if name.ends_with("leader") {
-            leader
-        } else {
-            context.one_of(&followers)?
-        };
-        let (world, began_us) = (context.world()?, monotonic_us());
-        let (disk, other) = (world.machine(node)?.disk()?, if node == 1 { 2 } else { 1 });
-        disk.hang(LIMIT);
-        let meanwhile = async {
-            wait_for("the status to notice it", PATIENCE, || {
-                says(context, other, node, 0)
-            })
-            .await?;
-            context.wait_for_signatures(MEANWHILE).await
-        };
-        let meanwhile = meanwhile.await;
-        disk.hang(Duration::ZERO);
-        meanwhile?;
-        let fault = context.fault(
-            began_us,
-            name,
-            &[node],
-            "it was not ready, and the status named it",
-        );
-        context.fault_ended(fault);
-        for asked in NODES {
-            wait_for("the node to count again", PATIENCE, || {
-                says(context, asked, node, 1)
-            })
-            .await?;
-        }
+
+    let leader = context.world()?.leader().await?;
+    hang_disk(context, "frozen disk of the leader", leader).await?;
+
+    let (_, followers) = context.world()?.roles().await?;
+    let follower = context.one_of(&followers)?;
+    hang_disk(context, "frozen disk of a follower", follower).await
+}
+
+/// Hangs a node's disk until a peer reports it and signing has continued, then waits for recovery.
+async fn hang_disk(context: &ScenarioContext, name: &str, node: u64) -> Result<(), ScenarioError> {
+    let began_us = monotonic_us();
+    let disk = context.disk(node)?;
+    let peer = if node == 1 { 2 } else { 1 };
+
+    // Release the disk before propagating an error, so that the node isn't left blocked on it.
+    disk.hang(LIMIT);
+    let result = async {
+        wait_for_fault_tolerance(context, peer, node, 0).await?;
+        context.wait_for_signatures(MEANWHILE).await
+    }
+    .await;
+    disk.hang(Duration::ZERO);
+    result?;
+
+    let proof = "the node was not ready, and the status reported its disk";
+    let fault = context.fault(began_us, name, &[node], proof);
+    context.fault_ended(fault);
+
+    for observer in NODES {
+        wait_for_fault_tolerance(context, observer, node, 1).await?;
     }
     Ok(())
 }
 
-/// Checks how many nodes may fail, according to the node `asked`. With none, `node` must be alive, but not ready and no leader.
-async fn says(
+/// Waits until `observer` reports the `expected` fault tolerance. If that is zero, `node` must also
+/// be out of service: reported as hanging, live but not ready, and not the leader.
+async fn wait_for_fault_tolerance(
     context: &ScenarioContext,
-    asked: u64,
+    observer: u64,
     node: u64,
-    may_fail: usize,
-) -> Result<(), String> {
-    let look = async {
-        let world = context.world()?;
-        let status = world.status(asked).await?;
-        let is_named = status
-            .problems()
-            .iter()
-            .any(|it| it.code == Code::DiskHangs && it.what.starts_with(&format!("n{node} ")));
-        let health = (
-            world.passes(node, "livez").await?,
-            world.passes(node, "readyz").await?,
-        );
-        let is_out = is_named
-            && health == (true, false)
-            && status.leader.is_some_and(|leader| leader != node);
-        match status.may_fail == Some(may_fail) && (may_fail > 0 || is_out) {
-            true => Ok(()),
-            false => Err(ScenarioError::step(format!(
-                "alive and ready: {health:?}; {status:?}"
-            ))),
+    expected: usize,
+) -> Result<(), ScenarioError> {
+    let world = context.world()?;
+    let attempt = || async {
+        let status = world.status(observer).await?;
+        let is_reported = status.problems().iter().any(|problem| {
+            problem.code == Code::DiskHangs && problem.what.starts_with(&format!("n{node} "))
+        });
+        let is_live = world.passes(node, "livez").await?;
+        let is_ready = world.passes(node, "readyz").await?;
+        let has_other_leader = status.leader.is_some_and(|leader| leader != node);
+
+        let is_out_of_service = is_reported && is_live && !is_ready && has_other_leader;
+        if status.may_fail == Some(expected) && (expected > 0 || is_out_of_service) {
+            return Ok(());
         }
+        Err(ScenarioError::step(format!(
+            "live: {is_live}, ready: {is_ready}; {status:?}"
+        )))
     };
-    look.await.map_err(|error| error.to_string())
+
+    let goal = format!("a fault tolerance of {expected}");
+    let check = || async { attempt().await.map_err(|error| error.to_string()) };
+    Ok(wait_for(&goal, PATIENCE, check).await?)
 }
 
 /// Waits for signatures while these disks are slow, and again after that.
@@ -162,21 +163,23 @@ async fn slowed(
     let began_us = monotonic_us();
     let mut disks = Vec::new();
     for id in nodes {
-        let disk = context.world()?.machine(*id)?.disk()?;
+        let disk = context.disk(*id)?;
         disk.slow(slow);
         disks.push((id, disk.stats(), disk));
     }
     context.wait_for_signatures(MEANWHILE).await?;
+
     let mut proof = Vec::new();
     for (id, before, disk) in disks {
         disk.slow(Slow::Not);
+
         let after = disk.stats();
         let count = after.slowed.saturating_sub(before.slowed);
         let took = Duration::from_micros(after.slowed_us.saturating_sub(before.slowed_us));
         if count == 0 {
             return Err(ScenarioError::no_effect(
                 name,
-                format!("node {id} asked for no fsync"),
+                format!("node {id} never called fsync"),
             ));
         }
         proof.push(format!(
@@ -184,6 +187,7 @@ async fn slowed(
             took.as_millis()
         ));
     }
+
     let fault = context.fault(began_us, name, nodes, &proof.join("; "));
     context.fault_ended(fault);
     context.wait_for_signatures(MEANWHILE).await

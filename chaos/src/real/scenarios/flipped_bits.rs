@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use checker::history::HighWatermark;
 use cli::dev::process::Waited;
+use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
 use rustix::process::Signal;
@@ -21,12 +22,11 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[Scenario {
     name: "flipped bits in every file",
-    text: "One bit of one file in a data directory is flipped, for each file. The node has the same watermarks as before, \
-            or exits with 65, 66 or 77 (R8).",
+    text: "A bit is flipped in each file of a data directory, one file at a time. The node either \
+           keeps its watermarks or exits with code 65, 66 or 77 (R8).",
     needs: &[
         Need::Root,
         Need::File("/usr/bin/unshare", "util-linux"),
@@ -39,16 +39,15 @@ pub(crate) const ALL: &[Scenario] = &[Scenario {
 
 const NAME: &str = "flipped bits in every file";
 
-/// How many copies run at the same time.
 const AT_ONCE: usize = 4;
 
-/// Files of this size or more are tested at several places.
+/// Files of this size or more are tested at several offsets.
 const LONG_BYTES: usize = 4_096;
 const PLACES: usize = 3;
 
 /// The exit codes for damaged data, a foreign data directory, and a wrong password.
 const REFUSALS: [i32; 3] = [65, 66, 77];
-/// The exit code for a damaged `shared-keys.json`, which a person can repair.
+/// The exit code for a damaged `shared-keys.json`, which an operator can repair.
 const REPAIRABLE: i32 = 64;
 
 /// One bit of one file.
@@ -70,20 +69,27 @@ enum Outcome {
 async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     let node = context.one_of(&NODES)?;
+
     // Restart the node first, so that the database moves its log into tables.
     context.world_mut()?.kill(&[node])?;
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&NODES).await?;
     context.wait_for_signatures(2).await?;
+
     let began_us = monotonic_us();
     rest(context, node).await?;
     let program = isolated(context, node)?;
-    let sound = Outcome::of(&mut clone_node(context, node, &program, "sound")?).await?;
+    let sound = {
+        let mut cloned = clone_node(context, node, &program, "intact")?;
+        cloned.process_mut().start()?;
+        Outcome::wait(&mut cloned).await?
+    };
     let Outcome::Up(watermarks) = sound else {
         return Err(ScenarioError::step(
             "the copy without a flipped bit does not start",
         ));
     };
+
     let bits = bits(context, node)?;
     let mut tally = BTreeMap::<String, BTreeSet<String>>::new();
     for some in bits.chunks(AT_ONCE) {
@@ -94,38 +100,37 @@ async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
             cloned.process_mut().start()?;
             clones.push((bit, cloned));
         }
+
         for (bit, mut cloned) in clones {
             let outcome = Outcome::wait(&mut cloned).await?;
             let word = outcome.checked(&watermarks, bit, &cloned)?;
             tally.entry(word).or_default().insert(bit.name());
         }
     }
+
     let count = bits.len();
     let proof = format!("{count} bits: {}", text(&tally));
     let fault = context.fault(began_us, NAME, &[node], &proof);
+
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&NODES).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(2).await
 }
 
-/// Shuts a node down normally. Its rollback guard covers all acknowledged writes then, so no damage
-/// may go unnoticed.
+/// Shuts a node down cleanly. Its rollback guard then covers every acknowledged write, so any
+/// damage must be detected.
 async fn rest(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    context
-        .world()?
-        .machine(node)?
-        .process()
-        .signal(Signal::TERM)?;
+    context.process(node)?.signal(Signal::TERM)?;
     match context.world_mut()?.ended(node, PATIENCE).await? {
         Some(0) => Ok(()),
         other => Err(ScenarioError::step(format!(
-            "node {node} ended with {other:?} on SIGTERM"
+            "node {node} exited with {other:?} on SIGTERM"
         ))),
     }
 }
 
-/// Creates a program that starts a node without access to the network.
+/// Writes a wrapper script that starts a node without network access.
 fn isolated(context: &ScenarioContext, node: u64) -> Result<PathBuf, ScenarioError> {
     let machine = context.world()?.machine(node)?;
     let program = machine.process().program.display();
@@ -133,6 +138,7 @@ fn isolated(context: &ScenarioContext, node: u64) -> Result<PathBuf, ScenarioErr
     let script = format!(
         "#!/bin/sh\nexec unshare --net -- /bin/sh -c 'ip link set lo up && exec \"$@\"' sh '{program}' \"$@\"\n"
     );
+
     disk::write_atomically(&file, &[script.as_bytes()]).map_err(ScenarioError::file(&file))?;
     let executable = fs::Permissions::from_mode(0o755);
     fs::set_permissions(&file, executable).map_err(ScenarioError::file(&file))?;
@@ -155,7 +161,7 @@ fn clone_node(
 
 /// Draws one bit of each file, and several of long files.
 fn bits(context: &mut ScenarioContext, node: u64) -> Result<Vec<Bit>, ScenarioError> {
-    let directory = context.world()?.machine(node)?.process().data_dir();
+    let directory = context.process(node)?.data_dir();
     let mut bits = Vec::new();
     for path in copies::files(&directory)? {
         let length = fs::read(&path).map_err(ScenarioError::file(&path))?.len();
@@ -164,6 +170,7 @@ fn bits(context: &mut ScenarioContext, node: u64) -> Result<Vec<Bit>, ScenarioEr
             1..LONG_BYTES => 1,
             _ => PLACES,
         };
+
         let file = path.strip_prefix(&directory).unwrap_or(&path).to_owned();
         for _ in 0..places {
             bits.push(Bit {
@@ -177,7 +184,6 @@ fn bits(context: &mut ScenarioContext, node: u64) -> Result<Vec<Bit>, ScenarioEr
 }
 
 impl Bit {
-    /// Returns the name of its file.
     fn name(&self) -> String {
         self.file.display().to_string()
     }
@@ -185,35 +191,30 @@ impl Bit {
     fn flip(&self, directory: &Path) -> Result<(), ScenarioError> {
         let file = directory.join(&self.file);
         let mut bytes = fs::read(&file).map_err(ScenarioError::file(&file))?;
-        match bytes.get_mut(self.byte) {
-            Some(byte) => *byte ^= 1_u8.wrapping_shl(self.bit.into()),
-            None => {
-                return Err(ScenarioError::step(format!(
-                    "{} is shorter now",
-                    file.display()
-                )));
-            }
-        }
+
+        let Some(byte) = bytes.get_mut(self.byte) else {
+            return Err(ScenarioError::step(format!(
+                "{} has shrunk",
+                file.display()
+            )));
+        };
+        *byte ^= 1_u8.wrapping_shl(self.bit.into());
+
         disk::write_atomically(&file, &[&bytes]).map_err(ScenarioError::file(&file))
     }
 }
 
 impl Outcome {
-    async fn of(cloned: &mut ClonedNode) -> Result<Self, ScenarioError> {
-        cloned.process_mut().start()?;
-        Self::wait(cloned).await
-    }
-
     /// Waits until the node exits or reports its watermarks.
     async fn wait(cloned: &mut ClonedNode) -> Result<Self, ScenarioError> {
         let process = cloned.process_mut();
         let admin = process.admin()?;
         let check = || async { admin.keys().await.map_err(|error| error.to_string()) };
 
-        match process
-            .wait_for_or_exit("the copy to answer or exit", PATIENCE, check)
-            .await
-        {
+        let waited = process
+            .wait_for_or_exit("the copy to respond or exit", PATIENCE, check)
+            .await;
+        match waited {
             Ok(Waited::Found(report)) => {
                 process.kill()?;
                 Ok(Self::Up(audit::watermarks(&report.keys)))
@@ -223,7 +224,7 @@ impl Outcome {
                     Ok(Self::Refused(code))
                 }
                 _ => Err(ScenarioError::step(format!(
-                    "it ended with {status}: {}",
+                    "it exited with {status}: {}",
                     cloned.last_log_line()
                 ))),
             },
@@ -234,7 +235,7 @@ impl Outcome {
         }
     }
 
-    /// Returns the text under which this outcome is counted.
+    /// Returns a label for the summary, or an error if this outcome is unacceptable.
     fn checked(
         self,
         watermarks: &[HighWatermark],
@@ -247,17 +248,18 @@ impl Outcome {
             bit.byte,
             bit.file.display()
         );
+
         match self {
             Self::Refused(REPAIRABLE) if !bit.file.ends_with(node::keys::shared_keys::FILE) => {
                 Err(ScenarioError::step(format!(
-                    "{place} was flipped, and the node ended with {REPAIRABLE}"
+                    "{place} was flipped, and the node exited with {REPAIRABLE}"
                 )))
             }
             Self::Refused(code) => Ok(format!("refused with {code}")),
             Self::Up(now) if now == watermarks => Ok("made no difference".to_owned()),
             Self::Up(now) => Err(ScenarioError::step(format!(
-                "{place} was flipped, and the node started with other watermarks: {now:?} instead of \
-                 {watermarks:?}; it said: {}",
+                "{place} was flipped, and the node started with watermarks {now:?} instead of \
+                 {watermarks:?}; last log line: {}",
                 cloned.last_log_line()
             ))),
         }
@@ -265,9 +267,10 @@ impl Outcome {
 }
 
 fn text(tally: &BTreeMap<String, BTreeSet<String>>) -> String {
-    let text = tally.iter().map(|(word, names)| {
+    let mut parts = Vec::new();
+    for (word, names) in tally {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        format!("{word}: {}", names.join(" "))
-    });
-    text.collect::<Vec<_>>().join("; ")
+        parts.push(format!("{word}: {}", names.join(" ")));
+    }
+    parts.join("; ")
 }

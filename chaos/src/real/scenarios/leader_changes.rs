@@ -1,7 +1,8 @@
-//! Measures how long nothing is signed after the leader was killed, and after it was shut down.
+//! Measures signing downtime when the leader crashes and when it shuts down gracefully.
 
 use std::time::Duration;
 
+use node::run::audit::monotonic_us;
 use rustix::process::Signal;
 
 use crate::real::context::ScenarioContext;
@@ -9,12 +10,11 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Scenario};
 use crate::results::{KILL_LEADER, TRANSFER};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "kill -9 of the leader",
-        text: "The leader is killed 20 times under load, to measure how long nothing is signed.",
+        text: "The leader is killed 20 times under load, to measure the signing downtime.",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -22,8 +22,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "planned leadership transfer",
-        text: "The leader is shut down with SIGTERM 20 times under load, to measure how long nothing is signed. No \
-                request is lost.",
+        text: "The leader is shut down with SIGTERM 20 times under load, to measure the signing \
+               downtime. No request is lost.",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -31,10 +31,10 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// How often, to see a distribution.
+/// Enough samples to show a distribution.
 const TIMES: usize = 20;
 
-/// Signatures with every key between two of them.
+/// How many signatures to wait for with each key between steps.
 const BETWEEN: usize = 8;
 
 /// A node waits for the load balancer (1 s), transfers the leadership and finishes its requests.
@@ -43,20 +43,24 @@ const DRAINED_WITHIN: Duration = Duration::from_secs(20);
 async fn killed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     context.measure(1).await?;
+
     for _ in 0..TIMES {
         context.wait_for_signatures(BETWEEN).await?;
         let leader = context.world()?.leader().await?;
+
         let began_us = monotonic_us();
         context.world_mut()?.kill(&[leader])?;
         let fault = context.fault(began_us, KILL_LEADER, &[leader], "its process is gone");
+
         context.wait_for_signatures(BETWEEN).await?;
         let new = context.world()?.leader().await?;
         if new == leader {
             return Err(ScenarioError::no_effect(
                 KILL_LEADER,
-                format!("node {leader} leads still"),
+                format!("node {leader} is still the leader"),
             ));
         }
+
         context.fault_ended(fault);
         context.world_mut()?.start(&[leader])?;
         context.world_mut()?.ready(&[leader]).await?;
@@ -66,15 +70,13 @@ async fn killed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 async fn terminated(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
+
     for _ in 0..TIMES {
         context.wait_for_signatures(BETWEEN).await?;
         let leader = context.world()?.leader().await?;
+
         let began_us = monotonic_us();
-        context
-            .world()?
-            .machine(leader)?
-            .process()
-            .signal(Signal::TERM)?;
+        context.process(leader)?.signal(Signal::TERM)?;
         let code = context.world_mut()?.ended(leader, DRAINED_WITHIN).await?;
         let fault = context.fault(
             began_us,
@@ -87,6 +89,7 @@ async fn terminated(context: &mut ScenarioContext) -> Result<(), ScenarioError> 
             let text = format!("node {leader} exited with {code:?} after SIGTERM");
             return Err(ScenarioError::step(text));
         }
+
         context.fault_ended(fault);
         context.world_mut()?.start(&[leader])?;
         context.world_mut()?.ready(&[leader]).await?;

@@ -46,7 +46,7 @@ mod tests {
         for scenario in all() {
             let chosen = all()
                 .into_iter()
-                .filter(|it| it.name.contains(scenario.name));
+                .filter(|other| other.name.contains(scenario.name));
             assert_eq!(chosen.count(), 1, "{}", scenario.name);
             assert!(scenario.text.ends_with('.'), "{}", scenario.name);
         }

@@ -1,5 +1,5 @@
-//! Cuts and disturbs the network between the nodes. All requests come through a load balancer, which
-//! may reach other nodes than the leader does.
+//! Network partitions, latency and packet loss. All requests go through a load balancer, which may
+//! not reach the same nodes as the leader does.
 
 use node::peers::transport::PACKET_MAX;
 use node::run::audit::monotonic_us;
@@ -8,14 +8,15 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::network::{LOAD_BALANCER, NEEDS, Requests};
+use crate::real::network::{LOAD_BALANCER, NEEDS, Network, Requests};
 use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "partial partition behind HAProxy",
-        text: "HAProxy reaches only one follower, and the link between that and the leader is cut in one or both directions.",
+        text: "HAProxy can only reach one follower, whose link to the leader is cut in one or both \
+               directions.",
         needs: NEEDS,
         must_fail: false,
         limit: LIMIT,
@@ -31,8 +32,9 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "high network latency",
-        text: "The nodes are 120 ms apart from the start. Then they and the load balancer are 300 ms apart, 2% of the packets \
-                are lost, and the cable of the leader is pulled.",
+        text: "The cluster starts with a round-trip time of 120 ms. That rises to 300 ms, \
+               including to the load balancer, and the leader is then disconnected under 2% packet \
+               loss.",
         needs: NEEDS,
         must_fail: false,
         limit: LIMIT,
@@ -40,7 +42,7 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// Signatures with every key during a fault.
+/// How many signatures to wait for with each key during a fault.
 const DURING: usize = 5;
 
 const HOSTS: [u64; 4] = [NODES[0], NODES[1], NODES[2], LOAD_BALANCER];
@@ -53,9 +55,11 @@ const HEADERS: usize = 40;
 
 async fn cut(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     connected_cluster(context, 0).await?;
+
     for (to_follower, to_leader) in [(true, true), (true, false), (false, true)] {
         let (leader, followers) = context.world()?.roles().await?;
         let follower = context.one_of(&followers)?;
+
         let began_us = monotonic_us();
         let network = context.network()?;
         for node in NODES.into_iter().filter(|node| *node != follower) {
@@ -67,6 +71,7 @@ async fn cut(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         if to_leader {
             network.cut(follower, leader);
         }
+
         context.wait_for_signatures(DURING).await?;
         end(context, began_us, "network cut", &[leader, follower]).await?;
     }
@@ -75,8 +80,10 @@ async fn cut(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 async fn disturbed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     connected_cluster(context, 0).await?;
+
     let began_us = monotonic_us();
     context.network()?.move_apart(&HOSTS, 20, 5.0);
+
     context.wait_for_signatures(DURING).await?;
     context.network()?.move_apart(&[], 0, 0.0);
     end(context, began_us, "bad network", &NODES).await
@@ -85,29 +92,39 @@ async fn disturbed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 async fn far(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     connected_cluster(context, 120).await?;
     let network = context.network()?;
-    let between_nodes = |(from, to): &(u64, u64)| NODES.contains(from) && NODES.contains(to);
+
     network.conditions().connections.clear();
     network.move_apart(&HOSTS, 300, 0.0);
     context.wait_for_signatures(2).await?;
-    let mut connections = network.conditions().connections.clone();
-    connections.retain(|way, count| between_nodes(way) && *count > CONNECTIONS_MAX);
-    let mut large = network.conditions().largest.clone();
-    large.retain(|way, bytes| {
-        between_nodes(way) && *bytes > usize::from(PACKET_MAX).saturating_add(HEADERS)
-    });
-    if !connections.is_empty() || !large.is_empty() {
-        let text = format!(
-            "the nodes opened connections ({connections:?}), or sent large packets ({large:?})"
-        );
-        return Err(ScenarioError::step(text));
-    }
+    check_peer_traffic(network)?;
+
     network.move_apart(&HOSTS, 300, 2.0);
     let leader = context.world()?.leader().await?;
     let began_us = monotonic_us();
     network.pull_cable(leader);
     context.wait_for_signatures(2).await?;
+
     network.move_apart(&NODES, 120, 0.0);
     end(context, began_us, "pulled cable of a far leader", &[leader]).await
+}
+
+/// Checks that the nodes reused their connections to each other and respected the packet size limit.
+fn check_peer_traffic(network: &Network) -> Result<(), ScenarioError> {
+    let is_peer_link = |(from, to): &(u64, u64)| NODES.contains(from) && NODES.contains(to);
+
+    let mut connections = network.conditions().connections.clone();
+    connections.retain(|link, count| is_peer_link(link) && *count > CONNECTIONS_MAX);
+
+    let bytes_max = usize::from(PACKET_MAX).saturating_add(HEADERS);
+    let mut oversized = network.conditions().largest.clone();
+    oversized.retain(|link, bytes| is_peer_link(link) && *bytes > bytes_max);
+
+    if connections.is_empty() && oversized.is_empty() {
+        return Ok(());
+    }
+    Err(ScenarioError::step(format!(
+        "the nodes reconnected ({connections:?}) or sent oversized packets ({oversized:?})"
+    )))
 }
 
 /// Starts a cluster behind a load balancer, with a network namespace for each node.
@@ -116,10 +133,11 @@ async fn connected_cluster(
     round_trip_ms: u64,
 ) -> Result<(), ScenarioError> {
     let settings = Settings {
-        // Each cut needs a transfer.
+        // Every partition requires a leadership transfer, so allow them in quick succession.
         lines: vec!["times.transfer_interval_ms = 1000".to_owned()],
         ..Settings::default()
     };
+
     context.machines(DiskKind::Plain, &settings)?;
     context.connect(Requests::Balanced)?;
     context.network()?.move_apart(&NODES, round_trip_ms, 0.0);
@@ -137,9 +155,11 @@ async fn end(
     if dropped == 0 {
         return Err(ScenarioError::no_effect(name, "no packet was dropped"));
     }
+
     let proof = format!("{dropped} packets were dropped");
     let fault = context.fault(began_us, name, nodes, &proof);
     context.fault_ended(fault);
+
     context.world_mut()?.ready(&NODES).await?;
     context.wait_for_signatures(2).await
 }

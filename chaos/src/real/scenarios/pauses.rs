@@ -1,9 +1,10 @@
-//! Processes that are paused, or that get almost no processor time.
+//! Leaders that are paused or starved of CPU time.
 
 use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::deadline::wait_for;
+use node::run::audit::monotonic_us;
 
 use crate::real::context::ScenarioContext;
 use crate::real::control_group::ControlGroup;
@@ -11,13 +12,13 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "leader paused for 5 s",
-        text: "The leader is paused with SIGSTOP while it has requests. Another node signs for 5 s. Then the old leader \
-                continues, and does not know yet that it is not the leader any longer (R13).",
+        text: "The leader is paused with SIGSTOP while requests are in flight, and another node \
+               signs for 5 s. The old leader then resumes, unaware that it has been replaced \
+               (R13).",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -25,7 +26,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "leader starved of CPU",
-        text: "The leader gets 3 % of one processor. It becomes slow and loses the leadership, and nothing is signed twice.",
+        text: "The leader is limited to 3% of one CPU. It slows down and loses leadership, without \
+               double signing.",
         needs: &[Need::Root],
         must_fail: false,
         limit: LIMIT,
@@ -33,34 +35,39 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// How long the leader is paused at least.
 const PAUSE: Duration = Duration::from_secs(5);
 
 async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
+
     for _ in 0..2 {
         context.wait_for_signatures(3).await?;
         let leader = context.world()?.leader().await?;
+
         let began_us = monotonic_us();
         context.world()?.machine(leader)?.pause().await?;
         tokio::time::sleep(PAUSE).await;
+
         let released = released_by_others(context, leader, began_us).await?;
         let proof = format!(
             "its process was in state T for {} s; the others released {released} signatures",
             monotonic_us().saturating_sub(began_us) / 1_000_000
         );
         let fault = context.fault(began_us, PAUSED, &[leader], &proof);
+
         context.world()?.machine(leader)?.resume()?;
         context.fault_ended(fault);
         context.world_mut()?.ready(&NODES).await?;
     }
+
     context.wait_for_signatures(2).await
 }
 
 const PAUSED: &str = "leader paused";
 
-/// Waits until the other nodes have released signatures since `since_us`, and returns their number. All bakers may
-/// wait for the paused node for a while, and the first new leader need not stay.
+/// Waits until the other nodes have released signatures since `since_us`, and returns how many.
+/// This can take a while, because every baker may be blocked on the paused node, and leadership may
+/// change more than once.
 async fn released_by_others(
     context: &ScenarioContext,
     paused: u64,
@@ -78,6 +85,7 @@ async fn released_by_others(
             count => Ok(count),
         }
     };
+
     let released = wait_for("the other nodes to sign", PATIENCE, look).await;
     released.map_err(|error| ScenarioError::no_effect(PAUSED, error))
 }
@@ -85,33 +93,30 @@ async fn released_by_others(
 /// How long the leader may run in each period of 100 ms.
 const SHARE_MS: u32 = 3;
 
-/// How long the limit applies.
 const STARVED: Duration = Duration::from_secs(4);
 
 async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
+
     for _ in 0..2 {
         context.wait_for_signatures(3).await?;
         let leader = context.world()?.leader().await?;
-        let pid = context
-            .world()?
-            .machine(leader)?
-            .process()
-            .pid()
-            .unwrap_or_default();
+        let pid = context.process(leader)?.pid().unwrap_or_default();
+
         let began_us = monotonic_us();
         let group = ControlGroup::of(pid, SHARE_MS)?;
         tokio::time::sleep(STARVED).await;
         let throttled = group.throttled()?;
         drop(group);
+
         if throttled.is_zero() {
             return Err(ScenarioError::no_effect(
                 STARVED_NAME,
-                "the kernel held it back at no time",
+                "the process was never throttled",
             ));
         }
         let proof = format!(
-            "the kernel held its threads back for {} ms in {} s",
+            "the kernel throttled its threads for {} ms in {} s",
             throttled.as_millis(),
             STARVED.as_secs()
         );
@@ -119,6 +124,7 @@ async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         context.fault_ended(fault);
         context.world_mut()?.ready(&NODES).await?;
     }
+
     context.wait_for_signatures(2).await
 }
 

@@ -14,8 +14,8 @@ use crate::real::world::NODES;
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut of the leader",
-        text: "The leader's machine loses power under load, four times. Its disk loses all, some, or random parts of the \
-                unsynced writes.",
+        text: "The leader's machine loses power under load, four times. Its disk loses all, some, \
+               or random parts of the unsynced writes.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -23,7 +23,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut of a follower",
-        text: "A follower's machine loses power under load, four times, with each way to lose unsynced writes.",
+        text: "A follower's machine loses power under load, once for each of the four ways to lose \
+               unsynced writes.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -31,7 +32,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut of two",
-        text: "Two machines lose power at the same time. Nothing is signed until one of them returns.",
+        text: "Two machines lose power at the same time. Nothing is signed until one of them \
+               recovers.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -39,7 +41,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut of all three",
-        text: "All machines lose power under load, three times. Each disk loses unsynced writes in another way.",
+        text: "All machines lose power under load, three times. The disks lose unsynced writes in \
+               a different way each time.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -47,7 +50,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut at a chosen fsync",
-        text: "A machine loses power just before or after a chosen fsync, for several fsyncs of the leader and a follower.",
+        text: "A machine loses power just before or after a chosen fsync, for several fsyncs of \
+               the leader and a follower.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -55,11 +59,12 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// Signatures with every key between two power cuts.
+/// How many signatures to wait for with each key between steps.
 const BETWEEN: usize = 6;
 
 async fn of_the_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for survival in MODES {
         let leader = context.world()?.leader().await?;
         one(context, "power cut of the leader", leader, survival).await?;
@@ -69,6 +74,7 @@ async fn of_the_leader(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 
 async fn of_a_follower(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for survival in MODES {
         let (_, followers) = context.world()?.roles().await?;
         let follower = context.one_of(&followers)?;
@@ -77,7 +83,7 @@ async fn of_a_follower(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     Ok(())
 }
 
-/// The other nodes keep signing, and the node returns before the next power cut.
+/// Cuts one node's power, checks that the others keep signing, and waits for the node to recover.
 async fn one(
     context: &mut ScenarioContext,
     name: &str,
@@ -86,6 +92,7 @@ async fn one(
 ) -> Result<(), ScenarioError> {
     let cut = context.cut_power(name, &[node])?;
     context.wait_for_signatures(BETWEEN).await?;
+
     context.restore_power(cut, survival)?;
     context.wait_until_back(&[node], survival).await?;
     context.wait_for_signatures(BETWEEN).await
@@ -93,16 +100,16 @@ async fn one(
 
 async fn of_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for (number, survival) in MODES.into_iter().enumerate() {
         let (leader, followers) = context.world()?.roles().await?;
-        let (name, kill_after_cut) = match number % 2 {
-            0 => (
-                "power cut of the leader and a follower",
-                vec![leader, context.one_of(&followers)?],
-            ),
-            _ => ("power cut of both followers", followers),
+        let cut = if number.is_multiple_of(2) {
+            let nodes = [leader, context.one_of(&followers)?];
+            context.cut_power("power cut of the leader and a follower", &nodes)?
+        } else {
+            context.cut_power("power cut of both followers", &followers)?
         };
-        let cut = context.cut_power(name, &kill_after_cut)?;
+
         context.restore_power(cut, survival)?;
         context.wait_until_back(&NODES, survival).await?;
         context.wait_for_signatures(BETWEEN).await?;
@@ -112,8 +119,10 @@ async fn of_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 async fn of_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for survival in [Survival::Drop, Survival::Torn, Survival::Random] {
         let cut = context.cut_power("power cut of all three", &NODES)?;
+
         context.restore_power(cut, survival)?;
         context.wait_until_back(&NODES, survival).await?;
         context.wait_for_signatures(BETWEEN).await?;
@@ -123,6 +132,7 @@ async fn of_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 async fn at_an_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for number in 0..6 {
         let (leader, followers) = context.world()?.roles().await?;
         let n = context.random.random_range(1..60);
@@ -130,12 +140,15 @@ async fn at_an_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError>
             0 => ("power cut before a chosen fsync", Fsync::Before(n)),
             _ => ("power cut after a chosen fsync", Fsync::After(n)),
         };
-        let node = match number % 3 {
-            2 => context.one_of(&followers)?,
-            _ => leader,
+        let node = if number % 3 == 2 {
+            context.one_of(&followers)?
+        } else {
+            leader
         };
+
         let cut = context.cut_power_at(name, node, fsync).await?;
         context.wait_for_signatures(2).await?;
+
         context.restore_power(cut, Survival::Drop)?;
         context.world_mut()?.ready(&[node]).await?;
         context.wait_for_signatures(2).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cli::dev::deadline::Deadline;
 use lossyfs::{Slow, Survival};
+use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
 
@@ -14,13 +15,13 @@ use crate::real::error::ScenarioError;
 use crate::real::network::WITH_DISKS;
 use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "killed, restarted, then power cut",
-        text: "A killed node leaves unsynced writes in the page cache. It reads them after its restart, and then loses \
-                power. It must have synced them before it acknowledged anything.",
+        text: "A killed node leaves unsynced writes in the page cache, reads them after \
+               restarting, and then loses power. It must have synced them before acknowledging \
+               anything.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -36,7 +37,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut during a leader's return",
-        text: "A killed leader returns. While it catches up, its machine or that of the new leader loses power.",
+        text: "A killed leader restarts. While it's catching up, either it or the new leader loses \
+               power.",
         needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
@@ -46,22 +48,26 @@ pub(crate) const ALL: &[Scenario] = &[
 
 async fn page_cache_trap(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for round in 0..4 {
         let (leader, followers) = context.world()?.roles().await?;
-        let nodes = match round % 2 {
-            0 => vec![leader],
-            _ => vec![leader, context.one_of(&followers)?],
-        };
+        let mut nodes = vec![leader];
+        if round % 2 == 1 {
+            nodes.push(context.one_of(&followers)?);
+        }
+
         let began_us = monotonic_us();
         context.world_mut()?.kill(&nodes)?;
         let unsynced = unsynced(context, &nodes)?;
         let name = "killed and restarted on unsynced bytes";
         let fault = context.fault(began_us, name, &nodes, &unsynced);
+
         context.world_mut()?.start(&nodes)?;
         // Hit different moments between the start of the process and its first acknowledgment.
         let wait = Duration::from_millis(context.random.random_range(0..600));
         tokio::time::sleep(wait).await;
         context.fault_ended(fault);
+
         let cut = context.cut_power("power cut after a restart", &NODES)?;
         context.restore_power(cut, Survival::Drop)?;
         context.world_mut()?.ready(&NODES).await?;
@@ -74,11 +80,11 @@ async fn page_cache_trap(context: &mut ScenarioContext) -> Result<(), ScenarioEr
 fn unsynced(context: &ScenarioContext, nodes: &[u64]) -> Result<String, ScenarioError> {
     let mut proof = Vec::new();
     for id in nodes {
-        let stats = context.world()?.machine(*id)?.disk()?.stats();
+        let stats = context.disk(*id)?.stats();
         if stats.pending_ops == 0 {
             return Err(ScenarioError::no_effect(
                 "killed and restarted on unsynced bytes",
-                format!("everything of node {id} was synced"),
+                format!("node {id} had no unsynced writes"),
             ));
         }
         proof.push(format!(
@@ -89,7 +95,7 @@ fn unsynced(context: &ScenarioContext, nodes: &[u64]) -> Result<String, Scenario
     Ok(proof.join("; "))
 }
 
-/// Entries between two snapshots: there is one every few seconds.
+/// Results in a snapshot every few seconds.
 const SNAPSHOT_EVERY: u64 = 150;
 
 /// The duration of an fsync on the machine that writes the snapshot.
@@ -103,19 +109,19 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
         ..Settings::default()
     };
     context.cluster_with_power(&settings).await?;
+
     for survival in [
         Survival::Drop,
         Survival::Torn,
         Survival::Prefix,
         Survival::Random,
     ] {
-        let node = *NODES
-            .get(context.random.random_range(0..NODES.len()))
-            .unwrap_or(&1);
+        let node = context.one_of(&NODES)?;
         wait_for_a_snapshot(context, node).await?;
         let cut = context.cut_power(NAME, &[node])?;
-        context.world()?.machine(node)?.disk()?.slow(Slow::Not);
+        context.disk(node)?.slow(Slow::Not);
         context.wait_for_signatures(2).await?;
+
         context.restore_power(cut, survival)?;
         context.wait_until_back(&[node], survival).await?;
         context.wait_for_signatures(4).await?;
@@ -128,6 +134,7 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
     let machine = context.world()?.machine(node)?;
     let staged = disk::staged(&machine.process().data_dir().join("snapshot"));
     machine.disk()?.slow(Slow::Fixed(SLOW));
+
     // The staged file is short-lived, so this polls more often than `wait_for`.
     let deadline = Deadline::after(PATIENCE);
     while !staged.exists() {
@@ -144,22 +151,26 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
 
 async fn during_a_return(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster_with_power(&Settings::default()).await?;
+
     for round in 0..4 {
         let old = context.world()?.leader().await?;
         let began_us = monotonic_us();
         context.world_mut()?.kill(&[old])?;
         let fault = context.fault(began_us, "leader killed", &[old], "its process is gone");
         context.wait_for_signatures(2).await?;
+
         context.world_mut()?.start(&[old])?;
         let new = context.world_mut()?.first_status(old).await?.leader;
         context.fault_ended(fault);
-        let kill_after_cut = match (round % 2, new) {
-            (1, Some(new)) => new,
+
+        let target = match new {
+            Some(new) if round % 2 == 1 => new,
             _ => old,
         };
         let wait = Duration::from_millis(context.random.random_range(0..200));
         tokio::time::sleep(wait).await;
-        let cut = context.cut_power("power cut during a leader's return", &[kill_after_cut])?;
+        let cut = context.cut_power("power cut during a leader's return", &[target])?;
+
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
         context.world_mut()?.ready(&NODES).await?;

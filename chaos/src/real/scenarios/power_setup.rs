@@ -1,10 +1,10 @@
 //! Power cuts during `init`, `cluster bootstrap` and `key enroll`. The same command must then
 //! complete, or report that nothing is left to do.
 
-use lossyfs::Survival;
-use rand::RngExt as _;
-
 use checker::history::{Action, Event, OperatorReply};
+use lossyfs::Survival;
+use node::run::audit::monotonic_us;
+use rand::RngExt as _;
 
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
@@ -14,13 +14,12 @@ use crate::real::power::{Fsync, arm_power_cut};
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::test_keys::TestKey;
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut during init",
-        text: "A machine loses power at each of several fsyncs of `quorate init`. The same command again completes, or \
-                says that the node exists.",
+        text: "A machine loses power at each of several fsyncs of `quorate init`. Rerunning the \
+               command either succeeds or reports that the node already exists.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -28,8 +27,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut during bootstrap",
-        text: "A node loses power at an fsync of `quorate cluster bootstrap`. The same command again completes, and all \
-                nodes are in one cluster.",
+        text: "A node loses power at an fsync of `quorate cluster bootstrap`. Rerunning the \
+               command succeeds, and all nodes end up in the same cluster.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -37,8 +36,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "power cut during enroll",
-        text: "The leader loses power at an fsync of `quorate key enroll`, for each key. The same command again completes, \
-                or says that the key is enrolled.",
+        text: "For each key, the leader loses power at an fsync of `quorate key enroll`. Rerunning \
+               the command either succeeds or reports that the key is already enrolled.",
         needs: &[Need::Fuse],
         must_fail: false,
         limit: LIMIT,
@@ -52,6 +51,7 @@ const IS_THERE: &str = "already contains a node";
 async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let mut n = 1;
     let mut before = true;
+
     loop {
         context.machines(DiskKind::Lossy, &Settings::default())?;
         let fsync = if before {
@@ -59,9 +59,10 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         } else {
             Fsync::After(n)
         };
-        let disk = context.world()?.machine(1)?.disk()?;
+        let disk = context.disk(1)?;
         arm_power_cut(&disk, fsync);
         let said = context.world()?.quorate(1, &["init"]).await;
+
         if disk.is_cut().is_none() {
             // There are fewer than `n` fsyncs: the command completed, so its node must survive.
             disk.cut();
@@ -70,18 +71,23 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
             init_again(context, Some(said?)).await?;
             break;
         }
+
         let cut = context.kill_after_cut("power cut during init", &[1], monotonic_us())?;
+
         let survival = context.draw_survival();
         context.restore_disks(cut, survival)?;
         init_again(context, said.ok()).await?;
+
         before = !before;
         n = n.saturating_add(context.random.random_range(1..4));
     }
+
     if n < 8 {
         return Err(ScenarioError::step(format!(
             "`quorate init` had fewer than {n} fsyncs"
         )));
     }
+
     // The node that survived the power cuts joins a cluster.
     for id in [2, 3] {
         context.world()?.quorate(id, &["init"]).await?;
@@ -90,32 +96,32 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
     context.start_and_bootstrap().await
 }
 
-/// Runs `quorate init` again, and checks that there is a node then. `said` is the output of the
-/// first run, if it completed.
+/// Reruns `quorate init` and checks that the node starts. If the first run completed, the node must
+/// still have the identity in `first_output`.
 async fn init_again(
     context: &mut ScenarioContext,
     said: Option<String>,
 ) -> Result<(), ScenarioError> {
-    let again = context.world()?.quorate(1, &["init"]).await;
-    let refusal = match again {
-        Ok(_line) if said.is_none() => None,
-        Ok(line) => {
-            let text = format!("init said {said:?} before the cut, and made {line:?} after it");
-            return Err(ScenarioError::step(text));
+    match context.world()?.quorate(1, &["init"]).await {
+        Ok(_) if said.is_none() => {}
+        Ok(output) => {
+            return Err(ScenarioError::step(format!(
+                "init printed {said:?} before the power cut, but {output:?} after it"
+            )));
         }
-        Err(refusal) => Some(refusal.to_string()),
-    };
-    if let Some(text) = &refusal
-        && !text.contains(IS_THERE)
-    {
-        return Err(ScenarioError::step(format!(
-            "init after a cut of init: {text}"
-        )));
+        Err(error) if error.to_string().contains(IS_THERE) => {}
+        Err(error) => {
+            return Err(ScenarioError::step(format!(
+                "init failed after the power cut: {error}"
+            )));
+        }
     }
+
     context.world()?.write_key_files(1)?;
     context.world_mut()?.start(&[1])?;
     let line = context.world_mut()?.first_status(1).await?.facts.member;
     context.world_mut()?.kill(&[1])?;
+
     match said {
         Some(said) if said != line => Err(ScenarioError::step(format!(
             "init printed {said:?}, and the node is {line:?}"
@@ -131,6 +137,7 @@ async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         world.init().await?;
         world.start(&NODES)?;
         let members = world.members().await?;
+
         let struck = context.one_of(&NODES)?;
         let n = context.random.random_range(1..9);
         let fsync = if round % 2 == 0 {
@@ -138,37 +145,29 @@ async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         } else {
             Fsync::After(n)
         };
-        arm_power_cut(&context.world()?.machine(struck)?.disk()?, fsync);
+
+        arm_power_cut(&context.disk(struck)?, fsync);
         for id in NODES {
             // This may fail on the node that loses power, and on the others without a leader.
-            drop(
-                context
-                    .world()?
-                    .machine(id)?
-                    .process()
-                    .bootstrap(&members)
-                    .await,
-            );
+            drop(context.process(id)?.bootstrap(&members).await);
         }
+
         let machine = context.world()?.machine(struck)?;
         machine
             .wait_frozen("power cut during bootstrap", PATIENCE)
             .await?;
         let cut =
             context.kill_after_cut("power cut during bootstrap", &[struck], monotonic_us())?;
+
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
         context.world_mut()?.members().await?;
         for id in NODES {
-            context
-                .world()?
-                .machine(id)?
-                .process()
-                .bootstrap(&members)
-                .await?;
+            context.process(id)?.bootstrap(&members).await?;
         }
         context.world()?.leader().await?;
     }
+
     // The last cluster must work.
     context.enroll_and_bake().await
 }
@@ -181,6 +180,7 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     world.start(&NODES)?;
     world.bootstrap().await?;
     context.write_first_line(&[]);
+
     for (round, key) in keys.iter().enumerate() {
         let leader = context.world()?.leader().await?;
         let n = context.random.random_range(1..4);
@@ -189,12 +189,14 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         } else {
             Fsync::After(n)
         };
+
         let order = context.journal.next_number();
         context.journal.record(Event::OperatorAsked {
             command: order,
             action: Action::Enroll(key.history_key()),
         });
-        arm_power_cut(&context.world()?.machine(leader)?.disk()?, fsync);
+
+        arm_power_cut(&context.disk(leader)?, fsync);
         let first = context
             .world()?
             .enroll(leader, std::slice::from_ref(key))
@@ -205,10 +207,12 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
             .wait_frozen("power cut during enroll", PATIENCE)
             .await?;
         let cut = context.kill_after_cut("power cut during enroll", &[leader], monotonic_us())?;
+
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
         context.world_mut()?.members().await?;
         context.world()?.leader().await?;
+
         let again = context
             .world()?
             .enroll(leader, std::slice::from_ref(key))
@@ -218,6 +222,7 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
             command: order,
             reply: OperatorReply::Committed,
         });
+
         context.world_mut()?.ready(&NODES).await?;
         context.start_bakers(std::slice::from_ref(key))?;
         context.wait_for_signatures(2).await?;
@@ -238,11 +243,12 @@ async fn enrolled_once(
         .iter()
         .find(|report| report.public_key == key.public_key)
         .and_then(|report| report.enrolled.as_ref());
-    match (enrolled, again) {
-        (Some(_), _) => Ok(()),
-        (None, again) => Err(ScenarioError::step(format!(
-            "{} is not enrolled; the first command returned {first:?}, the second {again:?}",
-            key.public_key.hash()
-        ))),
+    if enrolled.is_some() {
+        return Ok(());
     }
+
+    Err(ScenarioError::step(format!(
+        "{} is not enrolled; the first command returned {first:?}, the second {again:?}",
+        key.public_key.hash()
+    )))
 }

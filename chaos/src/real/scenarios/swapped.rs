@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cli::dev::deadline::wait_for;
 use cli::dev::process::Waited;
+use node::run::audit::monotonic_us;
 
 use crate::real::context::ScenarioContext;
 use crate::real::copies;
@@ -12,13 +13,13 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
-use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "data directories swapped while stopped",
-        text: "Two nodes start on each other's data directory, so each has the other's address. The third node finds \
-                them there. After the directories are swapped back, all nodes work.",
+        text: "Two nodes start on each other's data directory, which swaps their addresses, and \
+               the third node finds them there. All nodes work once the directories are swapped \
+               back.",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -26,8 +27,8 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "data directories swapped while running",
-        text: "The data directories of two running nodes are swapped. A node that restarts finds a locked directory. \
-                It must not trust the other node's rollback guard.",
+        text: "The data directories of two running nodes are swapped. A node that restarts finds \
+               its directory locked, and must not trust the other node's rollback guard.",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -49,8 +50,10 @@ fn choose_pair(context: &mut ScenarioContext) -> Result<(u64, [u64; 2]), Scenari
 }
 
 fn swap(context: &ScenarioContext, [one, other]: [u64; 2]) -> Result<(), ScenarioError> {
-    let directory = |id| Ok::<_, ScenarioError>(context.world()?.machine(id)?.process().data_dir());
-    copies::swap(&directory(one)?, &directory(other)?)
+    copies::swap(
+        &context.process(one)?.data_dir(),
+        &context.process(other)?.data_dir(),
+    )
 }
 
 async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
@@ -59,22 +62,26 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let before = addresses(context, third, pair)
         .await
         .map_err(ScenarioError::step)?;
+
     let began_us = monotonic_us();
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
+
     context.world_mut()?.start(&pair)?;
+
     let name = "data directories swapped while stopped";
     let look = || async {
         let now = addresses(context, third, pair).await?;
-        match now.iter().eq(before.iter().rev()) {
-            true => Ok(now),
-            false => Err(format!("it reports {now:?}")),
+        if now.iter().eq(before.iter().rev()) {
+            return Ok(now);
         }
+        Err(format!("node {third} reports {now:?}"))
     };
     let moved = wait_for("two nodes to swap their addresses", PATIENCE, look)
         .await
         .map_err(|error| ScenarioError::no_effect(name, error))?;
     tokio::time::sleep(SWAPPED).await;
+
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
     let fault = context.fault(
@@ -83,37 +90,43 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         &pair,
         &format!("node {third} finds them at {moved:?}"),
     );
+
     context.world_mut()?.start(&pair)?;
     context.world_mut()?.ready(&NODES).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(3).await
 }
 
-/// Returns where the third node finds the two others.
+/// Returns the addresses that `third` has for the nodes in `pair`.
 async fn addresses(
     context: &ScenarioContext,
     third: u64,
     pair: [u64; 2],
 ) -> Result<Vec<String>, String> {
     let world = context.world().map_err(|error| error.to_string())?;
-    let status = world.status(third).await;
+    let status = world
+        .status(third)
+        .await
+        .map_err(|error| error.to_string())?;
+
     let nodes = status
-        .map_err(|error| error.to_string())?
         .facts
         .nodes
-        .into_iter();
-    let of_pair = nodes.filter(|node| pair.contains(&node.id));
-    Ok(of_pair.map(|node| node.address.to_string()).collect())
+        .into_iter()
+        .filter(|node| pair.contains(&node.id));
+    Ok(nodes.map(|node| node.address.to_string()).collect())
 }
 
 async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     let (_, pair) = choose_pair(context)?;
     let [killed, running] = pair;
+
     let began_us = monotonic_us();
     swap_between_writes(context, pair).await?;
-    // Within two seconds, both nodes reload their key files, and each rightly refuses to use the other's share. So the
-    // threshold keys only have to sign again once the directories are back.
+    // Within two seconds, both nodes reload their key files, and each correctly refuses to use the
+    // other's share. The threshold keys can therefore only sign again once the directories are
+    // back.
     context
         .load()?
         .wait_for_keys(|key| !key.is_shared(), 3, PATIENCE)
@@ -123,7 +136,7 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     context.world_mut()?.kill(&[killed])?;
     context.world_mut()?.start(&[killed])?;
     let code = context.world_mut()?.ended(killed, PATIENCE).await?;
-    let log = context.world()?.machine(killed)?.process().log();
+    let log = context.process(killed)?.log();
     if code != Some(74) {
         let said = copies::last_log_line(&log);
         let instead = format!("it exited with {code:?}: {said}");
@@ -138,30 +151,31 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     swap_between_writes(context, pair).await?;
     guard_is_written(context, running).await?;
     context.wait_for_signatures(2).await?;
+
     // This is its own data directory, but with the rollback guard of the other node.
     context.world_mut()?.start(&[killed])?;
-    if let Some(code) = refuses(context, killed).await? {
+    let exit_code = refuses(context, killed).await?;
+    if let Some(code) = exit_code {
         proof.push_str(&format!(
-            "; back on its own, it ended with {code}: {}",
+            "; back on its own, it exited with {code}: {}",
             copies::last_log_line(&log)
         ));
         context.lost.insert(killed);
     }
+
     let name = "data directories swapped while running";
     let fault = context.fault(began_us, name, &pair, &proof);
+
     context.world_mut()?.kill(&[running])?;
     context.world_mut()?.start(&[running])?;
-    let sound: Vec<u64> = NODES
-        .into_iter()
-        .filter(|id| !context.lost.contains(id))
-        .collect();
+    let sound = context.surviving_nodes();
     context.world_mut()?.ready(&sound).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(2).await
 }
 
-/// Swaps the directories while no node replaces one of its files. In the middle of that, a node would not
-/// find its new file, and end.
+/// Swaps the directories at a moment when neither node is replacing a file. Otherwise, the node
+/// would exit because its staged file had disappeared.
 async fn swap_between_writes(
     context: &ScenarioContext,
     pair: [u64; 2],
@@ -172,6 +186,7 @@ async fn swap_between_writes(
     let machines = running
         .map(|id| world.machine(id))
         .collect::<Result<Vec<_>, _>>()?;
+
     let attempt = || async {
         let mut is_writing = false;
         for machine in &machines {
@@ -181,32 +196,34 @@ async fn swap_between_writes(
                 .iter()
                 .any(|file| file.extension().is_some_and(|end| end == "new"));
         }
-        let swapped = match is_writing {
-            true => Err(ScenarioError::step("a node is writing a file")),
-            false => swap(context, pair),
+
+        let swapped = if is_writing {
+            Err(ScenarioError::step("a node is writing a file"))
+        } else {
+            swap(context, pair)
         };
-        machines.iter().try_for_each(|machine| machine.resume())?;
+
+        for machine in &machines {
+            machine.resume()?;
+        }
         swapped
     };
+
     let look = || async { attempt().await.map_err(|error| error.to_string()) };
     Ok(wait_for("a moment between two writes", PATIENCE, look).await?)
 }
 
 /// Waits until a running node has written its rollback guard again.
 async fn guard_is_written(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    let guard = context
-        .world()?
-        .machine(node)?
-        .process()
-        .data_dir()
-        .join("rollback-guard");
+    let guard = context.process(node)?.data_dir().join("rollback-guard");
     let before = fs::read(&guard).map_err(ScenarioError::file(&guard))?;
+
     let look = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
-        match now == before {
-            true => Err("it has not changed".to_owned()),
-            false => Ok(()),
+        if now == before {
+            return Err("it has not changed".to_owned());
         }
+        Ok(())
     };
     Ok(wait_for("a guard to be written", PATIENCE, look).await?)
 }
@@ -220,10 +237,11 @@ async fn refuses(context: &mut ScenarioContext, node: u64) -> Result<Option<i32>
     let Waited::Exited(status) = waited else {
         return Ok(None);
     };
+
     match status.code() {
         code @ Some(65 | 66) => Ok(code),
         other => Err(ScenarioError::step(format!(
-            "node {node} ended with {other:?}"
+            "node {node} exited with {other:?}"
         ))),
     }
 }
