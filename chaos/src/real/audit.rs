@@ -13,7 +13,7 @@ use crate::convert;
 
 /// Events that the history doesn't need. The bakers already record refusals, and a proof of
 /// possession has no level.
-const IGNORED: [&str; 2] = ["refused", "proved"];
+const IGNORED_EVENTS: [&str; 2] = ["refused", "proved"];
 
 /// Reads a node's audit file, which doesn't exist if the node never joined a cluster.
 pub(crate) fn read(file: &Path) -> Result<Vec<Line>, ScenarioError> {
@@ -44,7 +44,7 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Line>, ScenarioError> {
 /// Returns `None` for an ignored event, or for the blank line that follows an incomplete one.
 fn parse(line: &str) -> serde_json::Result<Option<Line>> {
     #[derive(Deserialize)]
-    struct Named {
+    struct EventName {
         event: String,
     }
 
@@ -52,8 +52,8 @@ fn parse(line: &str) -> serde_json::Result<Option<Line>> {
         return Ok(None);
     }
 
-    let Named { event } = serde_json::from_str(line)?;
-    if IGNORED.contains(&event.as_str()) {
+    let EventName { event } = serde_json::from_str(line)?;
+    if IGNORED_EVENTS.contains(&event.as_str()) {
         return Ok(None);
     }
     serde_json::from_str(line).map(Some)
@@ -61,7 +61,7 @@ fn parse(line: &str) -> serde_json::Result<Option<Line>> {
 
 /// Converts the watermarks that a node reports.
 pub(crate) fn watermarks(keys: &[KeyReport]) -> Vec<HighWatermark> {
-    let mut all = Vec::new();
+    let mut watermarks = Vec::new();
     for report in keys {
         let Some(enrolled) = &report.enrolled else {
             continue;
@@ -69,7 +69,7 @@ pub(crate) fn watermarks(keys: &[KeyReport]) -> Vec<HighWatermark> {
 
         for watermark in &enrolled.watermarks {
             let digest = watermark.digest.map(|digest| digest.to_string());
-            all.push(HighWatermark {
+            watermarks.push(HighWatermark {
                 key: report.public_key_hash.to_string(),
                 chain: watermark.chain.to_string(),
                 kind: convert::kind(watermark.kind),
@@ -79,7 +79,7 @@ pub(crate) fn watermarks(keys: &[KeyReport]) -> Vec<HighWatermark> {
             });
         }
     }
-    all
+    watermarks
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    fn of(text: &str) -> Result<Vec<Line>, ScenarioError> {
+    fn read_text(text: &str) -> Result<Vec<Line>, ScenarioError> {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("audit.jsonl");
         disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
@@ -101,8 +101,8 @@ mod tests {
     const REFUSED: &str = r#"{"at_us":8,"event":"refused","node":2,"entry":null,"key":"tz1","bytes":"12","reason":"below","asked":null,"forwarded_by":null,"time":""}"#;
 
     #[test]
-    fn an_audit_line_is_a_line_of_the_history() {
-        let lines = of(&format!("{APPLIED}\n\n{REFUSED}\n")).unwrap();
+    fn audit_events_parse_as_history_lines() {
+        let lines = read_text(&format!("{APPLIED}\n\n{REFUSED}\n")).unwrap();
 
         let [line] = &lines[..] else {
             panic!("expected one line: {lines:?}");
@@ -125,10 +125,10 @@ mod tests {
     #[test]
     fn only_the_last_line_may_be_incomplete() {
         let half = &APPLIED[..40];
-        assert_eq!(of(&format!("{APPLIED}\n{half}")).unwrap().len(), 1);
-        assert_eq!(of(half).unwrap().len(), 0);
+        assert_eq!(read_text(&format!("{APPLIED}\n{half}")).unwrap().len(), 1);
+        assert_eq!(read_text(half).unwrap().len(), 0);
 
-        let error = of(&format!("{half}\n{APPLIED}\n")).unwrap_err();
+        let error = read_text(&format!("{half}\n{APPLIED}\n")).unwrap_err();
         assert!(error.to_string().contains("line 1"), "{error}");
     }
 

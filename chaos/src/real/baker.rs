@@ -18,7 +18,7 @@ use super::world::World;
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The delay before retrying once every node has failed, as in Octez.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Baker {
@@ -72,22 +72,22 @@ impl Baker {
         let deadline = Deadline::after(TIMEOUT);
         let clients = self.clients.iter().cycle().skip(first);
 
-        for (tried, (node, client)) in (1_usize..).zip(clients) {
+        for (attempts, (node, client)) in (1_usize..).zip(clients) {
             match self.request(*node, client, key, message).await {
                 Decision::Undecided if deadline.passed() => break,
                 Decision::Undecided => {}
                 decision @ (Decision::Signed | Decision::Refused) => return decision,
             }
 
-            if tried.is_multiple_of(self.clients.len()) {
-                tokio::time::sleep(PAUSE).await;
+            if attempts.is_multiple_of(self.clients.len()) {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
         Decision::Undecided
     }
 
     /// Sends a single request to `node`, and returns whether it was signed.
-    pub(crate) async fn is_signed_by(&self, node: u64, key: &PublicKey, message: &[u8]) -> bool {
+    pub(crate) async fn request_once(&self, node: u64, key: &PublicKey, message: &[u8]) -> bool {
         let Some((_, client)) = self.clients.iter().find(|(id, _)| *id == node) else {
             return false;
         };
@@ -110,8 +110,8 @@ impl Baker {
             bytes: hex::encode(message),
         });
 
-        let answer = client.sign(key, message).await;
-        let (status, signature, text) = parts(answer);
+        let response = client.sign(key, message).await;
+        let (status, signature, text) = response_parts(response);
         let decision = match (status, &signature) {
             (200, Some(_)) => Decision::Signed,
             (400..=499, _) => Decision::Refused,
@@ -130,8 +130,10 @@ impl Baker {
 
 /// Returns a response's status, signature and error message. A 200 with an invalid signature keeps
 /// its status, so that the checker reports it.
-fn parts(answer: Result<tezos::Signature, ClientError>) -> (u16, Option<String>, String) {
-    let error = match answer {
+fn response_parts(
+    response: Result<tezos::Signature, ClientError>,
+) -> (u16, Option<String>, String) {
+    let error = match response {
         Ok(signature) => return (200, Some(signature.to_string()), String::new()),
         Err(error) => error,
     };
@@ -142,7 +144,7 @@ fn parts(answer: Result<tezos::Signature, ClientError>) -> (u16, Option<String>,
         } => (status, None, message),
         ClientError::NoResponse { why, .. } => (0, None, why),
         ClientError::AllNodesFailed { mut attempts } => match attempts.pop() {
-            Some(last) => parts(Err(last)),
+            Some(last) => response_parts(Err(last)),
             None => (0, None, "no node was asked".to_owned()),
         },
         ClientError::InvalidSignature { .. } => (200, None, error.to_string()),

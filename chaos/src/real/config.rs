@@ -3,7 +3,7 @@
 use cli::dev::process::NodeProcess;
 
 use super::error::ScenarioError;
-use super::machine::AUDIT;
+use super::machine::AUDIT_FILE;
 use super::test_keys::BAKER;
 
 /// Settings that a scenario adds to every `node.toml`.
@@ -19,7 +19,7 @@ pub(crate) fn write(node: &NodeProcess, settings: &Settings) -> Result<(), Scena
     let mut lines = settings.lines.clone();
     lines.push(format!("signer.bakers = [\"{BAKER}\"]"));
     if !settings.without_audit {
-        lines.push(format!("audit_file = \"{AUDIT}\""));
+        lines.push(format!("audit_file = \"{AUDIT_FILE}\""));
     }
     Ok(cli::dev::config::write(node, &lines.join("\n"), "")?)
 }

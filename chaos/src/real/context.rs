@@ -19,14 +19,14 @@ use super::journal::Journal;
 use super::load::Load;
 use super::machine::DiskKind;
 use super::measure;
-use super::network::{Network, Requests};
+use super::network::{Network, Routing};
 use super::test_keys::{TestKey, TestKeys};
 use super::world::{NODES, PATIENCE, World, WorldConfig};
 use crate::results::Measured;
 
 /// How long the cluster may take to sign a new level with every key after healing. On separate
 /// machines it takes about a second. Here, three nodes and their bakers share two cores.
-const HEAL_LIMIT: Duration = Duration::from_secs(20);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long the nodes may take to apply the same entries once the bakers have stopped.
 const CONVERGENCE_TIMEOUT_US: u64 = 10_000_000;
@@ -50,7 +50,7 @@ pub(crate) struct ScenarioContext {
     test_keys: Arc<TestKeys>,
     load: Option<Load>,
     world: Option<World>,
-    begun_us: u64,
+    started_us: u64,
 }
 
 impl ScenarioContext {
@@ -74,45 +74,46 @@ impl ScenarioContext {
             test_keys,
             load: None,
             world: None,
-            begun_us: monotonic_us(),
+            started_us: monotonic_us(),
         }
     }
 
     /// Creates a running cluster with all test keys and two bakers.
     pub(crate) async fn cluster(&mut self, disk_kind: DiskKind) -> Result<(), ScenarioError> {
-        self.cluster_with(disk_kind, &Settings::default()).await
+        self.start_cluster_with(disk_kind, &Settings::default())
+            .await
     }
 
     /// Like [`Self::cluster`], with more settings in every `node.toml`.
-    pub(crate) async fn cluster_with(
+    pub(crate) async fn start_cluster_with(
         &mut self,
         disk_kind: DiskKind,
         settings: &Settings,
     ) -> Result<(), ScenarioError> {
-        self.machines(disk_kind, settings)?;
+        self.create_machines(disk_kind, settings)?;
         self.create_cluster().await
     }
 
-    /// Like [`Self::cluster_with`], with lossy disks and a virtual network, so that a power cut
-    /// also disconnects the machine.
-    pub(crate) async fn cluster_with_power(
+    /// Like [`Self::start_cluster_with`], with lossy disks and a virtual network, so that a power
+    /// cut also disconnects the machine.
+    pub(crate) async fn start_power_cut_cluster(
         &mut self,
         settings: &Settings,
     ) -> Result<(), ScenarioError> {
-        self.machines(DiskKind::Lossy, settings)?;
-        self.connect(Requests::Direct)?;
+        self.create_machines(DiskKind::Lossy, settings)?;
+        self.connect(Routing::Direct)?;
         self.create_cluster().await
     }
 
     /// Gives each new machine a network namespace.
-    pub(crate) fn connect(&mut self, requests: Requests) -> Result<(), ScenarioError> {
+    pub(crate) fn connect(&mut self, routing: Routing) -> Result<(), ScenarioError> {
         let mut network = Network::create()?;
         for id in NODES {
             network.connect(self.world_mut()?, id)?;
         }
 
         let config = self.directory.join("haproxy.cfg");
-        network.balance(&self.world()?.machines(), requests, &config)?;
+        network.start_load_balancer(&self.world()?.machines(), routing, &config)?;
         self.network = Some(network);
         Ok(())
     }
@@ -138,13 +139,13 @@ impl ScenarioContext {
         world.enroll(1, &keys).await?;
         world.ready(&NODES).await?;
 
-        self.write_first_line(&keys);
+        self.record_run_start(&keys);
         self.start_bakers(&keys)?;
         self.wait_for_signatures(3).await
     }
 
     /// Replaces any existing machines with three new ones that have empty disks and aren't running.
-    pub(crate) fn machines(
+    pub(crate) fn create_machines(
         &mut self,
         disk_kind: DiskKind,
         settings: &Settings,
@@ -158,7 +159,7 @@ impl ScenarioContext {
             return Err(ScenarioError::file(&self.directory)(error));
         }
 
-        let world = World::make(WorldConfig {
+        let world = World::new(WorldConfig {
             directory: &self.directory,
             program: &self.program,
             test_keys: Arc::clone(&self.test_keys),
@@ -171,14 +172,14 @@ impl ScenarioContext {
     }
 
     /// Writes the first line of the history, with the keys that are enrolled at the start.
-    pub(crate) fn write_first_line(&self, keys: &[TestKey]) {
-        let begun = Event::Run {
+    pub(crate) fn record_run_start(&self, keys: &[TestKey]) {
+        let event = Event::Run {
             scenario: self.scenario.to_owned(),
             seed: Some(self.seed),
             nodes: NODES.to_vec(),
             keys: keys.iter().map(TestKey::history_key).collect(),
         };
-        self.journal.record_at(self.begun_us, begun);
+        self.journal.record_at(self.started_us, event);
     }
 
     /// Adds `keys` to the load, starting the two bakers on first use.
@@ -204,7 +205,7 @@ impl ScenarioContext {
         self.load()?.wait_for_each_key(count, PATIENCE).await
     }
 
-    pub(crate) fn one_of(&mut self, nodes: &[u64]) -> Result<u64, ScenarioError> {
+    pub(crate) fn pick_node(&mut self, nodes: &[u64]) -> Result<u64, ScenarioError> {
         let chosen = self.random.random_range(0..nodes.len().max(1));
         let node = nodes.get(chosen).copied();
         node.ok_or_else(|| ScenarioError::step("there is no node to choose"))
@@ -290,12 +291,12 @@ impl ScenarioContext {
     pub(crate) async fn heal(&mut self) -> Result<(), ScenarioError> {
         let nodes = self.surviving_nodes();
         self.journal.record(Event::Healed {
-            bound_us: u64::try_from(HEAL_LIMIT.as_micros()).unwrap_or(u64::MAX),
+            bound_us: u64::try_from(HEAL_TIMEOUT.as_micros()).unwrap_or(u64::MAX),
             nodes: nodes.clone(),
         });
 
         // Stop the bakers even if a wait fails, so that their last requests are in the history.
-        let signed = self.load()?.wait_for_each_key(2, HEAL_LIMIT).await;
+        let signed = self.load()?.wait_for_each_key(2, HEAL_TIMEOUT).await;
         let ready = self.world_mut()?.ready(&nodes).await;
         if let Some(load) = &mut self.load {
             load.stop().await?;
@@ -307,7 +308,7 @@ impl ScenarioContext {
 
     /// Waits until these nodes have applied the same entries, and records their watermarks.
     async fn record_states(&self, nodes: &[u64]) -> Result<(), ScenarioError> {
-        let until = monotonic_us().saturating_add(CONVERGENCE_TIMEOUT_US);
+        let deadline_us = monotonic_us().saturating_add(CONVERGENCE_TIMEOUT_US);
         loop {
             let mut reports = Vec::new();
             for id in nodes {
@@ -315,7 +316,7 @@ impl ScenarioContext {
             }
 
             let applied: BTreeSet<u64> = reports.iter().map(|(_, (applied, _))| *applied).collect();
-            if applied.len() > 1 && monotonic_us() < until {
+            if applied.len() > 1 && monotonic_us() < deadline_us {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             }
@@ -334,7 +335,7 @@ impl ScenarioContext {
         let mut lines = Vec::new();
         if let Some(world) = &mut self.world {
             world.kill(&NODES)?;
-            lines = world.audits()?;
+            lines = world.audit_events()?;
         }
         lines.extend(self.journal.lines());
 

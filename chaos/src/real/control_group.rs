@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::error::ScenarioError;
 
 /// Where the two versions are mounted.
-pub(super) const VERSION_1: &str = "/sys/fs/cgroup/cpu";
-pub(super) const VERSION_2: &str = "/sys/fs/cgroup";
+pub(super) const V1_ROOT: &str = "/sys/fs/cgroup/cpu";
+pub(super) const V2_ROOT: &str = "/sys/fs/cgroup";
 
 /// The prefix of the group's name. The process ID follows.
-pub(super) const NAME: &str = "quorate-chaos-";
+pub(super) const NAME_PREFIX: &str = "quorate-chaos-";
 
 /// The period for which the limit applies.
 const PERIOD_US: u32 = 100_000;
@@ -27,16 +27,16 @@ pub(crate) struct ControlGroup {
 }
 
 impl ControlGroup {
-    /// Limits a process to `share_ms` of every 100 ms. Returns [`ScenarioError::Missing`] if this
+    /// Limits a process to `quota_ms` of every 100 ms. Returns [`ScenarioError::Missing`] if this
     /// machine has no writable control groups.
-    pub(crate) fn of(pid: u32, share_ms: u32) -> Result<Self, ScenarioError> {
-        let quota_us = share_ms.saturating_mul(1_000);
-        let v1_root = Path::new(VERSION_1);
+    pub(crate) fn limit(pid: u32, quota_ms: u32) -> Result<Self, ScenarioError> {
+        let quota_us = quota_ms.saturating_mul(1_000);
+        let v1_root = Path::new(V1_ROOT);
         let is_v1 =
             v1_root.join("cpu.cfs_quota_us").exists() || v1_root.join("cgroup.procs").exists();
-        let root = PathBuf::from(if is_v1 { VERSION_1 } else { VERSION_2 });
+        let root = PathBuf::from(if is_v1 { V1_ROOT } else { V2_ROOT });
 
-        let directory = root.join(format!("{NAME}{pid}"));
+        let directory = root.join(format!("{NAME_PREFIX}{pid}"));
         let missing = |error: io::Error| {
             ScenarioError::Missing(format!(
                 "cannot create a control group in {}: {error}",
@@ -108,12 +108,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_cgroup_versions_report_the_delay() {
-        let first = "nr_periods 40\nnr_throttled 38\nthrottled_time 2880000000\n";
-        assert_eq!(throttled(first), Some(Duration::from_millis(2_880)));
+    fn throttled_time_is_parsed_for_both_cgroup_versions() {
+        let v1 = "nr_periods 40\nnr_throttled 38\nthrottled_time 2880000000\n";
+        assert_eq!(throttled(v1), Some(Duration::from_millis(2_880)));
 
-        let second = "usage_usec 5\nnr_throttled 3\nthrottled_usec 1500\n";
-        assert_eq!(throttled(second), Some(Duration::from_micros(1_500)));
+        let v2 = "usage_usec 5\nnr_throttled 3\nthrottled_usec 1500\n";
+        assert_eq!(throttled(v2), Some(Duration::from_micros(1_500)));
         assert_eq!(throttled("usage_usec 5\n"), None);
     }
 }

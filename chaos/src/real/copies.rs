@@ -31,7 +31,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), ScenarioError> {
 }
 
 /// Empties a directory. Returns the number of removed files.
-pub(crate) fn empty(directory: &Path) -> Result<usize, ScenarioError> {
+pub(crate) fn clear(directory: &Path) -> Result<usize, ScenarioError> {
     let count = files(directory)?.len();
     for entry in entries(directory)? {
         let path = entry.path();
@@ -47,8 +47,8 @@ pub(crate) fn empty(directory: &Path) -> Result<usize, ScenarioError> {
 }
 
 /// Replaces the contents of a directory with a copy.
-pub(crate) fn put(copied: &Path, directory: &Path) -> Result<(), ScenarioError> {
-    empty(directory)?;
+pub(crate) fn restore(copied: &Path, directory: &Path) -> Result<(), ScenarioError> {
+    clear(directory)?;
     copy(copied, directory)
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct ClonedNode {
 
 impl ClonedNode {
     /// Sets up a clone of `machine` in `directory` from a copy of `data`, without starting it.
-    pub(crate) fn of(
+    pub(crate) fn new(
         machine: Machine<'_>,
         data: &Path,
         directory: &Path,
@@ -152,10 +152,13 @@ impl ClonedNode {
 pub(crate) fn last_log_line(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let last = text.lines().rev().find(|line| !line.trim().is_empty());
-    last.unwrap_or_default().chars().take(SAID_MAX).collect()
+    last.unwrap_or_default()
+        .chars()
+        .take(LOG_LINE_CHARS_MAX)
+        .collect()
 }
 
-const SAID_MAX: usize = 240;
+const LOG_LINE_CHARS_MAX: usize = 240;
 
 #[cfg(test)]
 mod tests {
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_all_files() {
+    fn copy_clear_and_restore_include_subdirectories() {
         let directory = directory();
         let other = tempfile::tempdir().unwrap();
         let copied = other.path().join("copy");
@@ -181,10 +184,10 @@ mod tests {
         assert_eq!(files(&copied).unwrap(), names);
         assert_eq!(fs::read_to_string(&names[0]).unwrap(), "one");
 
-        assert_eq!(empty(directory.path()).unwrap(), 2);
+        assert_eq!(clear(directory.path()).unwrap(), 2);
         assert!(files(directory.path()).unwrap().is_empty());
 
-        put(&copied, directory.path()).unwrap();
+        restore(&copied, directory.path()).unwrap();
         assert_eq!(files(directory.path()).unwrap().len(), 2);
     }
 

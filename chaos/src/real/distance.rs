@@ -1,6 +1,6 @@
 //! Benchmarks signing and failover under network latency, for `quorate-chaos bench --round-trip`.
 //!
-//! Only the links between nodes are delayed. The baker reaches every node directly.
+//! Only the links between nodes are delayed. The baker has no added latency to any node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::config::Settings;
 use super::context::ScenarioContext;
 use super::error::ScenarioError;
 use super::machine::DiskKind;
-use super::network::{NEEDS, Requests};
+use super::network::{NEEDS, Routing};
 use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
 use super::world::{NODES, PATIENCE};
 
@@ -45,7 +45,7 @@ pub(crate) struct Times {
     pub(crate) elections: u64,
 }
 
-struct Run {
+struct Benchmark {
     context: ScenarioContext,
     baker: Baker,
     round: u32,
@@ -56,22 +56,23 @@ pub(crate) async fn measure(
     program: &Path,
     directory: &Path,
     round_trip_ms: u64,
-    lost_percent: f64,
+    loss_percent: f64,
 ) -> Result<Times, Box<dyn std::error::Error>> {
     if let Some(missing) = NEEDS.iter().find_map(|need| need.missing()) {
         return Err(format!("--round-trip needs network namespaces: {missing}").into());
     }
 
-    let all = Arc::new(TestKeys::generate()?);
-    let whole = |mode| {
-        all.keys
+    let test_keys = Arc::new(TestKeys::generate()?);
+    let full_key = |mode| {
+        test_keys
+            .keys
             .iter()
-            .find(|key| !key.is_shared() && key.release == mode)
+            .find(|key| !key.is_threshold() && key.signature_mode == mode)
     };
     let keys = [
-        whole(SignatureMode::Deterministic),
-        whole(SignatureMode::Recorded),
-        all.keys.first(),
+        full_key(SignatureMode::Deterministic),
+        full_key(SignatureMode::Recorded),
+        test_keys.keys.first(),
     ];
     let keys: Vec<_> = keys.into_iter().flatten().cloned().collect();
 
@@ -79,9 +80,10 @@ pub(crate) async fn measure(
         without_audit: true,
         ..Settings::default()
     };
-    let mut context = ScenarioContext::new("distance", 0, directory, program, Arc::clone(&all));
-    context.machines(DiskKind::Plain, &settings)?;
-    context.connect(Requests::Direct)?;
+    let mut context =
+        ScenarioContext::new("distance", 0, directory, program, Arc::clone(&test_keys));
+    context.create_machines(DiskKind::Plain, &settings)?;
+    context.connect(Routing::Direct)?;
 
     let world = context.world_mut()?;
     world.init().await?;
@@ -91,34 +93,36 @@ pub(crate) async fn measure(
     world.ready(&NODES).await?;
 
     let baker = Baker::new(1, context.world()?, Arc::clone(&context.journal))?;
-    let mut run = Run {
+    let mut benchmark = Benchmark {
         context,
         baker,
         round: 0,
     };
-    Ok(run.measure(&keys, round_trip_ms, lost_percent).await?)
+    Ok(benchmark
+        .measure(&keys, round_trip_ms, loss_percent)
+        .await?)
 }
 
-impl Run {
+impl Benchmark {
     async fn measure(
         &mut self,
         keys: &[TestKey],
         round_trip_ms: u64,
-        lost_percent: f64,
+        loss_percent: f64,
     ) -> Result<Times, ScenarioError> {
         let first = keys
             .first()
             .ok_or_else(|| ScenarioError::step("there is no key"))?;
         self.warm_up(first).await?;
 
-        let (leader, followers) = self.context.world()?.roles().await?;
+        let (leader, followers) = self.context.world()?.leader_and_followers().await?;
         let term_before = self.context.world()?.status(leader).await?.term;
         self.context
             .network()?
-            .move_apart(&NODES, round_trip_ms, lost_percent);
+            .set_latency_and_loss(&NODES, round_trip_ms, loss_percent);
         sleep(Duration::from_secs(4)).await;
 
-        let follower = self.context.one_of(&followers)?;
+        let follower = self.context.pick_node(&followers)?;
         let mut cases: Vec<_> = keys.iter().map(|key| (leader, key)).collect();
         cases.push((follower, first));
 
@@ -137,7 +141,7 @@ impl Run {
         times.elections = term_after.saturating_sub(term_before);
 
         for _ in 0..FAILOVER_SAMPLES {
-            let Ok(downtime) = self.pull(first).await else {
+            let Ok(downtime) = self.time_failover(first).await else {
                 times.pauses.clear();
                 break;
             };
@@ -152,7 +156,7 @@ impl Run {
 
         for _ in 0..WARMUP_ENTRIES / WARMUP_CONCURRENCY {
             let requests = (0..WARMUP_CONCURRENCY)
-                .map(|_| self.baker.is_signed_by(leader, &key.public_key, &message));
+                .map(|_| self.baker.request_once(leader, &key.public_key, &message));
             join_all(requests).await;
         }
         Ok(())
@@ -165,7 +169,7 @@ impl Run {
         let began = Instant::now();
         let is_signed = self
             .baker
-            .is_signed_by(node, &key.public_key, &message)
+            .request_once(node, &key.public_key, &message)
             .await;
         if !is_signed {
             return None;
@@ -175,31 +179,31 @@ impl Run {
 
     /// Isolates the leader of a healthy cluster, and measures how long it takes until a follower
     /// returns a signature.
-    async fn pull(&mut self, key: &TestKey) -> Result<Duration, ScenarioError> {
+    async fn time_failover(&mut self, key: &TestKey) -> Result<Duration, ScenarioError> {
         let world = self.context.world()?;
         for id in NODES {
-            let is_whole = || async {
+            let is_healthy = || async {
                 let status = world.status(id).await.map_err(|error| error.to_string())?;
                 if status.may_fail != Some(1) {
                     return Err(status.warnings.join("; "));
                 }
                 Ok(())
             };
-            wait_for("a fault tolerance of one node", PATIENCE, is_whole).await?;
+            wait_for("a fault tolerance of one node", PATIENCE, is_healthy).await?;
         }
         sleep(Duration::from_secs(3)).await;
 
-        let (leader, followers) = world.roles().await?;
-        let follower = self.context.one_of(&followers)?;
+        let (leader, followers) = world.leader_and_followers().await?;
+        let follower = self.context.pick_node(&followers)?;
         let message = self.next_message(key);
         let network = self.context.network()?;
 
         let began = Instant::now();
-        network.pull_cable(leader);
+        network.isolate(leader);
         let attempt = || async {
             let is_signed = self
                 .baker
-                .is_signed_by(follower, &key.public_key, &message)
+                .request_once(follower, &key.public_key, &message)
                 .await;
             if !is_signed {
                 return Err("the request failed".to_owned());

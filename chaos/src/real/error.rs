@@ -33,7 +33,7 @@ pub(crate) enum ScenarioError {
     #[error("{0}")]
     Missing(String),
     #[error("timed out after {} s", .0.as_secs())]
-    TooLong(Duration),
+    TimedOut(Duration),
 }
 
 impl ScenarioError {

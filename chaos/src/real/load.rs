@@ -22,16 +22,16 @@ use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 const INTERVAL: Duration = Duration::from_millis(40);
 
 /// Threshold keys get more time, because all three nodes sign and they share this machine's CPUs.
-const SHARED_INTERVAL: Duration = Duration::from_millis(100);
+const THRESHOLD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Enough rounds for each level to take more than a second, which the signer requires.
-const ROUNDS: u32 = 50;
+const ROUNDS_PER_LEVEL: u32 = 50;
 
 /// How many past messages to keep for replaying.
 const OLD_MESSAGES: usize = 40;
 
 /// How long a baker may take to finish its current request.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The running bakers. Dropping it stops them immediately.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ struct Counts {
     /// Levels and rounds for which one message was signed.
     signed: AtomicUsize,
     /// Levels and rounds for which both messages were refused. That must not happen.
-    refused_to_both: AtomicUsize,
+    both_refused: AtomicUsize,
     /// Levels and rounds without a decision.
     undecided: AtomicUsize,
 }
@@ -121,7 +121,7 @@ impl Load {
             wanted.push((key, counts, now.saturating_add(more)));
         }
 
-        let what = format!("{more} more signatures with every key");
+        let goal = format!("{more} more signatures with every key");
         let check = || async {
             for (key, counts, wanted) in &wanted {
                 let signed = counts.signed.load(Ordering::Relaxed);
@@ -134,7 +134,7 @@ impl Load {
             }
             Ok(())
         };
-        Ok(wait_for(&what, limit, check).await?)
+        Ok(wait_for(&goal, limit, check).await?)
     }
 
     /// Lets the bakers finish their current requests. Returns an error if both messages for the
@@ -142,13 +142,13 @@ impl Load {
     pub(crate) async fn stop(&mut self) -> Result<(), ScenarioError> {
         self.stop.store(true, Ordering::Relaxed);
         let join_tasks = async { while self.tasks.join_next().await.is_some() {} };
-        let joined = tokio::time::timeout(STOP_LIMIT, join_tasks).await;
+        let joined = tokio::time::timeout(STOP_TIMEOUT, join_tasks).await;
         if joined.is_err() {
             return Err(ScenarioError::step("a baker did not stop"));
         }
 
         for (key, counts) in &self.keys {
-            let count = counts.refused_to_both.load(Ordering::Relaxed);
+            let count = counts.both_refused.load(Ordering::Relaxed);
             if count > 0 {
                 let key = key.public_key.hash();
                 let text = format!("for {count} levels and rounds, {key} signed neither message");
@@ -161,8 +161,8 @@ impl Load {
 
 impl KeyLoad {
     async fn run(mut self, stop: Arc<AtomicBool>) {
-        let period = if self.key.is_shared() {
-            SHARED_INTERVAL
+        let period = if self.key.is_threshold() {
+            THRESHOLD_INTERVAL
         } else {
             INTERVAL
         };
@@ -174,10 +174,11 @@ impl KeyLoad {
             _ => Kind::ALL,
         };
         let levels = (FIRST_LEVEL..).map_while(Level::new);
-        let rounds = || (0..ROUNDS).filter_map(Round::new);
-        let all = levels.flat_map(|level| rounds().map(move |round| LevelRound::new(level, round)));
+        let rounds = || (0..ROUNDS_PER_LEVEL).filter_map(Round::new);
+        let level_rounds =
+            levels.flat_map(|level| rounds().map(move |round| LevelRound::new(level, round)));
 
-        for (level_round, kind) in all.zip(kinds.iter().cycle()) {
+        for (level_round, kind) in level_rounds.zip(kinds.iter().cycle()) {
             if stop.load(Ordering::Relaxed) {
                 return;
             }
@@ -190,31 +191,37 @@ impl KeyLoad {
     async fn request(&mut self, at: LevelRound, kind: Kind) {
         let key = &self.key.public_key;
         let curve = key.curve();
-        let mine = consensus(curve, kind, CHAIN, at, 0);
-        let theirs = consensus(curve, kind, CHAIN, at, 1);
+        let message_a = consensus(curve, kind, CHAIN, at, 0);
+        let message_b = consensus(curve, kind, CHAIN, at, 1);
 
-        let first = self.random.random_range(0..3);
-        let second = self.random.random_range(0..3);
-        let third = self.random.random_range(0..3);
+        let start_a = self.random.random_range(0..3);
+        let start_b = self.random.random_range(0..3);
+        let start_retry = self.random.random_range(0..3);
 
-        let [one, other] = &self.bakers;
-        let decided = tokio::join!(
-            one.request_until_decided(first, key, &mine),
-            other.request_until_decided(second, key, &theirs)
+        let [baker_a, baker_b] = &self.bakers;
+        let decisions = tokio::join!(
+            baker_a.request_until_decided(start_a, key, &message_a),
+            baker_b.request_until_decided(start_b, key, &message_b)
         );
-        self.counts.add(decided);
+        self.counts.add(decisions);
 
         let should_retry_a = self.random.random_bool(0.5);
-        let again = if should_retry_a { &mine } else { &theirs };
-        one.request_until_decided(third, key, again).await;
+        let retried = if should_retry_a {
+            &message_a
+        } else {
+            &message_b
+        };
+        baker_a
+            .request_until_decided(start_retry, key, retried)
+            .await;
 
         let should_replay = self.random.random_bool(0.1);
         if should_replay && let Some(old) = self.old.front() {
-            other.request_until_decided(first, key, old).await;
+            baker_b.request_until_decided(start_a, key, old).await;
         }
 
-        self.old.push_back(mine);
-        self.old.push_back(theirs);
+        self.old.push_back(message_a);
+        self.old.push_back(message_b);
         while self.old.len() > OLD_MESSAGES {
             self.old.pop_front();
         }
@@ -222,10 +229,10 @@ impl KeyLoad {
 }
 
 impl Counts {
-    fn add(&self, decided: (Decision, Decision)) {
-        let counter = match decided {
+    fn add(&self, decisions: (Decision, Decision)) {
+        let counter = match decisions {
             (Decision::Signed, _) | (_, Decision::Signed) => &self.signed,
-            (Decision::Refused, Decision::Refused) => &self.refused_to_both,
+            (Decision::Refused, Decision::Refused) => &self.both_refused,
             (Decision::Undecided, _) | (_, Decision::Undecided) => &self.undecided,
         };
         counter.fetch_add(1, Ordering::Relaxed);

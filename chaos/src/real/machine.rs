@@ -30,10 +30,10 @@ pub(crate) struct Machine<'a> {
 }
 
 /// The name of the audit file. It is not on the lossy disk, so that a power cut keeps it.
-pub(super) const AUDIT: &str = "audit.jsonl";
+pub(super) const AUDIT_FILE: &str = "audit.jsonl";
 
 /// How long a thread may stay in the kernel after SIGSTOP, for example in an fsync.
-const PAUSE_LIMIT: Duration = Duration::from_secs(30);
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<'a> Machine<'a> {
     pub(super) const fn new(process: &'a NodeProcess, disk: Option<&'a Mount>) -> Self {
@@ -54,12 +54,12 @@ impl<'a> Machine<'a> {
     }
 
     pub(crate) fn audit(&self) -> PathBuf {
-        self.process.dir.join(AUDIT)
+        self.process.dir.join(AUDIT_FILE)
     }
 
     pub(crate) fn disk(&self) -> Result<Control, ScenarioError> {
         let disk = self.disk.map(Mount::control);
-        disk.ok_or_else(|| self.broken("this scenario doesn't use lossy disks"))
+        disk.ok_or_else(|| self.disk_error("this scenario doesn't use lossy disks"))
     }
 
     /// Sends SIGSTOP, and waits until every thread has left the kernel and stopped.
@@ -67,7 +67,7 @@ impl<'a> Machine<'a> {
         self.process.signal(Signal::STOP)?;
 
         let threads = format!("/proc/{}/task", self.process.pid().unwrap_or_default());
-        let look = || async {
+        let check = || async {
             for thread in fs::read_dir(&threads).map_err(|error| error.to_string())? {
                 let stat = thread
                     .and_then(|thread| fs::read_to_string(thread.path().join("stat")))
@@ -82,7 +82,7 @@ impl<'a> Machine<'a> {
             }
             Ok(())
         };
-        Ok(wait_for("a process to stop", PAUSE_LIMIT, look).await?)
+        Ok(wait_for("a process to stop", PAUSE_TIMEOUT, check).await?)
     }
 
     pub(crate) fn resume(&self) -> Result<(), ScenarioError> {
@@ -90,7 +90,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Waits until a power cut has frozen its disk.
-    pub(crate) async fn wait_frozen(
+    pub(crate) async fn wait_for_power_cut(
         &self,
         fault: &str,
         limit: Duration,
@@ -112,7 +112,7 @@ impl<'a> Machine<'a> {
             .map_err(|error| ScenarioError::no_effect(fault, error))
     }
 
-    pub(crate) fn broken(&self, what: impl Into<String>) -> ScenarioError {
+    pub(crate) fn disk_error(&self, what: impl Into<String>) -> ScenarioError {
         ScenarioError::Disk {
             node: self.id(),
             what: what.into(),
@@ -131,7 +131,7 @@ pub(super) fn mount(node: u64, at: &Path) -> Result<Mount, ScenarioError> {
 
 /// Removes an audit file's incomplete last line. That is safe, because the process was killed
 /// before it acted on the line.
-pub(super) fn seal(file: &Path) -> Result<(), ScenarioError> {
+pub(super) fn trim_incomplete_line(file: &Path) -> Result<(), ScenarioError> {
     let opened = OpenOptions::new().read(true).write(true).open(file);
     let mut audit = match opened {
         Ok(audit) => audit,
@@ -161,18 +161,18 @@ mod tests {
     #[test]
     fn an_incomplete_last_line_is_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join(AUDIT);
-        seal(&file).unwrap(); // A missing file is not an error.
+        let file = directory.path().join(AUDIT_FILE);
+        trim_incomplete_line(&file).unwrap(); // A missing file is not an error.
 
-        for (written, left) in [
+        for (written, expected) in [
             ("", ""),
             ("one\n", "one\n"),
             ("one\ntw", "one\n"),
             ("on", ""),
         ] {
             disk::write_atomically(&file, &[written.as_bytes()]).unwrap();
-            seal(&file).unwrap();
-            assert_eq!(fs::read_to_string(&file).unwrap(), left);
+            trim_incomplete_line(&file).unwrap();
+            assert_eq!(fs::read_to_string(&file).unwrap(), expected);
         }
     }
 }

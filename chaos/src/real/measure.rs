@@ -11,31 +11,31 @@ use crate::results::Measured;
 const SAMPLES: usize = 200;
 
 /// The size of a write: about one log entry.
-const WRITE: usize = 512;
+const WRITE_BYTES: usize = 512;
 
 /// Measures fdatasync on a file that is preallocated, like the write-ahead log.
 pub(crate) fn fdatasync(directory: &Path) -> Result<Measured, ScenarioError> {
     let file = directory.join("fdatasync.probe");
-    let series = sample_fdatasync(&file).map_err(ScenarioError::file(&file))?;
-    Ok(measured("fdatasync of 512 bytes", series))
+    let samples = sample_fdatasync(&file).map_err(ScenarioError::file(&file))?;
+    Ok(summarize("fdatasync of 512 bytes", samples))
 }
 
 fn sample_fdatasync(file: &Path) -> io::Result<Vec<Duration>> {
     let mut probe = File::create(file)?;
-    probe.write_all(&[0; SAMPLES * WRITE])?;
+    probe.write_all(&[0; SAMPLES * WRITE_BYTES])?;
     probe.sync_all()?;
     probe.rewind()?;
 
-    let mut series = Vec::new();
+    let mut samples = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();
-        probe.write_all(&[0x51; WRITE])?;
+        probe.write_all(&[0x51; WRITE_BYTES])?;
         probe.sync_data()?;
-        series.push(start.elapsed());
+        samples.push(start.elapsed());
     }
 
     fs::remove_file(file)?;
-    Ok(series)
+    Ok(samples)
 }
 
 /// Measures an HTTP request over an open connection. This is a lower bound for a Raft message,
@@ -44,21 +44,21 @@ pub(crate) async fn round_trip(ops_url: &str) -> Result<Measured, ScenarioError>
     let url = format!("{ops_url}/livez");
     let http = super::world::http()?;
 
-    let mut series = Vec::new();
+    let mut samples = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();
-        let answer = http.get(&url).send().await;
-        answer.map_err(|error| ScenarioError::step(format!("{url}: {error}")))?;
-        series.push(start.elapsed());
+        let response = http.get(&url).send().await;
+        response.map_err(|error| ScenarioError::step(format!("{url}: {error}")))?;
+        samples.push(start.elapsed());
     }
-    Ok(measured("HTTP round trip to a node", series))
+    Ok(summarize("HTTP round trip to a node", samples))
 }
 
-fn measured(what: &str, mut series: Vec<Duration>) -> Measured {
-    series.sort_unstable();
+fn summarize(what: &str, mut samples: Vec<Duration>) -> Measured {
+    samples.sort_unstable();
     let percentile = |percent: usize| {
-        let rank = series.len().saturating_mul(percent).div_ceil(100);
-        let time = series.get(rank.saturating_sub(1)).copied();
+        let rank = samples.len().saturating_mul(percent).div_ceil(100);
+        let time = samples.get(rank.saturating_sub(1)).copied();
         u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
     };
 
@@ -74,10 +74,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_the_middle_and_the_slow_end() {
-        let series = (1..=200).rev().map(Duration::from_micros).collect();
-        let Measured { p50_us, p99_us, .. } = measured("", series);
+    fn summary_uses_nearest_rank_percentiles() {
+        let samples = (1..=200).rev().map(Duration::from_micros).collect();
+        let Measured { p50_us, p99_us, .. } = summarize("", samples);
         assert_eq!((p50_us, p99_us), (100, 198));
-        assert_eq!(measured("", Vec::new()).p99_us, 0);
+        assert_eq!(summarize("", Vec::new()).p99_us, 0);
     }
 }

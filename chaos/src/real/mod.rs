@@ -5,7 +5,6 @@
 
 mod audit;
 mod baker;
-mod cables;
 mod config;
 mod context;
 mod control_group;
@@ -13,6 +12,7 @@ mod copies;
 pub(crate) mod distance;
 mod error;
 mod journal;
+mod links;
 mod load;
 mod machine;
 mod measure;
@@ -41,7 +41,7 @@ use error::ScenarioError;
 use runner::{ScenarioRun, ScenarioRunner};
 use scenario::Scenario;
 use stale::Scratch;
-use stop::Stop;
+use stop::StopSignals;
 use test_keys::TestKeys;
 
 /// The options of `quorate-chaos run`.
@@ -65,7 +65,7 @@ pub struct Args {
 #[derive(clap::Args, Clone, Debug)]
 pub struct LongArgs {
     /// How long: 90s, 20m or 8h. Stops early if a scenario fails
-    #[arg(value_name = "DURATION", value_parser = duration)]
+    #[arg(value_name = "DURATION", value_parser = parse_duration)]
     pub limit: Duration,
     #[command(flatten)]
     args: Args,
@@ -118,9 +118,9 @@ fn start(
     chosen: &[Scenario],
 ) -> Result<ExitCode, ScenarioError> {
     let dir = results_dir();
-    let place = test_kit::place_for_nodes(&dir);
-    stale::sweep(place);
-    let scratch = Scratch::of_this_process(place);
+    let scratch_root = test_kit::place_for_nodes(&dir);
+    stale::sweep(scratch_root);
+    let scratch = Scratch::of_this_process(scratch_root);
     let runner = create_runner(&dir, &scratch)?;
 
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -131,7 +131,8 @@ fn start(
 
     // Drop the scenario before `scratch`: this kills its processes and unmounts their disks.
     runtime.block_on(async {
-        let mut stop = Stop::listen().map_err(ScenarioError::system("cannot handle signals"))?;
+        let mut stop =
+            StopSignals::listen().map_err(ScenarioError::system("cannot handle signals"))?;
         tokio::select! {
             code = run_all(args, limit, &runner, chosen) => code,
             code = stop.wait() => {
@@ -233,8 +234,8 @@ fn choose(only: &[String]) -> Vec<Scenario> {
 }
 
 fn create_runner(dir: &Path, scratch: &Scratch) -> Result<ScenarioRunner, ScenarioError> {
-    let own = env::current_exe().map_err(ScenarioError::file("this program"))?;
-    let program = own.with_file_name("quorate");
+    let current_exe = env::current_exe().map_err(ScenarioError::file("this program"))?;
+    let program = current_exe.with_file_name("quorate");
     if !program.exists() {
         let program = program.display();
         let text = format!("{program} does not exist; build it with `make build`");
@@ -250,11 +251,11 @@ fn create_runner(dir: &Path, scratch: &Scratch) -> Result<ScenarioRunner, Scenar
 }
 
 /// Parses `90s`, `20m` or `8h`.
-fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a duration; use for example 90s, 20m or 8h");
-    let unit = text.chars().next_back().ok_or_else(wrong)?;
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("{text:?} is not a duration; use for example 90s, 20m or 8h");
+    let unit = text.chars().next_back().ok_or_else(invalid)?;
     let number = text.strip_suffix(unit).unwrap_or_default();
-    let number: u64 = number.parse().map_err(|_not_a_number| wrong())?;
+    let number: u64 = number.parse().map_err(|_not_a_number| invalid())?;
 
     let seconds = match unit {
         's' => Some(number),
@@ -262,7 +263,7 @@ fn duration(text: &str) -> Result<Duration, String> {
         'h' => number.checked_mul(3_600),
         _ => None,
     };
-    seconds.map(Duration::from_secs).ok_or_else(wrong)
+    seconds.map(Duration::from_secs).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -271,12 +272,12 @@ mod tests {
 
     #[test]
     fn a_duration_needs_a_number_and_a_unit() {
-        assert_eq!(duration("90s"), Ok(Duration::from_secs(90)));
-        assert_eq!(duration("20m"), Ok(Duration::from_secs(1_200)));
-        assert_eq!(duration("8h"), Ok(Duration::from_secs(28_800)));
+        assert_eq!(parse_duration("90s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse_duration("20m"), Ok(Duration::from_secs(1_200)));
+        assert_eq!(parse_duration("8h"), Ok(Duration::from_secs(28_800)));
 
-        for wrong in ["", "s", "90", "1d", "-1s", "99999999999999999999h"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+        for invalid in ["", "s", "90", "1d", "-1s", "99999999999999999999h"] {
+            assert!(parse_duration(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -304,8 +305,8 @@ mod tests {
         let all = choose(&[]);
         assert!(all.len() > 5);
 
-        let some = choose(&["leader".to_owned()]);
-        assert!(!some.is_empty() && some.len() < all.len());
+        let matching = choose(&["leader".to_owned()]);
+        assert!(!matching.is_empty() && matching.len() < all.len());
         assert!(choose(&["no such scenario".to_owned()]).is_empty());
     }
 }

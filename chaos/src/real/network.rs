@@ -20,14 +20,14 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tun_tap::{Iface, Mode};
 
-use super::cables::{Cables, Conditions};
 use super::error::ScenarioError;
+use super::links::{Conditions, Links};
 use super::machine::Machine;
 use super::scenario::Need;
 use super::world::{NODES, World};
 
 /// The host requirements for a virtual network with lossy disks.
-pub(crate) const WITH_DISKS: &[Need] = &[
+pub(crate) const NEEDS_WITH_FUSE: &[Need] = &[
     Need::Fuse,
     Need::Root,
     Need::File("/dev/net/tun", "a kernel with TUN devices"),
@@ -37,11 +37,11 @@ pub(crate) const WITH_DISKS: &[Need] = &[
 ];
 
 /// The same without FUSE, for plain disks.
-pub(crate) const NEEDS: &[Need] = WITH_DISKS.split_at(1).1;
+pub(crate) const NEEDS: &[Need] = NEEDS_WITH_FUSE.split_at(1).1;
 
 /// How HAProxy routes requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Requests {
+pub(crate) enum Routing {
     /// To the node that the configuration in `deploy/` selects.
     Balanced,
     /// To the node that the baker addressed, as on loopback.
@@ -52,11 +52,11 @@ pub(crate) enum Requests {
 /// is its ID.
 pub(crate) const LOAD_BALANCER: u64 = 9;
 
-const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
+const HAPROXY_CONFIG: &str = include_str!("../../../deploy/haproxy.cfg");
 
 /// HAProxy options for forwarding to a single node. HAProxy's own errors become 502, as they do on
 /// the baker frontend.
-const DIRECT: &str = "    retries 0
+const DIRECT_OPTIONS: &str = "    retries 0
     http-reuse never
     http-response set-var(txn.from_node) bool(true)
     http-after-response set-status 502 if !{ var(txn.from_node) -m bool }
@@ -67,7 +67,7 @@ const DIRECT: &str = "    retries 0
 pub(crate) struct Network {
     /// The namespace of each host. It exists as long as something uses it.
     namespaces: BTreeMap<u64, File>,
-    cables: Cables,
+    links: Links,
     load_balancer: Option<Child>,
 }
 
@@ -78,7 +78,7 @@ impl Network {
         let mut devices = BTreeMap::new();
         for host in NODES.into_iter().chain([LOAD_BALANCER]) {
             let namespace = namespace()?;
-            let device = device(&namespace)
+            let device = create_tun_device(&namespace)
                 .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")))?;
             devices.insert(host, Arc::new(device));
             namespaces.insert(host, namespace);
@@ -86,7 +86,7 @@ impl Network {
 
         let network = Self {
             namespaces,
-            cables: Cables::connect(&devices),
+            links: Links::connect(&devices),
             load_balancer: None,
         };
         for host in devices.keys() {
@@ -131,15 +131,15 @@ impl Network {
     ///
     /// HAProxy listens on the nodes' ports on this process's loopback interface, so the bakers can
     /// use the same URLs as in scenarios without a virtual network.
-    pub(crate) fn balance(
+    pub(crate) fn start_load_balancer(
         &mut self,
         machines: &[Machine<'_>],
-        requests: Requests,
+        routing: Routing,
         file: &Path,
     ) -> Result<(), ScenarioError> {
         // The listeners must stay open until HAProxy has inherited them.
         let mut listeners = InheritedListeners::default();
-        let config = haproxy_config(machines, requests, &mut listeners)?;
+        let config = haproxy_config(machines, routing, &mut listeners)?;
         disk::write_atomically(file, &[config.as_bytes()]).map_err(ScenarioError::file(file))?;
 
         let haproxy = self
@@ -156,7 +156,7 @@ impl Network {
     }
 
     pub(crate) fn conditions(&self) -> MutexGuard<'_, Conditions> {
-        self.cables.conditions()
+        self.links.conditions()
     }
 
     /// Drops all packets from one host to another.
@@ -165,20 +165,25 @@ impl Network {
     }
 
     /// Drops all packets from and to a host.
-    pub(crate) fn pull_cable(&self, host: u64) {
-        let ways = self
+    pub(crate) fn isolate(&self, host: u64) {
+        let links = self
             .namespaces
             .keys()
             .flat_map(|other| [(host, *other), (*other, host)]);
-        self.conditions().cut.extend(ways);
+        self.conditions().cut.extend(links);
     }
 
     /// Sets the latency and packet loss between `hosts`, and clears both for all other links.
-    pub(crate) fn move_apart(&self, hosts: &[u64], round_trip_ms: u64, lost_percent: f64) {
+    pub(crate) fn set_latency_and_loss(
+        &self,
+        hosts: &[u64],
+        round_trip_ms: u64,
+        loss_percent: f64,
+    ) {
         let mut conditions = self.conditions();
-        conditions.far = hosts.iter().copied().collect();
+        conditions.remote_hosts = hosts.iter().copied().collect();
         conditions.round_trip = Duration::from_millis(round_trip_ms);
-        conditions.lost_percent = lost_percent;
+        conditions.loss_percent = loss_percent;
     }
 
     /// Restores all links that were cut. Returns the number of packets dropped since the last call.
@@ -212,8 +217,8 @@ impl Network {
     fn path(&self, host: u64) -> Result<String, ScenarioError> {
         let namespace = self.namespaces.get(&host);
         let namespace = namespace.ok_or_else(|| ScenarioError::step(format!("no host {host}")))?;
-        let own = std::process::id();
-        Ok(format!("/proc/{own}/fd/{}", namespace.as_raw_fd()))
+        let pid = std::process::id();
+        Ok(format!("/proc/{pid}/fd/{}", namespace.as_raw_fd()))
     }
 }
 
@@ -233,10 +238,10 @@ impl Drop for Network {
 /// Adapts the configuration from `deploy/` to the ports of `machines`.
 fn haproxy_config(
     machines: &[Machine<'_>],
-    requests: Requests,
+    routing: Routing,
     listeners: &mut InheritedListeners,
 ) -> Result<String, ScenarioError> {
-    let mut config = HAPROXY.to_owned();
+    let mut config = HAPROXY_CONFIG.to_owned();
     let mut frontend_binds = String::new();
 
     for machine in machines {
@@ -251,9 +256,9 @@ fn haproxy_config(
         config.push_str(&direct_proxy(&ops_bind, &host, ops));
 
         let signer_bind = listeners.bind(signer)?;
-        match requests {
-            Requests::Direct => config.push_str(&direct_proxy(&signer_bind, &host, signer)),
-            Requests::Balanced => frontend_binds.push_str(&signer_bind),
+        match routing {
+            Routing::Direct => config.push_str(&direct_proxy(&signer_bind, &host, signer)),
+            Routing::Balanced => frontend_binds.push_str(&signer_bind),
         }
     }
 
@@ -265,7 +270,7 @@ fn haproxy_config(
 
 /// Returns a `listen` section that forwards to a single node.
 fn direct_proxy(bind: &str, host: &str, port: u16) -> String {
-    format!("\nlisten port{port}\n{bind}{DIRECT}    server node {host}:{port}\n")
+    format!("\nlisten port{port}\n{bind}{DIRECT_OPTIONS}    server node {host}:{port}\n")
 }
 
 /// Loopback sockets in this process's namespace, which HAProxy can't bind from its own.
@@ -289,7 +294,7 @@ impl InheritedListeners {
 
 /// Creates `eth0` in a namespace. A temporary thread enters the namespace, so that the rest of the
 /// process stays outside it.
-fn device(namespace: &File) -> io::Result<Iface> {
+fn create_tun_device(namespace: &File) -> io::Result<Iface> {
     let create = || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         Iface::without_packet_info("eth0", Mode::Tun)

@@ -10,14 +10,14 @@ use super::context::ScenarioContext;
 use super::error::ScenarioError;
 
 /// The exit status of a node that finds damaged data.
-const REFUSED: &str = "exit status: 65";
+const DATA_ERROR_STATUS: &str = "exit status: 65";
 
 /// Substrings of the errors that RocksDB reports for a missing or damaged file.
 const CORRUPTION_MARKERS: [&str; 3] = ["MANIFEST", "CURRENT", "Corruption"];
 
 /// The ways in which a disk can lose unsynced writes. `Random` comes last, because the node may
 /// refuse to start afterward.
-pub(crate) const MODES: [Survival; 4] = [
+pub(crate) const SURVIVAL_MODES: [Survival; 4] = [
     Survival::Drop,
     Survival::Prefix,
     Survival::Torn,
@@ -25,12 +25,12 @@ pub(crate) const MODES: [Survival; 4] = [
 ];
 
 /// How long to wait for the fsync at which the power is cut.
-const FSYNC_LIMIT: Duration = Duration::from_secs(20);
+const FSYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A power cut in progress.
 #[derive(Debug)]
 #[must_use = "the machines have no power until it is restored"]
-pub(crate) struct Cut {
+pub(crate) struct PowerCut {
     name: String,
     nodes: Vec<u64>,
     at_us: u64,
@@ -49,7 +49,11 @@ pub(crate) enum Fsync {
 impl ScenarioContext {
     /// Cuts the power to `nodes`. All disks are frozen before any process is killed, so that no
     /// node can acknowledge a later write. Fails if there were no unsynced writes to lose.
-    pub(crate) fn cut_power(&mut self, name: &str, nodes: &[u64]) -> Result<Cut, ScenarioError> {
+    pub(crate) fn cut_power(
+        &mut self,
+        name: &str,
+        nodes: &[u64],
+    ) -> Result<PowerCut, ScenarioError> {
         let at_us = monotonic_us();
         for id in nodes {
             self.disk(*id)?.cut();
@@ -73,10 +77,10 @@ impl ScenarioContext {
         name: &str,
         node: u64,
         fsync: Fsync,
-    ) -> Result<Cut, ScenarioError> {
+    ) -> Result<PowerCut, ScenarioError> {
         let machine = self.world()?.machine(node)?;
         arm_power_cut(&machine.disk()?, fsync);
-        machine.wait_frozen(name, FSYNC_LIMIT).await?;
+        machine.wait_for_power_cut(name, FSYNC_TIMEOUT).await?;
         self.kill_after_cut(name, &[node], monotonic_us())
     }
 
@@ -86,7 +90,7 @@ impl ScenarioContext {
         name: &str,
         nodes: &[u64],
         at_us: u64,
-    ) -> Result<Cut, ScenarioError> {
+    ) -> Result<PowerCut, ScenarioError> {
         self.world_mut()?.kill(nodes)?;
 
         let mut proof = Vec::new();
@@ -104,7 +108,7 @@ impl ScenarioContext {
             ));
         }
 
-        Ok(Cut {
+        Ok(PowerCut {
             name: name.to_owned(),
             nodes: nodes.to_vec(),
             at_us,
@@ -118,10 +122,10 @@ impl ScenarioContext {
     /// which keeps the node from starting, and the others must still form a quorum.
     pub(crate) fn restore_disks(
         &mut self,
-        cut: Cut,
+        cut: PowerCut,
         survival: Survival,
     ) -> Result<(), ScenarioError> {
-        let Cut {
+        let PowerCut {
             name,
             nodes,
             at_us,
@@ -135,10 +139,10 @@ impl ScenarioContext {
                 survival
             };
             let seed = self.random.random();
-            let left = self.disk(*id)?.reboot(survival, seed);
+            let reboot = self.disk(*id)?.reboot(survival, seed);
             proof.push(format!(
                 "node {id}: {survival} dropped {} of {} changes and tore {} ({} bytes lost)",
-                left.dropped_ops, left.pending_ops, left.torn_ops, left.dropped_bytes
+                reboot.dropped_ops, reboot.pending_ops, reboot.torn_ops, reboot.dropped_bytes
             ));
         }
 
@@ -150,7 +154,7 @@ impl ScenarioContext {
     /// Restores the power and starts the processes.
     pub(crate) fn restore_power(
         &mut self,
-        cut: Cut,
+        cut: PowerCut,
         survival: Survival,
     ) -> Result<(), ScenarioError> {
         let nodes = cut.nodes.clone();
@@ -160,20 +164,20 @@ impl ScenarioContext {
 
     /// Waits until these nodes are ready. After a random loss, a node may refuse to start with exit
     /// code 65, and is added to `lost`.
-    pub(crate) async fn wait_until_back(
+    pub(crate) async fn wait_for_recovery(
         &mut self,
         nodes: &[u64],
         survival: Survival,
     ) -> Result<(), ScenarioError> {
         for id in nodes {
             let ready = self.world_mut()?.ready(&[*id]).await;
-            let Err(ScenarioError::Node(ended)) = &ready else {
+            let Err(ScenarioError::Node(error)) = &ready else {
                 ready?;
                 continue;
             };
 
-            let message = &ended.what;
-            let found_corruption = message.contains(REFUSED)
+            let message = &error.what;
+            let found_corruption = message.contains(DATA_ERROR_STATUS)
                 && CORRUPTION_MARKERS
                     .iter()
                     .any(|marker| message.contains(*marker));

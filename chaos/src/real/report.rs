@@ -34,10 +34,10 @@ pub(super) fn ended(row: &ScenarioResult, histories: &Path) {
     if let ScenarioOutcome::Failed(reason) = &row.outcome {
         eprintln!("{reason}");
     }
-    for broken in row.violations.iter().take(5) {
+    for violation in row.violations.iter().take(5) {
         eprintln!(
             "  {} at {} ms: {}",
-            broken.invariant, broken.at_ms, broken.text
+            violation.invariant, violation.at_ms, violation.text
         );
     }
 

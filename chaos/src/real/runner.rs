@@ -23,7 +23,7 @@ pub(crate) struct ScenarioRun {
 }
 
 /// A scenario's history, and what the checker found in it.
-struct Checked {
+struct CheckedHistory {
     outcome: ScenarioOutcome,
     violations: Vec<Broken>,
     lines: Vec<Line>,
@@ -47,7 +47,7 @@ impl ScenarioRunner {
         let started = Instant::now();
         let missing = scenario.needs.iter().find_map(|need| need.missing());
         let checked = match missing {
-            Some(missing) => Checked {
+            Some(missing) => CheckedHistory {
                 outcome: ScenarioOutcome::Skipped(missing),
                 violations: Vec::new(),
                 lines: Vec::new(),
@@ -55,7 +55,7 @@ impl ScenarioRunner {
             },
             None => self.run_and_check(scenario, seed).await,
         };
-        let Checked {
+        let CheckedHistory {
             outcome,
             violations,
             lines,
@@ -87,7 +87,7 @@ impl ScenarioRunner {
         ScenarioRun { row, measured }
     }
 
-    async fn run_and_check(&self, scenario: &Scenario, seed: u64) -> Checked {
+    async fn run_and_check(&self, scenario: &Scenario, seed: u64) -> CheckedHistory {
         let mut context = ScenarioContext::new(
             scenario.name,
             seed,
@@ -109,13 +109,13 @@ impl ScenarioRunner {
             Ok(history) => lines = history,
             Err(error) => result = result.and(Err(error)),
         }
-        if let Some(mismatch) = self.test_keys.other_signature(&lines) {
+        if let Some(mismatch) = self.test_keys.find_wrong_threshold_signature(&lines) {
             result = result.and(Err(ScenarioError::step(mismatch)));
         }
 
         let violations = violations(&lines);
         let outcome = outcome(scenario, result, &violations, &lines, &logs);
-        Checked {
+        CheckedHistory {
             outcome,
             violations,
             lines,
@@ -163,12 +163,12 @@ async fn run_and_heal(
     scenario: &Scenario,
     context: &mut ScenarioContext,
 ) -> Result<(), ScenarioError> {
-    let whole = async {
+    let steps = async {
         (scenario.run)(context).await?;
         context.heal().await
     };
-    let result = timeout(scenario.limit, whole).await;
-    result.unwrap_or(Err(ScenarioError::TooLong(scenario.limit)))
+    let result = timeout(scenario.limit, steps).await;
+    result.unwrap_or(Err(ScenarioError::TimedOut(scenario.limit)))
 }
 
 fn violations(lines: &[Line]) -> Vec<Broken> {
@@ -192,11 +192,11 @@ fn outcome(
     // An `evidence` violation means that the history is inconclusive, not that Quorate misbehaved.
     let is_violated = violations
         .iter()
-        .any(|broken| broken.invariant != "evidence");
+        .any(|violation| violation.invariant != "evidence");
 
     // A violation takes precedence over a failed step, which it may well have caused.
-    if is_violated && scenario.must_fail {
-        return ScenarioOutcome::FoundAsExpected(names(violations));
+    if is_violated && scenario.expects_violation {
+        return ScenarioOutcome::FoundAsExpected(invariant_names(violations));
     }
     if is_violated {
         return ScenarioOutcome::Broken;
@@ -205,7 +205,7 @@ fn outcome(
     match result {
         Err(ScenarioError::Missing(what)) => ScenarioOutcome::Skipped(what),
         Err(error) => ScenarioOutcome::Failed(format!("{error}\n{logs}")),
-        Ok(()) if scenario.must_fail => {
+        Ok(()) if scenario.expects_violation => {
             ScenarioOutcome::Failed("the checker missed the expected violation".to_owned())
         }
         Ok(()) => check_evidence(violations, lines),
@@ -217,8 +217,8 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
     if let Some(evidence) = violations.first() {
         return ScenarioOutcome::Failed(format!("the history proves nothing: {}", evidence.text));
     }
-    if let Some(answer) = unexpected_answer(lines) {
-        return ScenarioOutcome::Failed(answer);
+    if let Some(response) = find_unexpected_response(lines) {
+        return ScenarioOutcome::Failed(response);
     }
 
     match Figures::of(lines).lost {
@@ -231,7 +231,7 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
 
 /// Finds a response that the bakers should never receive, given that all their requests are valid
 /// and allowed.
-fn unexpected_answer(lines: &[Line]) -> Option<String> {
+fn find_unexpected_response(lines: &[Line]) -> Option<String> {
     lines.iter().find_map(|line| {
         let Event::Answered {
             status,
@@ -254,8 +254,10 @@ fn unexpected_answer(lines: &[Line]) -> Option<String> {
     })
 }
 
-fn names(violations: &[Broken]) -> String {
-    let names = violations.iter().map(|broken| broken.invariant.as_str());
+fn invariant_names(violations: &[Broken]) -> String {
+    let names = violations
+        .iter()
+        .map(|violation| violation.invariant.as_str());
     let names: BTreeSet<&str> = names.collect();
     names.into_iter().collect::<Vec<_>>().join(", ")
 }

@@ -18,7 +18,7 @@ pub(crate) struct Scenario {
     pub(crate) text: &'static str,
     pub(crate) needs: &'static [Need],
     /// Whether the faults exceed what Quorate tolerates, so that the checker must find a violation.
-    pub(crate) must_fail: bool,
+    pub(crate) expects_violation: bool,
     /// Only meant to catch hangs, so it's several times the normal duration on a busy machine.
     pub(crate) limit: Duration,
     /// Must clear every fault before returning, except on nodes that it has marked as lost.
@@ -36,7 +36,7 @@ pub(crate) enum Need {
     File(&'static str, &'static str),
 }
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(480);
+pub(crate) const SCENARIO_TIMEOUT: Duration = Duration::from_secs(480);
 
 impl Need {
     pub(crate) fn name(self) -> &'static str {

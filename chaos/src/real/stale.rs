@@ -22,8 +22,8 @@ pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     /// Returns the directory for this process, without creating it.
-    pub(crate) fn of_this_process(out: &Path) -> Self {
-        Self(out.join(format!("{PREFIX}{}", std::process::id())))
+    pub(crate) fn of_this_process(root: &Path) -> Self {
+        Self(root.join(format!("{PREFIX}{}", std::process::id())))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -39,8 +39,8 @@ impl Drop for Scratch {
 }
 
 /// Cleans up after interrupted runs. Failures are only reported, because leftovers do no harm.
-pub(crate) fn sweep(out: &Path) {
-    for directory in stale(out, PREFIX, THIS_PROGRAM) {
+pub(crate) fn sweep(root: &Path) {
+    for directory in find_stale(root, PREFIX, THIS_PROGRAM) {
         match remove(&directory) {
             Ok(0) => screen::note(&format!(
                 "removed {} of an interrupted run",
@@ -57,8 +57,8 @@ pub(crate) fn sweep(out: &Path) {
         }
     }
 
-    for root in [control_group::VERSION_1, control_group::VERSION_2] {
-        for group in stale(Path::new(root), control_group::NAME, NODE) {
+    for root in [control_group::V1_ROOT, control_group::V2_ROOT] {
+        for group in find_stale(Path::new(root), control_group::NAME_PREFIX, NODE) {
             // The kernel refuses to remove a group that is still in use.
             let removed = fs::remove_dir(&group);
             if removed.is_ok() {
@@ -82,10 +82,10 @@ fn remove(directory: &Path) -> io::Result<usize> {
 ///
 /// Process IDs are reused, so the ID may now belong to another program. It may even be ours,
 /// because this process hasn't created a directory yet.
-fn stale(parent: &Path, prefix: &str, program: &str) -> Vec<PathBuf> {
+fn find_stale(parent: &Path, prefix: &str, program: &str) -> Vec<PathBuf> {
     let is_stale = |name: &str| {
         let pid: Option<u32> = name.strip_prefix(prefix).and_then(|pid| pid.parse().ok());
-        pid.is_some_and(|pid| pid == std::process::id() || !runs(pid, program))
+        pid.is_some_and(|pid| pid == std::process::id() || !is_running(pid, program))
     };
     let Ok(entries) = fs::read_dir(parent) else {
         return Vec::new();
@@ -100,7 +100,7 @@ fn stale(parent: &Path, prefix: &str, program: &str) -> Vec<PathBuf> {
 }
 
 /// Returns whether a process runs this program.
-fn runs(pid: u32, program: &str) -> bool {
+fn is_running(pid: u32, program: &str) -> bool {
     fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim_end() == program)
 }
 
@@ -109,8 +109,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_directories_of_ended_processes_are_stale() {
-        let out = tempfile::tempdir().unwrap();
+    fn only_directories_of_exited_processes_are_stale() {
+        let root = tempfile::tempdir().unwrap();
         let own = std::process::id();
         let parent = std::os::unix::process::parent_id();
         for name in [
@@ -120,34 +120,34 @@ mod tests {
             "quorate-run-kept".to_owned(),
             "histories".to_owned(),
         ] {
-            fs::create_dir(out.path().join(name)).unwrap();
+            fs::create_dir(root.path().join(name)).unwrap();
         }
-        let of = |program: &str| {
-            let mut names = stale(out.path(), PREFIX, program);
+        let stale_for = |program: &str| {
+            let mut names = find_stale(root.path(), PREFIX, program);
             names.sort();
             names
         };
 
         let comm = fs::read_to_string(format!("/proc/{parent}/comm")).unwrap();
         let mut dead = vec![
-            out.path().join("quorate-run-4294967295"),
-            out.path().join(format!("quorate-run-{own}")),
+            root.path().join("quorate-run-4294967295"),
+            root.path().join(format!("quorate-run-{own}")),
         ];
         dead.sort();
-        assert_eq!(of(comm.trim_end()), dead);
+        assert_eq!(stale_for(comm.trim_end()), dead);
 
         // Another program has the process ID now.
-        dead.push(out.path().join(format!("quorate-run-{parent}")));
+        dead.push(root.path().join(format!("quorate-run-{parent}")));
         dead.sort();
-        assert_eq!(of("another program"), dead);
+        assert_eq!(stale_for("another program"), dead);
 
-        assert!(stale(&out.path().join("none"), PREFIX, THIS_PROGRAM).is_empty());
+        assert!(find_stale(&root.path().join("none"), PREFIX, THIS_PROGRAM).is_empty());
     }
 
     #[test]
     fn the_directory_of_an_interrupted_run_is_removed() {
-        let out = tempfile::tempdir().unwrap();
-        let directory = out.path().join("quorate-run-4294967295");
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("quorate-run-4294967295");
         fs::create_dir_all(directory.join("7/node1/data")).unwrap();
 
         assert_eq!(remove(&directory).unwrap(), 0);

@@ -26,17 +26,17 @@ pub(crate) const BAKER: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sD
 #[derive(Clone, Debug)]
 pub(crate) struct TestKey {
     pub(crate) public_key: PublicKey,
-    pub(crate) release: state::SignatureMode,
+    pub(crate) signature_mode: state::SignatureMode,
     /// The value for `--role` of `quorate key enroll`.
     pub(crate) role: &'static str,
-    stored: Stored,
+    material: KeyMaterial,
 }
 
 /// How the nodes store a key.
 #[derive(Clone, Debug)]
-enum Stored {
+enum KeyMaterial {
     /// The content of its key file, in octez's `encrypted:` format.
-    Whole(String),
+    Full(String),
     /// One share per node. Only the test knows the full key.
     Shares(Arc<SecretKey>, BTreeMap<u64, ShareFile>),
 }
@@ -84,11 +84,11 @@ impl TestKeys {
     }
 
     /// Finds a threshold signature that differs from the one that the full key produces.
-    pub(crate) fn other_signature(&self, lines: &[Line]) -> Option<String> {
-        let mut wholes = BTreeMap::new();
+    pub(crate) fn find_wrong_threshold_signature(&self, lines: &[Line]) -> Option<String> {
+        let mut full_keys = BTreeMap::new();
         for key in &self.keys {
-            if let Stored::Shares(full_key, _) = &key.stored {
-                wholes.insert(key.public_key.hash().to_string(), full_key);
+            if let KeyMaterial::Shares(full_key, _) = &key.material {
+                full_keys.insert(key.public_key.hash().to_string(), full_key);
             }
         }
 
@@ -103,7 +103,7 @@ impl TestKeys {
                 return None;
             };
 
-            let expected = wholes.get(key)?.sign(&hex::decode(bytes).ok()?);
+            let expected = full_keys.get(key)?.sign(&hex::decode(bytes).ok()?);
             if expected.to_string() == *signature {
                 return None;
             }
@@ -118,24 +118,24 @@ impl TestKey {
     /// Creates a key that every node stores in a file.
     pub(crate) fn whole(
         curve: Curve,
-        release: state::SignatureMode,
+        signature_mode: state::SignatureMode,
         password: &str,
     ) -> Result<Self, SharingError> {
         let secret = SecretKey::generate(curve)?;
         Ok(Self {
             public_key: secret.public_key().clone(),
-            release,
+            signature_mode,
             role: "baker",
-            stored: Stored::Whole(secret.encrypt(password.as_bytes())?.to_string()),
+            material: KeyMaterial::Full(secret.encrypt(password.as_bytes())?.to_string()),
         })
     }
 
     /// Creates a key that is split for three nodes.
     pub(crate) fn shared(role: &'static str, password: &str) -> Result<Self, SharingError> {
-        let whole = SecretKey::generate(Curve::Bls12_381)?;
-        let public_key = whole.public_key().clone();
-        let (sharing, secrets) = Sharing::split(&whole, 2, &NODES.into())?;
-        let proof = whole
+        let full_key = SecretKey::generate(Curve::Bls12_381)?;
+        let public_key = full_key.public_key().clone();
+        let (sharing, secrets) = Sharing::split(&full_key, 2, &NODES.into())?;
+        let proof = full_key
             .prove_possession(public_key.as_raw())
             .ok_or(SharingError::Curve)?;
 
@@ -152,14 +152,14 @@ impl TestKey {
         }
         Ok(Self {
             public_key,
-            release: state::SignatureMode::Deterministic,
+            signature_mode: state::SignatureMode::Deterministic,
             role,
-            stored: Stored::Shares(Arc::new(whole), shares),
+            material: KeyMaterial::Shares(Arc::new(full_key), shares),
         })
     }
 
-    pub(crate) const fn is_shared(&self) -> bool {
-        matches!(self.stored, Stored::Shares(..))
+    pub(crate) const fn is_threshold(&self) -> bool {
+        matches!(self.material, KeyMaterial::Shares(..))
     }
 
     /// Writes the key file, or the node's share.
@@ -167,12 +167,12 @@ impl TestKey {
         disk::create_dir(directory).map_err(ScenarioError::file(directory))?;
         let file = |extension| directory.join(format!("{}.{extension}", self.public_key.hash()));
 
-        match &self.stored {
-            Stored::Whole(encrypted) => {
+        match &self.material {
+            KeyMaterial::Full(encrypted) => {
                 disk::write_atomically(&file("key"), &[encrypted.as_bytes()])
                     .map_err(ScenarioError::file(directory))
             }
-            Stored::Shares(_, shares) => {
+            KeyMaterial::Shares(_, shares) => {
                 if let Some(share) = shares.get(&node) {
                     share.write(&file("share"))?;
                 }
@@ -186,7 +186,7 @@ impl TestKey {
         Key {
             key: self.public_key.hash().to_string(),
             public_key: self.public_key.to_string(),
-            signatures: match self.release {
+            signatures: match self.signature_mode {
                 state::SignatureMode::Deterministic => SignatureMode::Deterministic,
                 state::SignatureMode::Recorded => SignatureMode::Recorded,
                 state::SignatureMode::Auto => SignatureMode::Auto,
@@ -197,8 +197,8 @@ impl TestKey {
     }
 
     /// Returns the value for `--signatures` of `quorate key enroll`.
-    pub(crate) const fn release_word(&self) -> &'static str {
-        match self.release {
+    pub(crate) const fn signature_mode_arg(&self) -> &'static str {
+        match self.signature_mode {
             state::SignatureMode::Deterministic => "deterministic",
             state::SignatureMode::Recorded => "recorded",
             state::SignatureMode::Auto => "auto",

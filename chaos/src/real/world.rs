@@ -55,7 +55,7 @@ pub(crate) struct WorldConfig<'a> {
 
 impl World {
     /// Creates three machines, each with a configuration and an empty disk.
-    pub(crate) fn make(config: WorldConfig<'_>) -> Result<Self, ScenarioError> {
+    pub(crate) fn new(config: WorldConfig<'_>) -> Result<Self, ScenarioError> {
         let WorldConfig {
             directory,
             program,
@@ -107,8 +107,12 @@ impl World {
     }
 
     /// Runs a `quorate` command on a node. Returns an error if it fails.
-    pub(crate) async fn quorate(&self, id: u64, text: &[&str]) -> Result<String, ScenarioError> {
-        Ok(self.cluster.get(id)?.run(text).await?)
+    pub(crate) async fn quorate(
+        &self,
+        id: u64,
+        arguments: &[&str],
+    ) -> Result<String, ScenarioError> {
+        Ok(self.cluster.get(id)?.run(arguments).await?)
     }
 
     /// Runs `quorate init` and writes the key files on every node.
@@ -129,7 +133,7 @@ impl World {
     /// exits.
     pub(crate) fn start(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
         for &id in ids {
-            machine::seal(&self.machine(id)?.audit())?;
+            machine::trim_incomplete_line(&self.machine(id)?.audit())?;
             self.cluster.node(id)?.start()?;
         }
         Ok(())
@@ -139,10 +143,10 @@ impl World {
     pub(crate) fn kill(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
         for id in ids {
             let node = self.cluster.node(*id)?;
-            let ran = node.pid().is_some();
+            let was_running = node.pid().is_some();
             node.kill()?;
 
-            if ran {
+            if was_running {
                 self.journal.record(Event::Ended {
                     node: *id,
                     code: None,
@@ -213,19 +217,19 @@ impl World {
         for key in keys {
             let public_key = key.public_key.to_string();
             let chain = format!("{CHAIN}={FIRST_LEVEL}");
-            let text = [
+            let arguments = [
                 "key",
                 "enroll",
                 &public_key,
                 "--role",
                 key.role,
                 "--signatures",
-                key.release_word(),
+                key.signature_mode_arg(),
                 "--chain",
                 &chain,
                 "--yes",
             ];
-            self.quorate(id, &text).await?;
+            self.quorate(id, &arguments).await?;
         }
         Ok(())
     }
@@ -236,14 +240,15 @@ impl World {
     }
 
     pub(crate) async fn status(&self, id: u64) -> Result<Status, ScenarioError> {
-        let answer = self.cluster.status(id).await;
-        answer.map_err(|error| ScenarioError::step(format!("node {id}: {error}")))
+        let response = self.cluster.status(id).await;
+        response.map_err(|error| ScenarioError::step(format!("node {id}: {error}")))
     }
 
     /// Returns the keys of a node with their watermarks, and the last entry that it has applied.
     pub(crate) async fn keys(&self, id: u64) -> Result<(u64, Vec<KeyReport>), ScenarioError> {
-        let answer = self.cluster.get(id)?.admin()?.keys().await;
-        let reports = answer.map_err(|error| ScenarioError::step(format!("node {id}: {error}")))?;
+        let response = self.cluster.get(id)?.admin()?.keys().await;
+        let reports =
+            response.map_err(|error| ScenarioError::step(format!("node {id}: {error}")))?;
         Ok((reports.applied, reports.keys))
     }
 
@@ -253,7 +258,7 @@ impl World {
     }
 
     /// Returns the leader and its running followers.
-    pub(crate) async fn roles(&self) -> Result<(u64, Vec<u64>), ScenarioError> {
+    pub(crate) async fn leader_and_followers(&self) -> Result<(u64, Vec<u64>), ScenarioError> {
         let leader = self.leader().await?;
         let followers = self.running().into_iter().filter(|id| *id != leader);
         Ok((leader, followers.collect()))
@@ -270,14 +275,18 @@ impl World {
     }
 
     /// Returns whether a node passes a health check.
-    pub(crate) async fn passes(&self, id: u64, check: &str) -> Result<bool, ScenarioError> {
+    pub(crate) async fn passes_health_check(
+        &self,
+        id: u64,
+        check: &str,
+    ) -> Result<bool, ScenarioError> {
         let url = format!("{}/{check}", self.cluster.get(id)?.ops_url());
-        let answer = http()?.get(url).send().await;
-        Ok(answer.is_ok_and(|answer| answer.status().is_success()))
+        let response = http()?.get(url).send().await;
+        Ok(response.is_ok_and(|response| response.status().is_success()))
     }
 
     /// Returns the events of all audit files.
-    pub(crate) fn audits(&self) -> Result<Vec<Line>, ScenarioError> {
+    pub(crate) fn audit_events(&self) -> Result<Vec<Line>, ScenarioError> {
         let mut lines = Vec::new();
         for machine in self.machines() {
             lines.extend(audit::read(&machine.audit())?);

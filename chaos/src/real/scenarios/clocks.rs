@@ -17,7 +17,7 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 /// The path in Debian's package `libfaketime`.
@@ -28,67 +28,67 @@ pub(crate) const ALL: &[Scenario] = &[Scenario {
     text: "The wall clocks of the leader and a follower jump an hour forward and back, then run \
            ten times too fast. The cluster keeps signing, and the watermarks are unaffected (R16).",
     needs: &[Need::File(LIBRARY, "libfaketime")],
-    must_fail: false,
-    limit: LIMIT,
+    expects_violation: false,
+    limit: SCENARIO_TIMEOUT,
     run: |context| Box::pin(jump_and_drift(context)),
 }];
 
 const HOUR_S: i64 = 3_600;
 
 /// The smallest clock offset that counts as an effect.
-const OFF_S: i64 = 60;
+const MIN_OFFSET_S: i64 = 60;
 
 #[derive(Clone, Copy)]
-struct Clock {
+struct ClockFault {
     name: &'static str,
     /// The offset and speed, in `libfaketime` syntax.
     spec: &'static str,
     /// The offset that the clock must reach to prove that the fault had an effect.
-    off_s: i64,
+    offset_s: i64,
 }
 
-const CLOCKS: [Clock; 3] = [
-    Clock {
+const CLOCK_FAULTS: [ClockFault; 3] = [
+    ClockFault {
         name: "wall clock an hour ahead",
         spec: "+3600",
-        off_s: HOUR_S - OFF_S,
+        offset_s: HOUR_S - MIN_OFFSET_S,
     },
-    Clock {
+    ClockFault {
         name: "wall clock an hour behind",
         spec: "-3600",
-        off_s: OFF_S - HOUR_S,
+        offset_s: MIN_OFFSET_S - HOUR_S,
     },
-    Clock {
+    ClockFault {
         name: "wall clock ten times too fast",
         spec: "+0 x10",
-        off_s: OFF_S,
+        offset_s: MIN_OFFSET_S,
     },
 ];
 
-const RIGHT: &str = "+0";
+const CORRECT_TIME: &str = "+0";
 
 async fn jump_and_drift(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    with_clocks(context).await?;
+    start_faketime_cluster(context).await?;
 
-    for clock in CLOCKS {
-        let (leader, followers) = context.world()?.roles().await?;
-        let nodes = [leader, context.one_of(&followers)?];
+    for clock in CLOCK_FAULTS {
+        let (leader, followers) = context.world()?.leader_and_followers().await?;
+        let nodes = [leader, context.pick_node(&followers)?];
 
         let began_us = monotonic_us();
         for node in nodes {
-            set(context, node, clock.spec)?;
+            set_clock(context, node, clock.spec)?;
         }
 
         let mut proof = Vec::new();
         for node in nodes {
-            let off_s = is_off(context, node, clock, began_us).await?;
-            proof.push(format!("the clock of node {node} was off by {off_s} s"));
+            let offset_s = wait_for_offset(context, node, clock, began_us).await?;
+            proof.push(format!("the clock of node {node} was off by {offset_s} s"));
         }
         context.wait_for_signatures(3).await?;
         let fault = context.fault(began_us, clock.name, &nodes, &proof.join("; "));
 
         for node in nodes {
-            set(context, node, RIGHT)?;
+            set_clock(context, node, CORRECT_TIME)?;
         }
         context.fault_ended(fault);
         context.wait_for_signatures(2).await?;
@@ -97,11 +97,11 @@ async fn jump_and_drift(context: &mut ScenarioContext) -> Result<(), ScenarioErr
 }
 
 /// Creates a cluster whose nodes read the wall clock from `libfaketime`.
-async fn with_clocks(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.machines(DiskKind::Plain, &Settings::default())?;
+async fn start_faketime_cluster(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context.create_machines(DiskKind::Plain, &Settings::default())?;
     for node in NODES {
-        set(context, node, RIGHT)?;
-        let file = file(context.world()?.machine(node)?.directory());
+        set_clock(context, node, CORRECT_TIME)?;
+        let file = faketime_file(context.world()?.machine(node)?.directory());
 
         let process = context.world_mut()?.process_mut(node)?;
         process.env("LD_PRELOAD", LIBRARY);
@@ -114,52 +114,52 @@ async fn with_clocks(context: &mut ScenarioContext) -> Result<(), ScenarioError>
     context.create_cluster().await
 }
 
-fn file(directory: &Path) -> PathBuf {
+fn faketime_file(directory: &Path) -> PathBuf {
     directory.join("time-of-day")
 }
 
-fn set(context: &ScenarioContext, node: u64, spec: &str) -> Result<(), ScenarioError> {
-    let file = file(context.world()?.machine(node)?.directory());
+fn set_clock(context: &ScenarioContext, node: u64, spec: &str) -> Result<(), ScenarioError> {
+    let file = faketime_file(context.world()?.machine(node)?.directory());
     disk::write_atomically(&file, &[spec.as_bytes()]).map_err(ScenarioError::file(&file))
 }
 
 /// Waits until a node's clock reaches the fault's offset, and returns the actual offset in seconds.
-async fn is_off(
+async fn wait_for_offset(
     context: &ScenarioContext,
     node: u64,
-    clock: Clock,
+    clock: ClockFault,
     since_us: u64,
 ) -> Result<i64, ScenarioError> {
     let audit = context.world()?.machine(node)?.audit();
-    let look = || async {
-        let off_s = off_s(&audit, since_us).ok_or("no new audit events")?;
-        let is_reached = if clock.off_s >= 0 {
-            off_s >= clock.off_s
+    let check = || async {
+        let offset_s = read_offset_s(&audit, since_us).ok_or("no new audit events")?;
+        let is_reached = if clock.offset_s >= 0 {
+            offset_s >= clock.offset_s
         } else {
-            off_s <= clock.off_s
+            offset_s <= clock.offset_s
         };
         if !is_reached {
-            return Err(format!("the clock is off by {off_s} s"));
+            return Err(format!("the clock is off by {offset_s} s"));
         }
-        Ok(off_s)
+        Ok(offset_s)
     };
 
-    wait_for("a clock offset", PATIENCE, look)
+    wait_for("a clock offset", PATIENCE, check)
         .await
         .map_err(|error| ScenarioError::no_effect(clock.name, error))
 }
 
 #[derive(Deserialize)]
-struct Written {
+struct AuditTimestamps {
     at_us: u64,
     time: String,
 }
 
 /// Derives a node's clock offset from its last audit event, if that is newer than `since_us`.
-fn off_s(audit: &Path, since_us: u64) -> Option<i64> {
+fn read_offset_s(audit: &Path, since_us: u64) -> Option<i64> {
     let text = fs::read_to_string(audit).ok()?;
     let (complete, _) = text.rsplit_once('\n')?;
-    let last: Written = serde_json::from_str(complete.lines().next_back()?).ok()?;
+    let last: AuditTimestamps = serde_json::from_str(complete.lines().next_back()?).ok()?;
     if last.at_us <= since_us {
         return None;
     }
@@ -194,8 +194,8 @@ mod tests {
             assert_eq!(unix_seconds(text), Some(expected), "{text}");
         }
 
-        for wrong in ["", "2026-11-21", "2026-11-21T11:00Z", "now"] {
-            assert_eq!(unix_seconds(wrong), None, "{wrong}");
+        for invalid in ["", "2026-11-21", "2026-11-21T11:00Z", "now"] {
+            assert_eq!(unix_seconds(invalid), None, "{invalid}");
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::copies::{self, ClonedNode};
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Scenario};
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -20,8 +20,8 @@ pub(crate) const ALL: &[Scenario] = &[
                again, its peers reject it, and it can't form a quorum with either of them (R9, \
                R10).",
         needs: &[],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(wiped(context)),
     },
     Scenario {
@@ -29,8 +29,8 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "A data directory is replaced with an older copy. The peers detect the rollback, and \
                the node exits every time it's started (R11).",
         needs: &[],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(restored(context)),
     },
     Scenario {
@@ -38,38 +38,37 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "A clone runs on a copy of a data directory, first alongside the original and then \
                without it. The peers never accept the clone (R11).",
         needs: &[],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(cloned(context)),
     },
 ];
 
 /// How long to check that a cluster signs nothing.
-const WATCHED: Duration = Duration::from_secs(2);
+const OBSERVATION_TIME: Duration = Duration::from_secs(2);
 
 /// How long in-flight requests may still complete after quorum is lost.
-const SETTLED: Duration = Duration::from_millis(500);
+const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// Nodes report their log position to their peers twice a second. The loss of entries that haven't
 /// been reported yet can go unnoticed.
-const HELLOS: Duration = Duration::from_secs(1);
+const PEER_STATUS_DELAY: Duration = Duration::from_secs(1);
 
 /// The exit codes of a node that its peers reject.
-const NOT_BELIEVED: [i32; 2] = [65, 66];
+const REJECTED_EXIT_CODES: [i32; 2] = [65, 66];
 
 async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
-
     context.wait_for_signatures(3).await?;
-    let node = context.one_of(&NODES)?;
+
+    let node = context.pick_node(&NODES)?;
     let began_us = monotonic_us();
     context.world_mut()?.kill(&[node])?;
     let data = context.process(node)?.data_dir();
-
-    let count = copies::empty(&data)?;
+    let count = copies::clear(&data)?;
     context.journal.record(Event::OtherDisk { node });
 
-    let code = ends(context, node, &[66]).await?;
+    let code = start_and_expect_exit(context, node, &[66]).await?;
     let proof = format!("{count} files were removed, and the node exited with {code}");
     let fault = context.fault(began_us, "data directory wiped", &[node], &proof);
     context.wait_for_signatures(3).await?;
@@ -80,10 +79,9 @@ async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.world()?.write_key_files(node)?;
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.first_status(node).await?;
-    without_a_majority(context, node, &[]).await?;
+    expect_no_quorum(context, node, &[]).await?;
 
     context.world_mut()?.kill(&[node])?;
-
     context.lost.insert(node);
     context.fault_ended(fault);
     Ok(())
@@ -91,38 +89,38 @@ async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Kills one of `suspect`'s peers, starts the nodes in `to_start`, and checks that nothing is
 /// signed.
-async fn without_a_majority(
+async fn expect_no_quorum(
     context: &mut ScenarioContext,
-    doubtful: u64,
-    besides: &[u64],
+    suspect: u64,
+    to_start: &[u64],
 ) -> Result<(), ScenarioError> {
-    let sound: Vec<u64> = NODES.into_iter().filter(|id| *id != doubtful).collect();
-    let other = context.one_of(&sound)?;
+    let healthy: Vec<u64> = NODES.into_iter().filter(|id| *id != suspect).collect();
+    let other = context.pick_node(&healthy)?;
 
     let began_us = monotonic_us();
     context.world_mut()?.kill(&[other])?;
     let name = "second node killed";
     let fault = context.fault(began_us, name, &[other], "its process is gone");
-    context.world_mut()?.start(besides)?;
+    context.world_mut()?.start(to_start)?;
 
-    tokio::time::sleep(SETTLED).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let before = context.load()?.signed();
-    tokio::time::sleep(WATCHED).await;
+    tokio::time::sleep(OBSERVATION_TIME).await;
     let signed = context.load()?.signed().saturating_sub(before);
     if signed > 0 {
         return Err(ScenarioError::step(format!(
-            "with only one healthy node and node {doubtful}, {signed} messages were signed"
+            "with only one healthy node and node {suspect}, {signed} messages were signed"
         )));
     }
 
     context.world_mut()?.start(&[other])?;
-    context.world_mut()?.ready(&sound).await?;
+    context.world_mut()?.ready(&healthy).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(2).await
 }
 
 /// Starts a node that must exit with one of these codes.
-async fn ends(
+async fn start_and_expect_exit(
     context: &mut ScenarioContext,
     node: u64,
     codes: &[i32],
@@ -143,7 +141,7 @@ async fn ends(
 async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
 
-    let node = context.one_of(&NODES)?;
+    let node = context.pick_node(&NODES)?;
     let data = context.process(node)?.data_dir();
     let older = context.directory().join("older");
 
@@ -153,16 +151,16 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&NODES).await?;
     context.wait_for_signatures(6).await?;
-    tokio::time::sleep(HELLOS).await;
+    tokio::time::sleep(PEER_STATUS_DELAY).await;
 
     let began_us = monotonic_us();
     context.world_mut()?.kill(&[node])?;
-    copies::put(&older, &data)?;
+    copies::restore(&older, &data)?;
     context.journal.record(Event::OtherDisk { node });
 
     let mut codes = Vec::new();
     for _ in 0..3 {
-        codes.push(ends(context, node, &NOT_BELIEVED).await?);
+        codes.push(start_and_expect_exit(context, node, &REJECTED_EXIT_CODES).await?);
         context.wait_for_signatures(2).await?;
         copies::forget_rejection(&older, &data)?;
     }
@@ -173,9 +171,8 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let fault = context.fault(began_us, name, &[node], &proof);
 
     // Once more, with only one other node that can reject it.
-    without_a_majority(context, node, &[node]).await?;
+    expect_no_quorum(context, node, &[node]).await?;
     context.world_mut()?.ended(node, PATIENCE).await?;
-
     context.lost.insert(node);
     context.fault_ended(fault);
     Ok(())
@@ -184,7 +181,7 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
 
-    let node = context.one_of(&NODES)?;
+    let node = context.pick_node(&NODES)?;
     context.world_mut()?.kill(&[node])?;
     let mut cloned = clone_node(context, node)?;
     let data = context.process(node)?.data_dir();
@@ -232,14 +229,14 @@ fn clone_node(context: &ScenarioContext, node: u64) -> Result<ClonedNode, Scenar
     let machine = context.world()?.machine(node)?;
     let process = machine.process();
     let directory = context.directory().join("clone");
-    ClonedNode::of(machine, &process.data_dir(), &directory, &process.program)
+    ClonedNode::new(machine, &process.data_dir(), &directory, &process.program)
 }
 
 /// Starts the copy, which must exit because the others reject it.
 async fn expect_rejection(cloned: &mut ClonedNode) -> Result<i32, ScenarioError> {
     let status = cloned.run(PATIENCE).await?;
     match status.code() {
-        Some(code) if NOT_BELIEVED.contains(&code) => Ok(code),
+        Some(code) if REJECTED_EXIT_CODES.contains(&code) => Ok(code),
         _ => Err(ScenarioError::step(format!(
             "the clone exited with {status}: {}",
             cloned.last_log_line()
@@ -251,14 +248,14 @@ async fn expect_rejection(cloned: &mut ClonedNode) -> Result<i32, ScenarioError>
 /// events are omitted, because the checker expects one disk per node.
 fn record_clone(context: &ScenarioContext, cloned: &ClonedNode) -> Result<(), ScenarioError> {
     for line in audit::read(&cloned.audit())? {
-        let counts = matches!(
+        let is_relevant = matches!(
             line.event,
             Event::Vote { .. }
                 | Event::BecameLeader { .. }
                 | Event::Signed { .. }
                 | Event::Released { .. }
         );
-        if counts {
+        if is_relevant {
             context.journal.record_at(line.at_us, line.event);
         }
     }

@@ -9,7 +9,7 @@ use rand::RngExt as _;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::PATIENCE;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -19,17 +19,17 @@ pub(crate) const ALL: &[Scenario] = &[
                node exits with code 74 while the others keep signing. It restarts from its page \
                cache, and then loses power.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(failed_fsync(context)),
     },
     Scenario {
         name: "full disk",
-        text: "The leader's disk becomes full. It transfers the leadership, and exits with 74 when a write fails. When \
-                there is space again, it returns.",
+        text: "The leader's disk fills up. The node transfers leadership, exits with code 74 when \
+               a write fails, and recovers once there is space again.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(full_disk(context)),
     },
 ];
@@ -46,11 +46,11 @@ async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError
     context.cluster(DiskKind::Lossy).await?;
 
     for round in 0..2 {
-        let (leader, followers) = context.world()?.roles().await?;
+        let (leader, followers) = context.world()?.leader_and_followers().await?;
         let node = if round == 0 {
             leader
         } else {
-            context.one_of(&followers)?
+            context.pick_node(&followers)?
         };
 
         let disk = context.disk(node)?;

@@ -14,7 +14,7 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 use crate::real::world::NODES;
 
@@ -24,35 +24,35 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "The leader's disk ignores fsyncs and then loses power. The other nodes still have \
                every watermark, so they keep signing without double signing.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(one(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(one_lying_disk(context)),
     },
     Scenario {
         name: "two lying disks",
         text: "Two disks ignore fsyncs while the third node is down, and then lose power. A quorum \
                has lost its watermarks, so the checker must detect double signing.",
         needs: &[Need::Fuse],
-        must_fail: true,
-        limit: LIMIT,
-        run: |context| Box::pin(two(context)),
+        expects_violation: true,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(two_lying_disks(context)),
     },
 ];
 
 /// The probe's client number in the history. The load uses 1 and 2.
-const WATCHING_BAKER: u64 = 3;
+const PROBE_BAKER: u64 = 3;
 
 /// The exit code of a node whose peers detect that it was rolled back.
-const REJECTED: i32 = 65;
+const EXIT_REJECTED: i32 = 65;
 
-async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let watched = cluster(context).await?;
+async fn one_lying_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    let probe = start_cluster_with_probe(context).await?;
     let liar = context.world()?.leader().await?;
 
-    let began_us = lie(context, &[liar])?;
-    expect(&watched, 0, liar, Decision::Signed).await?;
+    let began_us = start_lying(context, &[liar])?;
+    expect_decision(&probe, 0, liar, Decision::Signed).await?;
     context.wait_for_signatures(4).await?;
-    let proof = lies(context, &[liar])?;
+    let proof = ignored_fsyncs_proof(context, &[liar])?;
     let fault = context.fault(began_us, "one lying disk", &[liar], &proof);
 
     let cut = context.cut_power("power cut of a lying disk", &[liar])?;
@@ -62,9 +62,9 @@ async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.journal.record(Event::OtherDisk { node: liar });
     context.restore_power(cut, Survival::Drop)?;
     context.disk(liar)?.lie(false);
-    answers_or_is_rejected(context, liar).await?;
+    wait_for_status_or_rejection(context, liar).await?;
 
-    expect(&watched, 1, liar, Decision::Refused).await?;
+    expect_decision(&probe, 1, liar, Decision::Refused).await?;
     context.wait_for_signatures(4).await?;
     context.fault_ended(fault);
 
@@ -75,7 +75,7 @@ async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Waits until a node responds, or exits because its peers detected the rollback. The two race, and
 /// either outcome is correct.
-async fn answers_or_is_rejected(
+async fn wait_for_status_or_rejection(
     context: &mut ScenarioContext,
     node: u64,
 ) -> Result<(), ScenarioError> {
@@ -88,23 +88,23 @@ async fn answers_or_is_rejected(
     };
 
     match status.code() {
-        Some(REJECTED) => Ok(()),
+        Some(EXIT_REJECTED) => Ok(()),
         code => Err(ScenarioError::step(format!(
             "node {node} exited with {code:?}"
         ))),
     }
 }
 
-async fn two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let watched = cluster(context).await?;
-    let (leader, followers) = context.world()?.roles().await?;
-    let liars = [leader, context.one_of(&followers)?];
+async fn two_lying_disks(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    let probe = start_cluster_with_probe(context).await?;
+    let (leader, followers) = context.world()?.leader_and_followers().await?;
+    let liars = [leader, context.pick_node(&followers)?];
     let honest: Vec<u64> = NODES.into_iter().filter(|id| !liars.contains(id)).collect();
 
-    let began_us = lie(context, &liars)?;
+    let began_us = start_lying(context, &liars)?;
     context.world_mut()?.kill(&honest)?;
-    expect(&watched, 0, leader, Decision::Signed).await?;
-    let proof = lies(context, &liars)?;
+    expect_decision(&probe, 0, leader, Decision::Signed).await?;
+    let proof = ignored_fsyncs_proof(context, &liars)?;
     let fault = context.fault(began_us, "two lying disks", &liars, &proof);
 
     let cut = context.cut_power("power cut of two lying disks", &liars)?;
@@ -116,7 +116,7 @@ async fn two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.restore_power(cut, Survival::Drop)?;
     context.world_mut()?.ready(&liars).await?;
 
-    expect(&watched, 1, leader, Decision::Signed).await?;
+    expect_decision(&probe, 1, leader, Decision::Signed).await?;
 
     for id in liars {
         context.disk(id)?.lie(false);
@@ -130,19 +130,19 @@ async fn two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Sends conflicting messages with a key that the load doesn't use, so that nothing else advances
 /// its watermark.
-struct Watched {
+struct Probe {
     key: TestKey,
     baker: Baker,
 }
 
 /// Creates a cluster whose load uses all keys but one.
-async fn cluster(context: &mut ScenarioContext) -> Result<Watched, ScenarioError> {
+async fn start_cluster_with_probe(context: &mut ScenarioContext) -> Result<Probe, ScenarioError> {
     let keys = context.test_keys();
-    let (spare, baked) = keys
+    let (probe_key, load_keys) = keys
         .split_last()
         .ok_or_else(|| ScenarioError::step("there is no key"))?;
 
-    context.machines(DiskKind::Lossy, &Settings::default())?;
+    context.create_machines(DiskKind::Lossy, &Settings::default())?;
     let world = context.world_mut()?;
     world.init().await?;
     world.start(&NODES)?;
@@ -150,49 +150,45 @@ async fn cluster(context: &mut ScenarioContext) -> Result<Watched, ScenarioError
     world.enroll(1, &keys).await?;
     world.ready(&NODES).await?;
 
-    context.write_first_line(&keys);
-    context.start_bakers(baked)?;
+    context.record_run_start(&keys);
+    context.start_bakers(load_keys)?;
     context.wait_for_signatures(3).await?;
 
-    let baker = Baker::new(
-        WATCHING_BAKER,
-        context.world()?,
-        Arc::clone(&context.journal),
-    )?;
-    Ok(Watched {
-        key: spare.clone(),
+    let baker = Baker::new(PROBE_BAKER, context.world()?, Arc::clone(&context.journal))?;
+    Ok(Probe {
+        key: probe_key.clone(),
         baker,
     })
 }
 
 /// Requests one of two messages for the same level and round, first from `node`.
-async fn expect(
-    watched: &Watched,
+async fn expect_decision(
+    probe: &Probe,
     variant: u64,
     node: u64,
     expected: Decision,
 ) -> Result<(), ScenarioError> {
-    let key = &watched.key.public_key;
+    let key = &probe.key.public_key;
     let level =
         Level::new(FIRST_LEVEL).ok_or_else(|| ScenarioError::step("the first level is invalid"))?;
     let level_round = LevelRound::new(level, Round::default());
     let message = consensus(key.curve(), Kind::Block, CHAIN, level_round, variant);
 
     let first = NODES.iter().position(|id| *id == node).unwrap_or_default();
-    let decided = watched
+    let decision = probe
         .baker
         .request_until_decided(first, key, &message)
         .await;
-    if decided == expected {
+    if decision == expected {
         return Ok(());
     }
     Err(ScenarioError::step(format!(
-        "probe message {variant} was {decided:?}, not {expected:?}"
+        "probe message {variant} was {decision:?}, not {expected:?}"
     )))
 }
 
 /// Makes the disks of `nodes` ignore fsyncs, and returns the time at which the fault began.
-fn lie(context: &ScenarioContext, nodes: &[u64]) -> Result<u64, ScenarioError> {
+fn start_lying(context: &ScenarioContext, nodes: &[u64]) -> Result<u64, ScenarioError> {
     let began_us = monotonic_us();
     for id in nodes {
         context.disk(*id)?.lie(true);
@@ -201,7 +197,7 @@ fn lie(context: &ScenarioContext, nodes: &[u64]) -> Result<u64, ScenarioError> {
 }
 
 /// Returns evidence that each disk ignored at least one fsync.
-fn lies(context: &ScenarioContext, nodes: &[u64]) -> Result<String, ScenarioError> {
+fn ignored_fsyncs_proof(context: &ScenarioContext, nodes: &[u64]) -> Result<String, ScenarioError> {
     let mut proof = Vec::new();
     for id in nodes {
         let count = context.disk(*id)?.stats().lies;

@@ -11,7 +11,7 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -20,18 +20,18 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "Every fsync takes 300 ms, first on the leader and then on a follower. The other two \
                nodes keep signing.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(on_one(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(one_slow_disk(context)),
     },
     Scenario {
         name: "slow disk on two nodes",
         text: "On two nodes, fsyncs take 25 ms and occasionally 150 ms. Every quorum includes a \
                slow node, so the cluster keeps signing with higher latency.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(on_two(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(two_slow_disks(context)),
     },
     Scenario {
         name: "frozen disk",
@@ -39,17 +39,17 @@ pub(crate) const ALL: &[Scenario] = &[
                then on a follower. The other two nodes keep signing and report a fault tolerance \
                of zero.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(frozen(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(frozen_disk(context)),
     },
 ];
 
 /// How many signatures to wait for with each key, during and after a fault.
-const MEANWHILE: usize = 6;
+const SIGNATURES_PER_STEP: usize = 6;
 
 /// Three heartbeats, so that this disk cannot keep up.
-const SICK: Slow = Slow::Fixed(Duration::from_millis(300));
+const DEGRADED: Slow = Slow::Fixed(Duration::from_millis(300));
 
 /// A disk that other programs use too. Some of its fsyncs take longer than a heartbeat.
 const BUSY: Slow = Slow::Stalls {
@@ -58,27 +58,27 @@ const BUSY: Slow = Slow::Stalls {
     per_mille: 50,
 };
 
-async fn on_one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn one_slow_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Lossy).await?;
 
     let leader = context.world()?.leader().await?;
-    slowed(context, "slow disk of the leader", &[leader], SICK).await?;
+    sign_with_slow_disks(context, "slow disk of the leader", &[leader], DEGRADED).await?;
 
-    let (_, followers) = context.world()?.roles().await?;
-    let follower = context.one_of(&followers)?;
-    slowed(context, "slow disk of a follower", &[follower], SICK).await
+    let (_, followers) = context.world()?.leader_and_followers().await?;
+    let follower = context.pick_node(&followers)?;
+    sign_with_slow_disks(context, "slow disk of a follower", &[follower], DEGRADED).await
 }
 
-async fn on_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn two_slow_disks(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Lossy).await?;
 
-    let (leader, followers) = context.world()?.roles().await?;
-    let nodes = [leader, context.one_of(&followers)?];
-    slowed(context, "slow disks of two", &nodes, BUSY).await
+    let (leader, followers) = context.world()?.leader_and_followers().await?;
+    let nodes = [leader, context.pick_node(&followers)?];
+    sign_with_slow_disks(context, "slow disks of two", &nodes, BUSY).await
 }
 
-async fn frozen(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.machines(DiskKind::Lossy, &Settings::default())?;
+async fn frozen_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context.create_machines(DiskKind::Lossy, &Settings::default())?;
     context.world()?.init().await?;
     for machine in context.world()?.machines() {
         let audit = machine.audit();
@@ -90,8 +90,8 @@ async fn frozen(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let leader = context.world()?.leader().await?;
     hang_disk(context, "frozen disk of the leader", leader).await?;
 
-    let (_, followers) = context.world()?.roles().await?;
-    let follower = context.one_of(&followers)?;
+    let (_, followers) = context.world()?.leader_and_followers().await?;
+    let follower = context.pick_node(&followers)?;
     hang_disk(context, "frozen disk of a follower", follower).await
 }
 
@@ -102,10 +102,10 @@ async fn hang_disk(context: &ScenarioContext, name: &str, node: u64) -> Result<(
     let peer = if node == 1 { 2 } else { 1 };
 
     // Release the disk before propagating an error, so that the node isn't left blocked on it.
-    disk.hang(LIMIT);
+    disk.hang(SCENARIO_TIMEOUT);
     let result = async {
         wait_for_fault_tolerance(context, peer, node, 0).await?;
-        context.wait_for_signatures(MEANWHILE).await
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await
     }
     .await;
     disk.hang(Duration::ZERO);
@@ -135,8 +135,8 @@ async fn wait_for_fault_tolerance(
         let is_reported = status.problems().iter().any(|problem| {
             problem.code == Code::DiskHangs && problem.what.starts_with(&format!("n{node} "))
         });
-        let is_live = world.passes(node, "livez").await?;
-        let is_ready = world.passes(node, "readyz").await?;
+        let is_live = world.passes_health_check(node, "livez").await?;
+        let is_ready = world.passes_health_check(node, "readyz").await?;
         let has_other_leader = status.leader.is_some_and(|leader| leader != node);
 
         let is_out_of_service = is_reported && is_live && !is_ready && has_other_leader;
@@ -154,7 +154,7 @@ async fn wait_for_fault_tolerance(
 }
 
 /// Waits for signatures while these disks are slow, and again after that.
-async fn slowed(
+async fn sign_with_slow_disks(
     context: &ScenarioContext,
     name: &str,
     nodes: &[u64],
@@ -167,7 +167,7 @@ async fn slowed(
         disk.slow(slow);
         disks.push((id, disk.stats(), disk));
     }
-    context.wait_for_signatures(MEANWHILE).await?;
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
     let mut proof = Vec::new();
     for (id, before, disk) in disks {
@@ -190,5 +190,5 @@ async fn slowed(
 
     let fault = context.fault(began_us, name, nodes, &proof.join("; "));
     context.fault_ended(fault);
-    context.wait_for_signatures(MEANWHILE).await
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await
 }

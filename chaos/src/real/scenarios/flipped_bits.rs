@@ -20,7 +20,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::copies::{self, ClonedNode};
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 pub(crate) const ALL: &[Scenario] = &[Scenario {
@@ -32,23 +32,23 @@ pub(crate) const ALL: &[Scenario] = &[Scenario {
         Need::File("/usr/bin/unshare", "util-linux"),
         Need::File("/usr/sbin/ip", "iproute2"),
     ],
-    must_fail: false,
-    limit: LIMIT,
-    run: |context| Box::pin(flipped(context)),
+    expects_violation: false,
+    limit: SCENARIO_TIMEOUT,
+    run: |context| Box::pin(flip_bits(context)),
 }];
 
 const NAME: &str = "flipped bits in every file";
 
-const AT_ONCE: usize = 4;
+const CONCURRENT_CLONES: usize = 4;
 
 /// Files of this size or more are tested at several offsets.
-const LONG_BYTES: usize = 4_096;
-const PLACES: usize = 3;
+const LARGE_FILE_BYTES: usize = 4_096;
+const FLIPS_PER_LARGE_FILE: usize = 3;
 
 /// The exit codes for damaged data, a foreign data directory, and a wrong password.
-const REFUSALS: [i32; 3] = [65, 66, 77];
+const REFUSAL_EXIT_CODES: [i32; 3] = [65, 66, 77];
 /// The exit code for a damaged `shared-keys.json`, which an operator can repair.
-const REPAIRABLE: i32 = 64;
+const EXIT_REPAIRABLE: i32 = 64;
 
 /// One bit of one file.
 #[derive(Clone, Debug)]
@@ -63,12 +63,12 @@ enum Outcome {
     /// It exited with this code.
     Refused(i32),
     /// It started, and has these watermarks.
-    Up(Vec<HighWatermark>),
+    Started(Vec<HighWatermark>),
 }
 
-async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn flip_bits(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
-    let node = context.one_of(&NODES)?;
+    let node = context.pick_node(&NODES)?;
 
     // Restart the node first, so that the database moves its log into tables.
     context.world_mut()?.kill(&[node])?;
@@ -77,24 +77,24 @@ async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.wait_for_signatures(2).await?;
 
     let began_us = monotonic_us();
-    rest(context, node).await?;
-    let program = isolated(context, node)?;
-    let sound = {
+    shut_down(context, node).await?;
+    let program = write_isolating_wrapper(context, node)?;
+    let baseline = {
         let mut cloned = clone_node(context, node, &program, "intact")?;
         cloned.process_mut().start()?;
         Outcome::wait(&mut cloned).await?
     };
-    let Outcome::Up(watermarks) = sound else {
+    let Outcome::Started(watermarks) = baseline else {
         return Err(ScenarioError::step(
             "the copy without a flipped bit does not start",
         ));
     };
 
-    let bits = bits(context, node)?;
+    let bits = pick_bits(context, node)?;
     let mut tally = BTreeMap::<String, BTreeSet<String>>::new();
-    for some in bits.chunks(AT_ONCE) {
+    for batch in bits.chunks(CONCURRENT_CLONES) {
         let mut clones = Vec::new();
-        for (number, bit) in some.iter().enumerate() {
+        for (number, bit) in batch.iter().enumerate() {
             let mut cloned = clone_node(context, node, &program, &number.to_string())?;
             bit.flip(&cloned.data_dir())?;
             cloned.process_mut().start()?;
@@ -103,13 +103,13 @@ async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
         for (bit, mut cloned) in clones {
             let outcome = Outcome::wait(&mut cloned).await?;
-            let word = outcome.checked(&watermarks, bit, &cloned)?;
-            tally.entry(word).or_default().insert(bit.name());
+            let label = outcome.classify(&watermarks, bit, &cloned)?;
+            tally.entry(label).or_default().insert(bit.name());
         }
     }
 
     let count = bits.len();
-    let proof = format!("{count} bits: {}", text(&tally));
+    let proof = format!("{count} bits: {}", summarize(&tally));
     let fault = context.fault(began_us, NAME, &[node], &proof);
 
     context.world_mut()?.start(&[node])?;
@@ -120,7 +120,7 @@ async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Shuts a node down cleanly. Its rollback guard then covers every acknowledged write, so any
 /// damage must be detected.
-async fn rest(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
+async fn shut_down(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
     context.process(node)?.signal(Signal::TERM)?;
     match context.world_mut()?.ended(node, PATIENCE).await? {
         Some(0) => Ok(()),
@@ -131,7 +131,7 @@ async fn rest(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioEr
 }
 
 /// Writes a wrapper script that starts a node without network access.
-fn isolated(context: &ScenarioContext, node: u64) -> Result<PathBuf, ScenarioError> {
+fn write_isolating_wrapper(context: &ScenarioContext, node: u64) -> Result<PathBuf, ScenarioError> {
     let machine = context.world()?.machine(node)?;
     let program = machine.process().program.display();
     let file = context.directory().join("alone");
@@ -154,25 +154,25 @@ fn clone_node(
     let machine = context.world()?.machine(node)?;
     let directory = context.directory().join(format!("flipped-{name}"));
     if directory.exists() {
-        copies::empty(&directory)?;
+        copies::clear(&directory)?;
     }
-    ClonedNode::of(machine, &machine.process().data_dir(), &directory, program)
+    ClonedNode::new(machine, &machine.process().data_dir(), &directory, program)
 }
 
 /// Draws one bit of each file, and several of long files.
-fn bits(context: &mut ScenarioContext, node: u64) -> Result<Vec<Bit>, ScenarioError> {
+fn pick_bits(context: &mut ScenarioContext, node: u64) -> Result<Vec<Bit>, ScenarioError> {
     let directory = context.process(node)?.data_dir();
     let mut bits = Vec::new();
     for path in copies::files(&directory)? {
         let length = fs::read(&path).map_err(ScenarioError::file(&path))?.len();
-        let places = match length {
+        let flips = match length {
             0 => 0,
-            1..LONG_BYTES => 1,
-            _ => PLACES,
+            1..LARGE_FILE_BYTES => 1,
+            _ => FLIPS_PER_LARGE_FILE,
         };
 
         let file = path.strip_prefix(&directory).unwrap_or(&path).to_owned();
-        for _ in 0..places {
+        for _ in 0..flips {
             bits.push(Bit {
                 file: file.clone(),
                 byte: context.random.random_range(0..length),
@@ -217,10 +217,10 @@ impl Outcome {
         match waited {
             Ok(Waited::Found(report)) => {
                 process.kill()?;
-                Ok(Self::Up(audit::watermarks(&report.keys)))
+                Ok(Self::Started(audit::watermarks(&report.keys)))
             }
             Ok(Waited::Exited(status)) => match status.code() {
-                Some(code) if REFUSALS.contains(&code) || code == REPAIRABLE => {
+                Some(code) if REFUSAL_EXIT_CODES.contains(&code) || code == EXIT_REPAIRABLE => {
                     Ok(Self::Refused(code))
                 }
                 _ => Err(ScenarioError::step(format!(
@@ -236,13 +236,13 @@ impl Outcome {
     }
 
     /// Returns a label for the summary, or an error if this outcome is unacceptable.
-    fn checked(
+    fn classify(
         self,
         watermarks: &[HighWatermark],
         bit: &Bit,
         cloned: &ClonedNode,
     ) -> Result<String, ScenarioError> {
-        let place = format!(
+        let location = format!(
             "bit {} of byte {} of {}",
             bit.bit,
             bit.byte,
@@ -250,27 +250,29 @@ impl Outcome {
         );
 
         match self {
-            Self::Refused(REPAIRABLE) if !bit.file.ends_with(node::keys::shared_keys::FILE) => {
+            Self::Refused(EXIT_REPAIRABLE)
+                if !bit.file.ends_with(node::keys::shared_keys::FILE) =>
+            {
                 Err(ScenarioError::step(format!(
-                    "{place} was flipped, and the node exited with {REPAIRABLE}"
+                    "{location} was flipped, and the node exited with {EXIT_REPAIRABLE}"
                 )))
             }
             Self::Refused(code) => Ok(format!("refused with {code}")),
-            Self::Up(now) if now == watermarks => Ok("made no difference".to_owned()),
-            Self::Up(now) => Err(ScenarioError::step(format!(
-                "{place} was flipped, and the node started with watermarks {now:?} instead of \
-                 {watermarks:?}; last log line: {}",
+            Self::Started(actual) if actual == watermarks => Ok("made no difference".to_owned()),
+            Self::Started(actual) => Err(ScenarioError::step(format!(
+                "{location} was flipped, and the node started with watermarks {actual:?} \
+                 instead of {watermarks:?}; last log line: {}",
                 cloned.last_log_line()
             ))),
         }
     }
 }
 
-fn text(tally: &BTreeMap<String, BTreeSet<String>>) -> String {
+fn summarize(tally: &BTreeMap<String, BTreeSet<String>>) -> String {
     let mut parts = Vec::new();
-    for (word, names) in tally {
+    for (label, names) in tally {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        parts.push(format!("{word}: {}", names.join(" ")));
+        parts.push(format!("{label}: {}", names.join(" ")));
     }
     parts.join("; ")
 }

@@ -8,8 +8,8 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::network::{LOAD_BALANCER, NEEDS, Network, Requests};
-use crate::real::scenario::{LIMIT, Scenario};
+use crate::real::network::{LOAD_BALANCER, NEEDS, Network, Routing};
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -18,17 +18,17 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "HAProxy can only reach one follower, whose link to the leader is cut in one or both \
                directions.",
         needs: NEEDS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(cut(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(partial_partition(context)),
     },
     Scenario {
         name: "bad network",
         text: "The network loses 5% of all packets, and delays the others.",
         needs: NEEDS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(disturbed(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(packet_loss(context)),
     },
     Scenario {
         name: "high network latency",
@@ -36,14 +36,14 @@ pub(crate) const ALL: &[Scenario] = &[
                including to the load balancer, and the leader is then disconnected under 2% packet \
                loss.",
         needs: NEEDS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(far(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(high_latency(context)),
     },
 ];
 
 /// How many signatures to wait for with each key during a fault.
-const DURING: usize = 5;
+const SIGNATURES_PER_FAULT: usize = 5;
 
 const HOSTS: [u64; 4] = [NODES[0], NODES[1], NODES[2], LOAD_BALANCER];
 
@@ -51,14 +51,14 @@ const HOSTS: [u64; 4] = [NODES[0], NODES[1], NODES[2], LOAD_BALANCER];
 const CONNECTIONS_MAX: u64 = 1;
 
 /// The bytes of a packet before its TCP options and data.
-const HEADERS: usize = 40;
+const HEADER_BYTES: usize = 40;
 
-async fn cut(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    connected_cluster(context, 0).await?;
+async fn partial_partition(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    start_balanced_cluster(context, 0).await?;
 
     for (to_follower, to_leader) in [(true, true), (true, false), (false, true)] {
-        let (leader, followers) = context.world()?.roles().await?;
-        let follower = context.one_of(&followers)?;
+        let (leader, followers) = context.world()?.leader_and_followers().await?;
+        let follower = context.pick_node(&followers)?;
 
         let began_us = monotonic_us();
         let network = context.network()?;
@@ -72,51 +72,51 @@ async fn cut(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
             network.cut(follower, leader);
         }
 
-        context.wait_for_signatures(DURING).await?;
-        end(context, began_us, "network cut", &[leader, follower]).await?;
+        context.wait_for_signatures(SIGNATURES_PER_FAULT).await?;
+        heal_network(context, began_us, "network cut", &[leader, follower]).await?;
     }
     Ok(())
 }
 
-async fn disturbed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    connected_cluster(context, 0).await?;
+async fn packet_loss(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    start_balanced_cluster(context, 0).await?;
 
     let began_us = monotonic_us();
-    context.network()?.move_apart(&HOSTS, 20, 5.0);
+    context.network()?.set_latency_and_loss(&HOSTS, 20, 5.0);
 
-    context.wait_for_signatures(DURING).await?;
-    context.network()?.move_apart(&[], 0, 0.0);
-    end(context, began_us, "bad network", &NODES).await
+    context.wait_for_signatures(SIGNATURES_PER_FAULT).await?;
+    context.network()?.set_latency_and_loss(&[], 0, 0.0);
+    heal_network(context, began_us, "bad network", &NODES).await
 }
 
-async fn far(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    connected_cluster(context, 120).await?;
+async fn high_latency(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    start_balanced_cluster(context, 120).await?;
     let network = context.network()?;
 
     network.conditions().connections.clear();
-    network.move_apart(&HOSTS, 300, 0.0);
+    network.set_latency_and_loss(&HOSTS, 300, 0.0);
     context.wait_for_signatures(2).await?;
     check_peer_traffic(network)?;
 
-    network.move_apart(&HOSTS, 300, 2.0);
+    network.set_latency_and_loss(&HOSTS, 300, 2.0);
     let leader = context.world()?.leader().await?;
     let began_us = monotonic_us();
-    network.pull_cable(leader);
+    network.isolate(leader);
     context.wait_for_signatures(2).await?;
 
-    network.move_apart(&NODES, 120, 0.0);
-    end(context, began_us, "pulled cable of a far leader", &[leader]).await
+    network.set_latency_and_loss(&NODES, 120, 0.0);
+    heal_network(context, began_us, "pulled cable of a far leader", &[leader]).await
 }
 
-/// Checks that the nodes reused their connections to each other and respected the packet size limit.
+/// Checks that the nodes reused their peer connections and respected the packet size limit.
 fn check_peer_traffic(network: &Network) -> Result<(), ScenarioError> {
     let is_peer_link = |(from, to): &(u64, u64)| NODES.contains(from) && NODES.contains(to);
 
     let mut connections = network.conditions().connections.clone();
     connections.retain(|link, count| is_peer_link(link) && *count > CONNECTIONS_MAX);
 
-    let bytes_max = usize::from(PACKET_MAX).saturating_add(HEADERS);
-    let mut oversized = network.conditions().largest.clone();
+    let bytes_max = usize::from(PACKET_MAX).saturating_add(HEADER_BYTES);
+    let mut oversized = network.conditions().largest_packet.clone();
     oversized.retain(|link, bytes| is_peer_link(link) && *bytes > bytes_max);
 
     if connections.is_empty() && oversized.is_empty() {
@@ -128,7 +128,7 @@ fn check_peer_traffic(network: &Network) -> Result<(), ScenarioError> {
 }
 
 /// Starts a cluster behind a load balancer, with a network namespace for each node.
-async fn connected_cluster(
+async fn start_balanced_cluster(
     context: &mut ScenarioContext,
     round_trip_ms: u64,
 ) -> Result<(), ScenarioError> {
@@ -138,14 +138,16 @@ async fn connected_cluster(
         ..Settings::default()
     };
 
-    context.machines(DiskKind::Plain, &settings)?;
-    context.connect(Requests::Balanced)?;
-    context.network()?.move_apart(&NODES, round_trip_ms, 0.0);
+    context.create_machines(DiskKind::Plain, &settings)?;
+    context.connect(Routing::Balanced)?;
+    context
+        .network()?
+        .set_latency_and_loss(&NODES, round_trip_ms, 0.0);
     context.create_cluster().await
 }
 
 /// Repairs the network, and waits until all nodes are ready again.
-async fn end(
+async fn heal_network(
     context: &mut ScenarioContext,
     began_us: u64,
     name: &str,

@@ -10,7 +10,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::control_group::ControlGroup;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -20,24 +20,24 @@ pub(crate) const ALL: &[Scenario] = &[
                signs for 5 s. The old leader then resumes, unaware that it has been replaced \
                (R13).",
         needs: &[],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(paused(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(pause_leader(context)),
     },
     Scenario {
         name: "leader starved of CPU",
         text: "The leader is limited to 3% of one CPU. It slows down and loses leadership, without \
                double signing.",
         needs: &[Need::Root],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(starved(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(starve_leader(context)),
     },
 ];
 
-const PAUSE: Duration = Duration::from_secs(5);
+const MIN_PAUSE: Duration = Duration::from_secs(5);
 
-async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn pause_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
 
     for _ in 0..2 {
@@ -46,14 +46,14 @@ async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
         let began_us = monotonic_us();
         context.world()?.machine(leader)?.pause().await?;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(MIN_PAUSE).await;
 
-        let released = released_by_others(context, leader, began_us).await?;
+        let released = wait_for_peers_to_sign(context, leader, began_us).await?;
         let proof = format!(
             "its process was in state T for {} s; the others released {released} signatures",
             monotonic_us().saturating_sub(began_us) / 1_000_000
         );
-        let fault = context.fault(began_us, PAUSED, &[leader], &proof);
+        let fault = context.fault(began_us, PAUSE_FAULT, &[leader], &proof);
 
         context.world()?.machine(leader)?.resume()?;
         context.fault_ended(fault);
@@ -63,19 +63,19 @@ async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.wait_for_signatures(2).await
 }
 
-const PAUSED: &str = "leader paused";
+const PAUSE_FAULT: &str = "leader paused";
 
 /// Waits until the other nodes have released signatures since `since_us`, and returns how many.
 /// This can take a while, because every baker may be blocked on the paused node, and leadership may
 /// change more than once.
-async fn released_by_others(
+async fn wait_for_peers_to_sign(
     context: &ScenarioContext,
     paused: u64,
     since_us: u64,
 ) -> Result<usize, ScenarioError> {
     let world = context.world()?;
-    let look = || async {
-        let lines = world.audits().map_err(|error| error.to_string())?;
+    let check = || async {
+        let lines = world.audit_events().map_err(|error| error.to_string())?;
         let released = lines.iter().filter(|line| {
             line.at_us > since_us
                 && matches!(line.event, Event::Released { node, .. } if node != paused)
@@ -86,16 +86,16 @@ async fn released_by_others(
         }
     };
 
-    let released = wait_for("the other nodes to sign", PATIENCE, look).await;
-    released.map_err(|error| ScenarioError::no_effect(PAUSED, error))
+    let released = wait_for("the other nodes to sign", PATIENCE, check).await;
+    released.map_err(|error| ScenarioError::no_effect(PAUSE_FAULT, error))
 }
 
 /// How long the leader may run in each period of 100 ms.
-const SHARE_MS: u32 = 3;
+const CPU_QUOTA_MS: u32 = 3;
 
-const STARVED: Duration = Duration::from_secs(4);
+const STARVATION_TIME: Duration = Duration::from_secs(4);
 
-async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn starve_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
 
     for _ in 0..2 {
@@ -104,23 +104,23 @@ async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         let pid = context.process(leader)?.pid().unwrap_or_default();
 
         let began_us = monotonic_us();
-        let group = ControlGroup::of(pid, SHARE_MS)?;
-        tokio::time::sleep(STARVED).await;
+        let group = ControlGroup::limit(pid, CPU_QUOTA_MS)?;
+        tokio::time::sleep(STARVATION_TIME).await;
         let throttled = group.throttled()?;
         drop(group);
 
         if throttled.is_zero() {
             return Err(ScenarioError::no_effect(
-                STARVED_NAME,
+                STARVATION_FAULT,
                 "the process was never throttled",
             ));
         }
         let proof = format!(
             "the kernel throttled its threads for {} ms in {} s",
             throttled.as_millis(),
-            STARVED.as_secs()
+            STARVATION_TIME.as_secs()
         );
-        let fault = context.fault(began_us, STARVED_NAME, &[leader], &proof);
+        let fault = context.fault(began_us, STARVATION_FAULT, &[leader], &proof);
         context.fault_ended(fault);
         context.world_mut()?.ready(&NODES).await?;
     }
@@ -128,4 +128,4 @@ async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.wait_for_signatures(2).await
 }
 
-const STARVED_NAME: &str = "leader starved of CPU";
+const STARVATION_FAULT: &str = "leader starved of CPU";

@@ -6,9 +6,9 @@ use rand::RngExt as _;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::network::WITH_DISKS;
-use crate::real::power::{Fsync, MODES};
-use crate::real::scenario::{LIMIT, Scenario};
+use crate::real::network::NEEDS_WITH_FUSE;
+use crate::real::power::{Fsync, SURVIVAL_MODES};
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -16,132 +16,142 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "power cut of the leader",
         text: "The leader's machine loses power under load, four times. Its disk loses all, some, \
                or random parts of the unsynced writes.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(of_the_leader(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(cut_leader(context)),
     },
     Scenario {
         name: "power cut of a follower",
         text: "A follower's machine loses power under load, once for each of the four ways to lose \
                unsynced writes.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(of_a_follower(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(cut_follower(context)),
     },
     Scenario {
         name: "power cut of two",
         text: "Two machines lose power at the same time. Nothing is signed until one of them \
                recovers.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(of_two(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(cut_two(context)),
     },
     Scenario {
         name: "power cut of all three",
         text: "All machines lose power under load, three times. The disks lose unsynced writes in \
                a different way each time.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(of_all(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(cut_all(context)),
     },
     Scenario {
         name: "power cut at a chosen fsync",
         text: "A machine loses power just before or after a chosen fsync, for several fsyncs of \
                the leader and a follower.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(at_an_fsync(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(cut_at_fsync(context)),
     },
 ];
 
 /// How many signatures to wait for with each key between steps.
-const BETWEEN: usize = 6;
+const SIGNATURES_PER_STEP: usize = 6;
 
-async fn of_the_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn cut_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
-    for survival in MODES {
+    for survival in SURVIVAL_MODES {
         let leader = context.world()?.leader().await?;
-        one(context, "power cut of the leader", leader, survival).await?;
+        power_cycle(context, "power cut of the leader", leader, survival).await?;
     }
     Ok(())
 }
 
-async fn of_a_follower(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn cut_follower(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
-    for survival in MODES {
-        let (_, followers) = context.world()?.roles().await?;
-        let follower = context.one_of(&followers)?;
-        one(context, "power cut of a follower", follower, survival).await?;
+    for survival in SURVIVAL_MODES {
+        let (_, followers) = context.world()?.leader_and_followers().await?;
+        let follower = context.pick_node(&followers)?;
+        power_cycle(context, "power cut of a follower", follower, survival).await?;
     }
     Ok(())
 }
 
 /// Cuts one node's power, checks that the others keep signing, and waits for the node to recover.
-async fn one(
+async fn power_cycle(
     context: &mut ScenarioContext,
     name: &str,
     node: u64,
     survival: Survival,
 ) -> Result<(), ScenarioError> {
     let cut = context.cut_power(name, &[node])?;
-    context.wait_for_signatures(BETWEEN).await?;
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
     context.restore_power(cut, survival)?;
-    context.wait_until_back(&[node], survival).await?;
-    context.wait_for_signatures(BETWEEN).await
+    context.wait_for_recovery(&[node], survival).await?;
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await
 }
 
-async fn of_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn cut_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
-    for (number, survival) in MODES.into_iter().enumerate() {
-        let (leader, followers) = context.world()?.roles().await?;
+    for (number, survival) in SURVIVAL_MODES.into_iter().enumerate() {
+        let (leader, followers) = context.world()?.leader_and_followers().await?;
         let cut = if number.is_multiple_of(2) {
-            let nodes = [leader, context.one_of(&followers)?];
+            let nodes = [leader, context.pick_node(&followers)?];
             context.cut_power("power cut of the leader and a follower", &nodes)?
         } else {
             context.cut_power("power cut of both followers", &followers)?
         };
 
         context.restore_power(cut, survival)?;
-        context.wait_until_back(&NODES, survival).await?;
-        context.wait_for_signatures(BETWEEN).await?;
+        context.wait_for_recovery(&NODES, survival).await?;
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
     }
     Ok(())
 }
 
-async fn of_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn cut_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
     for survival in [Survival::Drop, Survival::Torn, Survival::Random] {
         let cut = context.cut_power("power cut of all three", &NODES)?;
 
         context.restore_power(cut, survival)?;
-        context.wait_until_back(&NODES, survival).await?;
-        context.wait_for_signatures(BETWEEN).await?;
+        context.wait_for_recovery(&NODES, survival).await?;
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
     }
     Ok(())
 }
 
-async fn at_an_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn cut_at_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
     for number in 0..6 {
-        let (leader, followers) = context.world()?.roles().await?;
+        let (leader, followers) = context.world()?.leader_and_followers().await?;
         let n = context.random.random_range(1..60);
         let (name, fsync) = match number % 2 {
             0 => ("power cut before a chosen fsync", Fsync::Before(n)),
             _ => ("power cut after a chosen fsync", Fsync::After(n)),
         };
         let node = if number % 3 == 2 {
-            context.one_of(&followers)?
+            context.pick_node(&followers)?
         } else {
             leader
         };

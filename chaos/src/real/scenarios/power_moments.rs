@@ -12,8 +12,8 @@ use rand::RngExt as _;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::network::WITH_DISKS;
-use crate::real::scenario::{LIMIT, Scenario};
+use crate::real::network::NEEDS_WITH_FUSE;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -22,45 +22,47 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "A killed node leaves unsynced writes in the page cache, reads them after \
                restarting, and then loses power. It must have synced them before acknowledging \
                anything.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(page_cache_trap(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(after_a_restart(context)),
     },
     Scenario {
         name: "power cut during a snapshot",
         text: "Machines lose power while they write a snapshot and purge the log.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(during_a_snapshot(context)),
     },
     Scenario {
         name: "power cut during a leader's return",
         text: "A killed leader restarts. While it's catching up, either it or the new leader loses \
                power.",
-        needs: WITH_DISKS,
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(during_a_return(context)),
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(during_catch_up(context)),
     },
 ];
 
-async fn page_cache_trap(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn after_a_restart(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
     for round in 0..4 {
-        let (leader, followers) = context.world()?.roles().await?;
+        let (leader, followers) = context.world()?.leader_and_followers().await?;
         let mut nodes = vec![leader];
         if round % 2 == 1 {
-            nodes.push(context.one_of(&followers)?);
+            nodes.push(context.pick_node(&followers)?);
         }
 
         let began_us = monotonic_us();
         context.world_mut()?.kill(&nodes)?;
-        let unsynced = unsynced(context, &nodes)?;
+        let proof = unsynced_writes_proof(context, &nodes)?;
         let name = "killed and restarted on unsynced bytes";
-        let fault = context.fault(began_us, name, &nodes, &unsynced);
+        let fault = context.fault(began_us, name, &nodes, &proof);
 
         context.world_mut()?.start(&nodes)?;
         // Hit different moments between the start of the process and its first acknowledgment.
@@ -77,7 +79,10 @@ async fn page_cache_trap(context: &mut ScenarioContext) -> Result<(), ScenarioEr
 }
 
 /// Returns the proof that these machines have unsynced writes.
-fn unsynced(context: &ScenarioContext, nodes: &[u64]) -> Result<String, ScenarioError> {
+fn unsynced_writes_proof(
+    context: &ScenarioContext,
+    nodes: &[u64],
+) -> Result<String, ScenarioError> {
     let mut proof = Vec::new();
     for id in nodes {
         let stats = context.disk(*id)?.stats();
@@ -99,16 +104,16 @@ fn unsynced(context: &ScenarioContext, nodes: &[u64]) -> Result<String, Scenario
 const SNAPSHOT_EVERY: u64 = 150;
 
 /// The duration of an fsync on the machine that writes the snapshot.
-const SLOW: Duration = Duration::from_millis(20);
+const FSYNC_DELAY: Duration = Duration::from_millis(20);
 
-const NAME: &str = "power cut during a snapshot";
+const SNAPSHOT_FAULT: &str = "power cut during a snapshot";
 
 async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let settings = Settings {
         lines: vec![format!("snapshots.every_entries = {SNAPSHOT_EVERY}")],
         ..Settings::default()
     };
-    context.cluster_with_power(&settings).await?;
+    context.start_power_cut_cluster(&settings).await?;
 
     for survival in [
         Survival::Drop,
@@ -116,14 +121,14 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
         Survival::Prefix,
         Survival::Random,
     ] {
-        let node = context.one_of(&NODES)?;
+        let node = context.pick_node(&NODES)?;
         wait_for_a_snapshot(context, node).await?;
-        let cut = context.cut_power(NAME, &[node])?;
+        let cut = context.cut_power(SNAPSHOT_FAULT, &[node])?;
         context.disk(node)?.slow(Slow::Not);
         context.wait_for_signatures(2).await?;
 
         context.restore_power(cut, survival)?;
-        context.wait_until_back(&[node], survival).await?;
+        context.wait_for_recovery(&[node], survival).await?;
         context.wait_for_signatures(4).await?;
     }
     Ok(())
@@ -133,14 +138,14 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
 async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
     let machine = context.world()?.machine(node)?;
     let staged = disk::staged(&machine.process().data_dir().join("snapshot"));
-    machine.disk()?.slow(Slow::Fixed(SLOW));
+    machine.disk()?.slow(Slow::Fixed(FSYNC_DELAY));
 
     // The staged file is short-lived, so this polls more often than `wait_for`.
     let deadline = Deadline::after(PATIENCE);
     while !staged.exists() {
         if deadline.passed() {
             return Err(ScenarioError::no_effect(
-                NAME,
+                SNAPSHOT_FAULT,
                 format!("{} was never seen", staged.display()),
             ));
         }
@@ -149,23 +154,30 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
     Ok(())
 }
 
-async fn during_a_return(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster_with_power(&Settings::default()).await?;
+async fn during_catch_up(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
 
     for round in 0..4 {
-        let old = context.world()?.leader().await?;
+        let old_leader = context.world()?.leader().await?;
         let began_us = monotonic_us();
-        context.world_mut()?.kill(&[old])?;
-        let fault = context.fault(began_us, "leader killed", &[old], "its process is gone");
+        context.world_mut()?.kill(&[old_leader])?;
+        let fault = context.fault(
+            began_us,
+            "leader killed",
+            &[old_leader],
+            "its process is gone",
+        );
         context.wait_for_signatures(2).await?;
 
-        context.world_mut()?.start(&[old])?;
-        let new = context.world_mut()?.first_status(old).await?.leader;
+        context.world_mut()?.start(&[old_leader])?;
+        let new = context.world_mut()?.first_status(old_leader).await?.leader;
         context.fault_ended(fault);
 
         let target = match new {
             Some(new) if round % 2 == 1 => new,
-            _ => old,
+            _ => old_leader,
         };
         let wait = Duration::from_millis(context.random.random_range(0..200));
         tokio::time::sleep(wait).await;

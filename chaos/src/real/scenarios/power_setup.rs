@@ -11,7 +11,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::power::{Fsync, arm_power_cut};
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
 use crate::real::test_keys::TestKey;
 use crate::real::world::{NODES, PATIENCE};
 
@@ -21,8 +21,8 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "A machine loses power at each of several fsyncs of `quorate init`. Rerunning the \
                command either succeeds or reports that the node already exists.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(during_init(context)),
     },
     Scenario {
@@ -30,30 +30,30 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "A node loses power at an fsync of `quorate cluster bootstrap`. Rerunning the \
                command succeeds, and all nodes end up in the same cluster.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(during_form(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(during_bootstrap(context)),
     },
     Scenario {
         name: "power cut during enroll",
         text: "For each key, the leader loses power at an fsync of `quorate key enroll`. Rerunning \
                the command either succeeds or reports that the key is already enrolled.",
         needs: &[Need::Fuse],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(during_enroll(context)),
     },
 ];
 
 /// Part of the message of `quorate init` if there is a node already.
-const IS_THERE: &str = "already contains a node";
+const ALREADY_INITIALIZED: &str = "already contains a node";
 
 async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let mut n = 1;
     let mut before = true;
 
     loop {
-        context.machines(DiskKind::Lossy, &Settings::default())?;
+        context.create_machines(DiskKind::Lossy, &Settings::default())?;
         let fsync = if before {
             Fsync::Before(n)
         } else {
@@ -61,14 +61,14 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         };
         let disk = context.disk(1)?;
         arm_power_cut(&disk, fsync);
-        let said = context.world()?.quorate(1, &["init"]).await;
+        let first_output = context.world()?.quorate(1, &["init"]).await;
 
         if disk.is_cut().is_none() {
             // There are fewer than `n` fsyncs: the command completed, so its node must survive.
             disk.cut();
             let cut = context.kill_after_cut("power cut after init", &[1], monotonic_us())?;
             context.restore_disks(cut, Survival::Keep)?;
-            init_again(context, Some(said?)).await?;
+            rerun_init(context, Some(first_output?)).await?;
             break;
         }
 
@@ -76,7 +76,7 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
 
         let survival = context.draw_survival();
         context.restore_disks(cut, survival)?;
-        init_again(context, said.ok()).await?;
+        rerun_init(context, first_output.ok()).await?;
 
         before = !before;
         n = n.saturating_add(context.random.random_range(1..4));
@@ -98,18 +98,18 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
 
 /// Reruns `quorate init` and checks that the node starts. If the first run completed, the node must
 /// still have the identity in `first_output`.
-async fn init_again(
+async fn rerun_init(
     context: &mut ScenarioContext,
-    said: Option<String>,
+    first_output: Option<String>,
 ) -> Result<(), ScenarioError> {
     match context.world()?.quorate(1, &["init"]).await {
-        Ok(_) if said.is_none() => {}
+        Ok(_) if first_output.is_none() => {}
         Ok(output) => {
             return Err(ScenarioError::step(format!(
-                "init printed {said:?} before the power cut, but {output:?} after it"
+                "init printed {first_output:?} before the power cut, but {output:?} after it"
             )));
         }
-        Err(error) if error.to_string().contains(IS_THERE) => {}
+        Err(error) if error.to_string().contains(ALREADY_INITIALIZED) => {}
         Err(error) => {
             return Err(ScenarioError::step(format!(
                 "init failed after the power cut: {error}"
@@ -119,26 +119,26 @@ async fn init_again(
 
     context.world()?.write_key_files(1)?;
     context.world_mut()?.start(&[1])?;
-    let line = context.world_mut()?.first_status(1).await?.facts.member;
+    let member = context.world_mut()?.first_status(1).await?.facts.member;
     context.world_mut()?.kill(&[1])?;
 
-    match said {
-        Some(said) if said != line => Err(ScenarioError::step(format!(
-            "init printed {said:?}, and the node is {line:?}"
+    match first_output {
+        Some(first_output) if first_output != member => Err(ScenarioError::step(format!(
+            "init printed {first_output:?}, and the node is {member:?}"
         ))),
         _ => Ok(()),
     }
 }
 
-async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn during_bootstrap(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     for round in 0..4 {
-        context.machines(DiskKind::Lossy, &Settings::default())?;
+        context.create_machines(DiskKind::Lossy, &Settings::default())?;
         let world = context.world_mut()?;
         world.init().await?;
         world.start(&NODES)?;
         let members = world.members().await?;
 
-        let struck = context.one_of(&NODES)?;
+        let target = context.pick_node(&NODES)?;
         let n = context.random.random_range(1..9);
         let fsync = if round % 2 == 0 {
             Fsync::Before(n)
@@ -146,18 +146,18 @@ async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError>
             Fsync::After(n)
         };
 
-        arm_power_cut(&context.disk(struck)?, fsync);
+        arm_power_cut(&context.disk(target)?, fsync);
         for id in NODES {
             // This may fail on the node that loses power, and on the others without a leader.
             drop(context.process(id)?.bootstrap(&members).await);
         }
 
-        let machine = context.world()?.machine(struck)?;
+        let machine = context.world()?.machine(target)?;
         machine
-            .wait_frozen("power cut during bootstrap", PATIENCE)
+            .wait_for_power_cut("power cut during bootstrap", PATIENCE)
             .await?;
         let cut =
-            context.kill_after_cut("power cut during bootstrap", &[struck], monotonic_us())?;
+            context.kill_after_cut("power cut during bootstrap", &[target], monotonic_us())?;
 
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
@@ -174,12 +174,12 @@ async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError>
 
 async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let keys = context.test_keys();
-    context.machines(DiskKind::Lossy, &Settings::default())?;
+    context.create_machines(DiskKind::Lossy, &Settings::default())?;
     let world = context.world_mut()?;
     world.init().await?;
     world.start(&NODES)?;
     world.bootstrap().await?;
-    context.write_first_line(&[]);
+    context.record_run_start(&[]);
 
     for (round, key) in keys.iter().enumerate() {
         let leader = context.world()?.leader().await?;
@@ -190,9 +190,9 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
             Fsync::After(n)
         };
 
-        let order = context.journal.next_number();
+        let command_id = context.journal.next_number();
         context.journal.record(Event::OperatorAsked {
-            command: order,
+            command: command_id,
             action: Action::Enroll(key.history_key()),
         });
 
@@ -204,7 +204,7 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         context
             .world()?
             .machine(leader)?
-            .wait_frozen("power cut during enroll", PATIENCE)
+            .wait_for_power_cut("power cut during enroll", PATIENCE)
             .await?;
         let cut = context.kill_after_cut("power cut during enroll", &[leader], monotonic_us())?;
 
@@ -213,13 +213,13 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         context.world_mut()?.members().await?;
         context.world()?.leader().await?;
 
-        let again = context
+        let second = context
             .world()?
             .enroll(leader, std::slice::from_ref(key))
             .await;
-        enrolled_once(context, key, leader, &first, &again).await?;
+        expect_enrolled(context, key, leader, &first, &second).await?;
         context.journal.record(Event::OperatorReplied {
-            command: order,
+            command: command_id,
             reply: OperatorReply::Committed,
         });
 
@@ -231,12 +231,12 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 }
 
 /// Checks that the key is enrolled after the second command.
-async fn enrolled_once(
+async fn expect_enrolled(
     context: &ScenarioContext,
     key: &TestKey,
     node: u64,
     first: &Result<(), ScenarioError>,
-    again: &Result<(), ScenarioError>,
+    second: &Result<(), ScenarioError>,
 ) -> Result<(), ScenarioError> {
     let (_, reports) = context.world()?.keys(node).await?;
     let enrolled = reports
@@ -248,7 +248,7 @@ async fn enrolled_once(
     }
 
     Err(ScenarioError::step(format!(
-        "{} is not enrolled; the first command returned {first:?}, the second {again:?}",
+        "{} is not enrolled; the first command returned {first:?}, the second {second:?}",
         key.public_key.hash()
     )))
 }

@@ -11,7 +11,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::copies;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Scenario};
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -21,27 +21,27 @@ pub(crate) const ALL: &[Scenario] = &[
                the third node finds them there. All nodes work once the directories are swapped \
                back.",
         needs: &[],
-        must_fail: false,
-        limit: LIMIT,
-        run: |context| Box::pin(at_rest(context)),
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(while_stopped(context)),
     },
     Scenario {
         name: "data directories swapped while running",
         text: "The data directories of two running nodes are swapped. A node that restarts finds \
                its directory locked, and must not trust the other node's rollback guard.",
         needs: &[],
-        must_fail: false,
-        limit: LIMIT,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(while_running(context)),
     },
 ];
 
 /// How long nodes run on the wrong data directory.
-const SWAPPED: Duration = Duration::from_secs(3);
+const SWAP_DURATION: Duration = Duration::from_secs(3);
 
 /// Draws one node that is left alone, and returns it and the two others.
 fn choose_pair(context: &mut ScenarioContext) -> Result<(u64, [u64; 2]), ScenarioError> {
-    let third = context.one_of(&NODES)?;
+    let third = context.pick_node(&NODES)?;
     let pair: Vec<u64> = NODES.into_iter().filter(|id| *id != third).collect();
     match *pair.as_slice() {
         [one, other] => Ok((third, [one, other])),
@@ -56,7 +56,7 @@ fn swap(context: &ScenarioContext, [one, other]: [u64; 2]) -> Result<(), Scenari
     )
 }
 
-async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn while_stopped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     let (third, pair) = choose_pair(context)?;
     let before = addresses(context, third, pair)
@@ -66,21 +66,20 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let began_us = monotonic_us();
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
-
     context.world_mut()?.start(&pair)?;
 
     let name = "data directories swapped while stopped";
-    let look = || async {
+    let check = || async {
         let now = addresses(context, third, pair).await?;
         if now.iter().eq(before.iter().rev()) {
             return Ok(now);
         }
         Err(format!("node {third} reports {now:?}"))
     };
-    let moved = wait_for("two nodes to swap their addresses", PATIENCE, look)
+    let moved = wait_for("two nodes to swap their addresses", PATIENCE, check)
         .await
         .map_err(|error| ScenarioError::no_effect(name, error))?;
-    tokio::time::sleep(SWAPPED).await;
+    tokio::time::sleep(SWAP_DURATION).await;
 
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
@@ -129,7 +128,7 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     // back.
     context
         .load()?
-        .wait_for_keys(|key| !key.is_shared(), 3, PATIENCE)
+        .wait_for_keys(|key| !key.is_threshold(), 3, PATIENCE)
         .await?;
 
     // The data directory at its path belongs to the other node, which has locked it.
@@ -138,8 +137,8 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     let code = context.world_mut()?.ended(killed, PATIENCE).await?;
     let log = context.process(killed)?.log();
     if code != Some(74) {
-        let said = copies::last_log_line(&log);
-        let instead = format!("it exited with {code:?}: {said}");
+        let last_line = copies::last_log_line(&log);
+        let instead = format!("it exited with {code:?}: {last_line}");
         let fault = "data directories swapped while running".to_owned();
         return Err(ScenarioError::NoEffect { fault, instead });
     }
@@ -149,12 +148,12 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     );
 
     swap_between_writes(context, pair).await?;
-    guard_is_written(context, running).await?;
+    wait_for_guard_write(context, running).await?;
     context.wait_for_signatures(2).await?;
 
     // This is its own data directory, but with the rollback guard of the other node.
     context.world_mut()?.start(&[killed])?;
-    let exit_code = refuses(context, killed).await?;
+    let exit_code = wait_for_join_or_refusal(context, killed).await?;
     if let Some(code) = exit_code {
         proof.push_str(&format!(
             "; back on its own, it exited with {code}: {}",
@@ -168,8 +167,8 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 
     context.world_mut()?.kill(&[running])?;
     context.world_mut()?.start(&[running])?;
-    let sound = context.surviving_nodes();
-    context.world_mut()?.ready(&sound).await?;
+    let survivors = context.surviving_nodes();
+    context.world_mut()?.ready(&survivors).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(2).await
 }
@@ -194,7 +193,7 @@ async fn swap_between_writes(
             let files = copies::files(&machine.process().data_dir())?;
             is_writing |= files
                 .iter()
-                .any(|file| file.extension().is_some_and(|end| end == "new"));
+                .any(|file| file.extension().is_some_and(|extension| extension == "new"));
         }
 
         let swapped = if is_writing {
@@ -209,27 +208,30 @@ async fn swap_between_writes(
         swapped
     };
 
-    let look = || async { attempt().await.map_err(|error| error.to_string()) };
-    Ok(wait_for("a moment between two writes", PATIENCE, look).await?)
+    let check = || async { attempt().await.map_err(|error| error.to_string()) };
+    Ok(wait_for("a moment between two writes", PATIENCE, check).await?)
 }
 
 /// Waits until a running node has written its rollback guard again.
-async fn guard_is_written(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
+async fn wait_for_guard_write(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
     let guard = context.process(node)?.data_dir().join("rollback-guard");
     let before = fs::read(&guard).map_err(ScenarioError::file(&guard))?;
 
-    let look = || async {
+    let check = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
         if now == before {
             return Err("it has not changed".to_owned());
         }
         Ok(())
     };
-    Ok(wait_for("a guard to be written", PATIENCE, look).await?)
+    Ok(wait_for("a guard to be written", PATIENCE, check).await?)
 }
 
 /// Returns the exit code of a node that was just started; `None` if it joins the cluster.
-async fn refuses(context: &mut ScenarioContext, node: u64) -> Result<Option<i32>, ScenarioError> {
+async fn wait_for_join_or_refusal(
+    context: &mut ScenarioContext,
+    node: u64,
+) -> Result<Option<i32>, ScenarioError> {
     let waited = context
         .world_mut()?
         .status_or_exit(node, |status| status.leader.is_some())

@@ -22,9 +22,9 @@ pub(crate) struct Conditions {
     /// The round-trip time between two `remote_hosts`, with 10% jitter.
     pub(crate) round_trip: Duration,
     /// The packet loss between two `remote_hosts`, in each direction.
-    pub(crate) lost_percent: f64,
+    pub(crate) loss_percent: f64,
     /// The hosts that are subject to latency and packet loss.
-    pub(crate) far: BTreeSet<u64>,
+    pub(crate) remote_hosts: BTreeSet<u64>,
     /// The links that drop every packet.
     pub(crate) cut: BTreeSet<(u64, u64)>,
     /// A host is unreachable while its disk has no power.
@@ -32,47 +32,47 @@ pub(crate) struct Conditions {
     /// The number of packets dropped for any reason.
     pub(crate) dropped: u64,
     /// The length of the largest packet in each direction.
-    pub(crate) largest: BTreeMap<(u64, u64), usize>,
+    pub(crate) largest_packet: BTreeMap<(u64, u64), usize>,
     /// The number of TCP connection attempts on each link.
     pub(crate) connections: BTreeMap<(u64, u64), u64>,
 }
 
 /// A full mesh of links. Its threads exit when the devices are deleted.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cables(Arc<Mutex<Conditions>>);
+pub(crate) struct Links(Arc<Mutex<Conditions>>);
 
 struct DelayedPacket {
     due: Instant,
     bytes: Vec<u8>,
 }
 
-impl Cables {
+impl Links {
     pub(crate) fn connect(devices: &BTreeMap<u64, Arc<Iface>>) -> Self {
-        let cables = Self::default();
+        let links = Self::default();
 
         for (&from, source) in devices {
             // Each link has its own thread, so that a delayed packet doesn't hold up other links.
-            let mut ways = BTreeMap::new();
+            let mut queues = BTreeMap::new();
             for (&to, destination) in devices.iter().filter(|(to, _)| **to != from) {
                 let (sender, packets) = channel();
                 let destination = Arc::clone(destination);
                 thread::spawn(move || deliver(&packets, &destination));
-                ways.insert(to, sender);
+                queues.insert(to, sender);
             }
 
-            let cables = cables.clone();
+            let links = links.clone();
             let source = Arc::clone(source);
-            thread::spawn(move || cables.carry(from, &source, &ways));
+            thread::spawn(move || links.forward(from, &source, &queues));
         }
 
-        cables
+        links
     }
 
     pub(crate) fn conditions(&self) -> MutexGuard<'_, Conditions> {
         self.0.lock()
     }
 
-    fn carry(&self, from: u64, device: &Iface, ways: &BTreeMap<u64, Sender<DelayedPacket>>) {
+    fn forward(&self, from: u64, device: &Iface, queues: &BTreeMap<u64, Sender<DelayedPacket>>) {
         let mut buffer = [0; 2048];
         let mut random = ChaCha8Rng::seed_from_u64(from);
 
@@ -81,7 +81,7 @@ impl Cables {
             let Some(to) = destination_host(packet) else {
                 continue;
             };
-            let Some(queue) = ways.get(&to) else {
+            let Some(queue) = queues.get(&to) else {
                 continue;
             };
 
@@ -100,22 +100,22 @@ impl Conditions {
     /// Counts a packet and draws its delay. Returns `None` if the packet is dropped.
     fn transmit(
         &mut self,
-        way: (u64, u64),
+        link: (u64, u64),
         packet: &[u8],
         random: &mut ChaCha8Rng,
     ) -> Option<Duration> {
-        let largest = self.largest.entry(way).or_default();
-        *largest = packet.len().max(*largest);
+        let largest_packet = self.largest_packet.entry(link).or_default();
+        *largest_packet = packet.len().max(*largest_packet);
         if is_tcp_syn(packet) {
-            let connections = self.connections.entry(way).or_default();
+            let connections = self.connections.entry(link).or_default();
             *connections = connections.saturating_add(1);
         }
 
-        let (from, to) = way;
-        let is_far = self.far.contains(&from) && self.far.contains(&to);
-        let is_lost = is_far && random.random_range(0.0..100.0) < self.lost_percent;
+        let (from, to) = link;
+        let is_remote = self.remote_hosts.contains(&from) && self.remote_hosts.contains(&to);
+        let is_lost = is_remote && random.random_range(0.0..100.0) < self.loss_percent;
         if is_lost
-            || self.cut.contains(&way)
+            || self.cut.contains(&link)
             || self.is_powered_off(from)
             || self.is_powered_off(to)
         {
@@ -124,7 +124,7 @@ impl Conditions {
         }
 
         let one_way = self.round_trip.mul_f64(random.random_range(0.45..0.55));
-        Some(if is_far { one_way } else { Duration::ZERO })
+        Some(if is_remote { one_way } else { Duration::ZERO })
     }
 
     fn is_powered_off(&self, host: u64) -> bool {
