@@ -41,15 +41,15 @@ struct MutantSearchResult {
     /// The seeds that caught the mutant.
     caught: Vec<u64>,
     /// How often each invariant noticed it.
-    noticed_by: BTreeMap<String, u64>,
+    detected_by: BTreeMap<String, u64>,
     /// The first violation.
     text: String,
     /// Seeds that also fail without the mutant, so they prove nothing.
-    unsound: Vec<u64>,
+    failing_without_mutant: Vec<u64>,
 }
 
 /// Up to this number of seeds, a search ends when the mutant is caught.
-const FEW: u64 = 40;
+const QUICK_SEARCH_SEEDS: u64 = 40;
 /// How long faults occur.
 const SPAN: Duration = Duration::from_secs(10);
 
@@ -62,7 +62,7 @@ pub fn search(options: &Options) -> io::Result<bool> {
     let mut tally = Tally::start();
     for chunk in mutants.chunks(options.threads.max(1)) {
         for (search, found) in run_parallel(chunk, options.seeds) {
-            tally.count(!found.caught.is_empty() && found.unsound.is_empty());
+            tally.count(!found.caught.is_empty() && found.failing_without_mutant.is_empty());
             let result = search.result(&found);
             print(&result, &found)?;
             results.mutants.push(result);
@@ -106,8 +106,8 @@ fn print(result: &MutantResult, found: &MutantSearchResult) -> io::Result<()> {
         )?,
         None => writeln!(out, "{name}: NOT CAUGHT in {} seeds", result.seeds)?,
     }
-    if !found.unsound.is_empty() {
-        let seeds = &found.unsound;
+    if !found.failing_without_mutant.is_empty() {
+        let seeds = &found.failing_without_mutant;
         writeln!(out, "{name}: these seeds also fail without it: {seeds:?}")?;
     }
     Ok(())
@@ -123,22 +123,22 @@ impl MutantSearch {
                 span: SPAN,
                 theme: Some(theme(self.mutant)),
             };
-            let Some((noticed_by, text)) = catch(self.mutant, schedule) else {
+            let Some((detected_by, text)) = run_with_mutant(self.mutant, schedule) else {
                 continue;
             };
             if !schedule.run().is_ok() {
-                found.unsound.push(seed);
+                found.failing_without_mutant.push(seed);
                 continue;
             }
             if found.caught.is_empty() {
                 found.text = text;
             }
             found.caught.push(seed);
-            for invariant in noticed_by {
-                let count = found.noticed_by.entry(invariant).or_default();
+            for invariant in detected_by {
+                let count = found.detected_by.entry(invariant).or_default();
                 *count = count.saturating_add(1);
             }
-            if self.seeds <= FEW {
+            if self.seeds <= QUICK_SEARCH_SEEDS {
                 break;
             }
         }
@@ -146,15 +146,15 @@ impl MutantSearch {
     }
 
     fn result(&self, found: &MutantSearchResult) -> MutantResult {
-        let mut noticed_by: Vec<_> = found.noticed_by.iter().collect();
-        noticed_by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        let mut detected_by: Vec<_> = found.detected_by.iter().collect();
+        detected_by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
         MutantResult {
             name: self.mutant.name().to_owned(),
             text: found.text.clone(),
             seeds: found.tried,
             caught: u64::try_from(found.caught.len()).unwrap_or(u64::MAX),
             needed: found.caught.first().copied(),
-            invariants: noticed_by.into_iter().map(|(by, _)| by.clone()).collect(),
+            invariants: detected_by.into_iter().map(|(by, _)| by.clone()).collect(),
             reproduce: format!(
                 "QUORATE_MUTANT='{}' make chaos-mutants SEEDS={}",
                 self.mutant.name(),
@@ -165,9 +165,9 @@ impl MutantSearch {
 }
 
 /// Runs a schedule with a mutant. Returns what noticed it and a description, or `None`.
-fn catch(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
+fn run_with_mutant(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
     let running = thread::spawn(move || {
-        let _switched = activate(mutant);
+        let _active = activate(mutant);
         schedule.run()
     });
     match running.join() {
@@ -180,15 +180,15 @@ fn catch(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
 /// Names the broken promises first, because most mutants also end a node.
 fn describe(outcome: &Outcome) -> (Vec<String>, String) {
     let broken = outcome.result.broken();
-    let mut noticed_by: Vec<String> = broken.iter().map(|one| format!("{one:?}")).collect();
-    if noticed_by.is_empty() {
-        noticed_by.push("the simulator".to_owned());
+    let mut detected_by: Vec<String> = broken.iter().map(|one| format!("{one:?}")).collect();
+    if detected_by.is_empty() {
+        detected_by.push("the simulator".to_owned());
     }
     let violation = outcome.result.violations.first();
     let text = violation
         .map(|violation| violation.text.clone())
         .or_else(|| outcome.unexplained.first().cloned());
-    (noticed_by, text.unwrap_or_default())
+    (detected_by, text.unwrap_or_default())
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {

@@ -107,7 +107,7 @@ fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
             ms(figures.recovery_ms),
         ]
     });
-    let heads = [
+    let headers = [
         "Scenario",
         "Faults",
         "Result",
@@ -118,7 +118,7 @@ fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
         "Longest gap",
         "Recovery",
     ];
-    Some(format!("{SCENARIOS}\n\n{}", table(heads, rows)?))
+    Some(format!("{SCENARIOS}\n\n{}", table(headers, rows)?))
 }
 
 fn gaps(scenarios: &[ScenarioResult]) -> Option<String> {
@@ -219,14 +219,14 @@ fn machine(results: &Results) -> Option<String> {
 
 /// Returns a table, unless it has no rows.
 fn table<const N: usize>(
-    heads: [&str; N],
+    headers: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> Option<String> {
     let cell = |text: String| text.replace('|', "\\|").replace('\n', " ");
     let rows: String = rows
         .map(|row| format!("\n| {} |", row.map(cell).join(" | ")))
         .collect();
-    (!rows.is_empty()).then(|| format!("| {} |\n{}|{rows}", heads.join(" | "), "|---".repeat(N)))
+    (!rows.is_empty()).then(|| format!("| {} |\n{}|{rows}", headers.join(" | "), "|---".repeat(N)))
 }
 
 fn code(text: &str) -> String {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_says_what_was_shown() {
+    fn headline_reflects_the_outcome() {
         let both = "Quorate did not double sign, but another";
         for (outcome, invariant, headline) in [
             (ScenarioOutcome::Broken, "I1", "Quorate double signed."),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_has_its_reason_its_figures_and_its_command() {
+    fn failure_is_reported_with_reason_figures_and_command() {
         let report = report(ScenarioOutcome::Broken, "I1");
         for row in [
             "| power cut | I1 at 7 ms: a \\| b c | `again` |",

@@ -19,18 +19,18 @@ const MESSAGE: &[u8] = &[0x13, 0xab];
 /// An event of a node, and what the checker must read.
 struct Example<'a> {
     event: AuditEvent<'a>,
-    read: Event,
+    expected: Event,
 }
 
 /// The key and signature that all examples use.
-struct Facts {
+struct Fixture {
     key: PublicKeyHash,
     signature: Signature,
 }
 
-fn facts() -> Facts {
+fn fixture() -> Fixture {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-    Facts {
+    Fixture {
         key: secret.public_key().hash(),
         signature: secret.sign(MESSAGE),
     }
@@ -39,10 +39,10 @@ fn facts() -> Facts {
 const NODE_ENTRY: EntryId = EntryId { term: 2, index: 9 };
 const CHECKER_ENTRY: Entry = Entry { term: 2, index: 9 };
 
-fn examples(facts: &Facts) -> Vec<Example<'_>> {
+fn examples(fixture: &Fixture) -> Vec<Example<'_>> {
     let node = NODE;
-    let (key, bytes) = (facts.key.to_string(), hex::encode(MESSAGE));
-    let text = facts.signature.to_string();
+    let (key, bytes) = (fixture.key.to_string(), hex::encode(MESSAGE));
+    let text = fixture.signature.to_string();
     let watermark = |digest: String| HighWatermark {
         key: key.clone(),
         chain: CHAIN.to_string(),
@@ -54,7 +54,7 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
     let audited = |digest| {
         let level_round = LevelRound::new(Level::new(70).unwrap(), Round::ZERO);
         AuditedWatermark::new(
-            (facts.key, CHAIN, tezos::Kind::Attestation),
+            (fixture.key, CHAIN, tezos::Kind::Attestation),
             level_round,
             digest,
         )
@@ -67,14 +67,14 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
     };
     let released = |entry: Option<EntryId>| AuditEvent::Released {
         entry,
-        key: facts.key,
+        key: fixture.key,
         bytes: MESSAGE,
-        signature: &facts.signature,
+        signature: &fixture.signature,
         replayed: entry.is_none(),
         decided: NODE_ENTRY,
         forwarded_by: None,
     };
-    let read_released = |entry| Event::Released {
+    let expected_released = |entry| Event::Released {
         node,
         entry,
         key: key.clone(),
@@ -157,9 +157,9 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         ),
         (
             AuditEvent::Signed {
-                key: facts.key,
+                key: fixture.key,
                 bytes: MESSAGE,
-                signature: &facts.signature,
+                signature: &fixture.signature,
             },
             Event::Signed {
                 node,
@@ -168,13 +168,13 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
                 signature: text.clone(),
             },
         ),
-        (released(Some(NODE_ENTRY)), read_released(Some(entry))),
-        (released(None), read_released(None)),
+        (released(Some(NODE_ENTRY)), expected_released(Some(entry))),
+        (released(None), expected_released(None)),
         (
             AuditEvent::Proved {
                 entry: NODE_ENTRY,
-                key: facts.key,
-                signature: &facts.signature,
+                key: fixture.key,
+                signature: &fixture.signature,
                 forwarded_by: None,
             },
             Event::Proved {
@@ -186,7 +186,7 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         (
             AuditEvent::Refused {
                 entry: None,
-                key: facts.key,
+                key: fixture.key,
                 bytes: MESSAGE,
                 reason: "disabled",
                 asked: None,
@@ -201,10 +201,11 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
             },
         ),
     ];
-    rows.map(|(event, read)| Example { event, read }).into()
+    rows.map(|(event, expected)| Example { event, expected })
+        .into()
 }
 
-fn same<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
+fn assert_same_items<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
     for (found, expected) in found.iter().zip(expected) {
         assert_eq!(found, expected);
     }
@@ -215,17 +216,17 @@ fn same<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
 fn the_checker_reads_every_line_of_an_audit_file_r46() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit.jsonl");
-    let facts = facts();
+    let fixture = fixture();
     let audit = AuditFile::open(&path).unwrap();
-    for example in examples(&facts) {
+    for example in examples(&fixture) {
         audit.emit(NODE, example.event);
     }
     let lines = checker::read_file(&path).unwrap();
     let events: Vec<Event> = lines.iter().map(|line| line.event.clone()).collect();
-    let expected: Vec<Event> = examples(&facts)
+    let expected: Vec<Event> = examples(&fixture)
         .into_iter()
-        .map(|example| example.read)
+        .map(|example| example.expected)
         .collect();
-    same(&events, &expected);
+    assert_same_items(&events, &expected);
     assert!(lines.is_sorted_by_key(|line| line.at_us), "in their order");
 }

@@ -25,7 +25,7 @@ fn the_simulation_catches_every_mutant() {
 #[test]
 fn a_mutant_is_active_only_in_its_thread_and_scope() {
     {
-        let _switched = activate(Mutant::FirstLevelIgnored);
+        let _active = activate(Mutant::FirstLevelIgnored);
         assert!(active(Mutant::FirstLevelIgnored));
         assert!(!active(Mutant::RecordSkipped));
         thread::spawn(|| assert!(!active(Mutant::FirstLevelIgnored)))

@@ -24,7 +24,7 @@ fn failures(outcome: &Outcome) -> String {
 /// Covers R1-R11, R13-R16, R18-R21, R23, R25, R30, R31 and R33. `make test-all` also runs 200
 /// seeds with `quorate-chaos sim`.
 #[test]
-fn every_theme_keeps_all_promises() {
+fn every_theme_upholds_all_invariants() {
     for theme in Theme::value_variants() {
         let schedule = Schedule {
             seed: 77,
@@ -38,7 +38,7 @@ fn every_theme_keeps_all_promises() {
 }
 
 #[test]
-fn every_drill_has_its_end() {
+fn every_drill_reaches_its_expected_outcome() {
     for seed in 1..=drills::COUNT {
         let schedule = Schedule {
             seed,
@@ -66,7 +66,7 @@ fn only_one_of_two_clusters_signs_r12() {
 
 /// A traitor whose attacks all fail for another reason would prove nothing.
 #[test]
-fn a_traitor_signs_twice_only_if_two_bakers_ask() {
+fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
     let mut counts = Counts::default();
     let attacks = [
         "byzantine node: peer accepted its status message",
@@ -92,7 +92,7 @@ fn a_traitor_signs_twice_only_if_two_bakers_ask() {
 }
 
 #[test]
-fn every_saved_seed_keeps_all_promises() {
+fn every_saved_seed_upholds_all_invariants() {
     let all = SavedSeed::all(&saved_seed::directory()).unwrap();
     assert!(!all.is_empty());
     for (name, saved) in all {
@@ -107,7 +107,7 @@ fn every_saved_seed_keeps_all_promises() {
 }
 
 /// The seed that a second process of this test must run.
-const AGAIN: &str = "QUORATE_CHAOS_SIMULATION_SEED";
+const CHILD_SEED: &str = "QUORATE_CHAOS_SIMULATION_SEED";
 
 #[test]
 fn a_seed_gives_the_same_history_in_every_process() {
@@ -116,25 +116,25 @@ fn a_seed_gives_the_same_history_in_every_process() {
         span: SPAN,
         theme: None,
     };
-    if let Ok(seed) = env::var(AGAIN) {
+    if let Ok(seed) = env::var(CHILD_SEED) {
         let outcome = schedule(seed.parse().unwrap()).run();
         writeln!(io::stdout(), "trace:{}:", outcome.trace).unwrap();
         return;
     }
     for seed in [1, 2, 3] {
-        let here = schedule(seed).run();
-        let there = Command::new(env::current_exe().unwrap())
+        let outcome = schedule(seed).run();
+        let child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "--nocapture"])
             .arg("a_seed_gives_the_same_history_in_every_process")
-            .env(AGAIN, seed.to_string())
+            .env(CHILD_SEED, seed.to_string())
             .output()
             .unwrap();
-        let output = String::from_utf8(there.stdout).unwrap();
+        let output = String::from_utf8(child.stdout).unwrap();
         let trace = output
             .split("trace:")
             .nth(1)
             .and_then(|rest| rest.split(':').next());
-        assert_eq!(trace, Some(here.trace.as_str()), "seed {seed}: {output}");
-        assert_ne!(here.trace, schedule(seed + 1000).run().trace);
+        assert_eq!(trace, Some(outcome.trace.as_str()), "seed {seed}: {output}");
+        assert_ne!(outcome.trace, schedule(seed + 1000).run().trace);
     }
 }

@@ -34,7 +34,7 @@ static RUN: LazyLock<[u8; 2]> = LazyLock::new(|| {
 });
 
 /// Those of two bakers. The nodes with shares trust the first.
-pub(super) static REQUEST_KEYS: LazyLock<Vec<SecretKey>> = LazyLock::new(|| {
+pub(super) static AUTHORIZED_KEYS: LazyLock<Vec<SecretKey>> = LazyLock::new(|| {
     [
         SecretKey::parse(BAKER_SECRET).ok(),
         SecretKey::generate(tezos::Curve::Ed25519).ok(),
@@ -73,7 +73,7 @@ impl Signer {
     }
 
     /// Sets how many bakers sign their requests. They take turns.
-    pub(super) fn signing_requests(self, bakers: usize) -> Self {
+    pub(super) fn with_bakers(self, bakers: usize) -> Self {
         Self { bakers, ..self }
     }
 
@@ -87,9 +87,15 @@ impl Signer {
         } = self;
         let mut connection = self.connection(0);
         let request = format!("GET {prefix}/keys/{key} HTTP/1.1\r\nhost: {address}\r\n\r\n");
-        let public_key: PublicKey = connection.ask(&request, "public_key").await?.parse()?;
+        let public_key: PublicKey = connection
+            .fetch_field(&request, "public_key")
+            .await?
+            .parse()?;
         let request = connection.request()?;
-        let signature: Signature = connection.ask(&request, "signature").await?.parse()?;
+        let signature: Signature = connection
+            .fetch_field(&request, "signature")
+            .await?
+            .parse()?;
         let message = hex::decode(request.rsplit('"').nth(1).unwrap_or_default())?;
         match public_key.hash() == *key && public_key.verify(&message, &signature).is_ok() {
             true => Ok(()),
@@ -157,7 +163,7 @@ impl Connection<'_> {
         let message = consensus(key.curve(), Kind::Attestation, self.chain, level_round, 0);
         let baker = usize::try_from(round.get())?
             .checked_rem(*bakers)
-            .and_then(|turn| REQUEST_KEYS.get(turn));
+            .and_then(|turn| AUTHORIZED_KEYS.get(turn));
         let signature = baker.map(|baker| baker.sign(&authentication_message(key, &message)));
         let query = signature.map(|signature| format!("?authentication={signature}"));
         let (message, query) = (hex::encode(message), query.unwrap_or_default());
@@ -170,11 +176,11 @@ impl Connection<'_> {
 
     /// Sends a request, and waits for its signature.
     pub(super) async fn sign(&mut self, request: &str) -> Result<(), Error> {
-        self.ask(request, "signature").await.map(drop)
+        self.fetch_field(request, "signature").await.map(drop)
     }
 
     /// Sends a request, and returns a text in the JSON of its response.
-    async fn ask(&mut self, request: &str, field: &str) -> Result<String, Error> {
+    async fn fetch_field(&mut self, request: &str, field: &str) -> Result<String, Error> {
         let signer = self.signer;
         let response = timeout(TIMEOUT, self.exchange(request)).await;
         let response = response.unwrap_or_else(|_elapsed| Err("no response".into()));
@@ -209,7 +215,7 @@ impl Connection<'_> {
             let head = response.split_once("\r\n\r\n");
             let head = head.map(|(head, body)| (head.to_ascii_lowercase(), body));
             match head {
-                Some((head, body)) if is_closed || is_whole(&head, body) => {
+                Some((head, body)) if is_closed || is_complete(&head, body) => {
                     let closes = head.starts_with("http/1.0") || head.contains("connection: close");
                     self.stream = Some(stream).filter(|_| !is_closed && !closes);
                     return Ok(response.into_owned());
@@ -222,7 +228,7 @@ impl Connection<'_> {
 }
 
 /// Returns whether all of a body has come. `head` is in lower case.
-fn is_whole(head: &str, body: &str) -> bool {
+fn is_complete(head: &str, body: &str) -> bool {
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length:"));
@@ -241,7 +247,7 @@ mod tests {
     const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
     /// Asks a server twice that always gives this response. Returns the first error.
-    async fn ask(response: &'static str, closes: bool) -> Result<(), String> {
+    async fn sign_two_messages(response: &'static str, closes: bool) -> Result<(), String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/signer/{KEY}", listener.local_addr().unwrap());
         tokio::spawn(async move {
@@ -273,14 +279,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_may_end_in_each_way_of_http() {
+    async fn reads_fixed_length_chunked_and_close_delimited_responses() {
         let length = "HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"signature\":\"x\"}";
         let chunks = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n11\r\n{\"signature\":\"x\"}\r\n0\r\n\r\n";
         let closed = "HTTP/1.0 200 OK\r\n\r\n{\"signature\":\"x\"}";
         for (response, closes) in [(length, false), (chunks, false), (closed, true)] {
-            assert_eq!(ask(response, closes).await, Ok(()), "{response}");
+            assert_eq!(
+                sign_two_messages(response, closes).await,
+                Ok(()),
+                "{response}"
+            );
         }
-        let refused = ask("HTTP/1.1 403 No\r\ncontent-length: 5\r\n\r\nNever", false).await;
+        let refused =
+            sign_two_messages("HTTP/1.1 403 No\r\ncontent-length: 5\r\n\r\nNever", false).await;
         assert!(refused.unwrap_err().ends_with("HTTP 403 Never"));
     }
 }

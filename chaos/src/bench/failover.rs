@@ -10,23 +10,29 @@ use tezos::{Curve, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::connection::{Connection, Signer};
-use super::limit::{Limit, milliseconds};
+use super::lower_bound::{LowerBound, elapsed_ms};
 use super::{Build, Error, percentile};
 
 /// How a node ends.
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Way {
+enum Disruption {
     /// The leader gets this signal. A follower is asked.
     Signal(Signal),
     /// A node is killed, and starts again after [`DOWNTIME`]. That node is asked.
     Restart { is_leader: bool },
 }
 
-const WAYS: [(&str, Way); 4] = [
-    ("kill -9", Way::Signal(Signal::KILL)),
-    ("planned stop", Way::Signal(Signal::TERM)),
-    ("restart of the leader", Way::Restart { is_leader: true }),
-    ("restart of a follower", Way::Restart { is_leader: false }),
+const DISRUPTIONS: [(&str, Disruption); 4] = [
+    ("kill -9", Disruption::Signal(Signal::KILL)),
+    ("planned stop", Disruption::Signal(Signal::TERM)),
+    (
+        "restart of the leader",
+        Disruption::Restart { is_leader: true },
+    ),
+    (
+        "restart of a follower",
+        Disruption::Restart { is_leader: false },
+    ),
 ];
 
 const DOWNTIME: Duration = Duration::from_millis(50);
@@ -39,9 +45,9 @@ pub(super) struct Failover {
     /// The other build, if this is not the program to measure.
     pub(super) other: Option<String>,
     pub(super) name: &'static str,
-    way: Way,
+    disruption: Disruption,
     times: Vec<f64>,
-    limit: Limit,
+    lower_bound: LowerBound,
 }
 
 impl Failover {
@@ -52,50 +58,56 @@ impl Failover {
 
     /// Returns the time that a failover takes at least: the next leader stores its vote and its first
     /// entry, then it signs. For a restart, the time until the node starts is added.
-    pub(super) fn limit(&self) -> f64 {
-        let downtime = match self.way {
-            Way::Signal(_) => 0.0,
-            Way::Restart { .. } => DOWNTIME.as_secs_f64() * 1_000.0,
+    pub(super) fn lower_bound(&self) -> f64 {
+        let downtime = match self.disruption {
+            Disruption::Signal(_) => 0.0,
+            Disruption::Restart { .. } => DOWNTIME.as_secs_f64() * 1_000.0,
         };
-        downtime + 2.0 * self.limit.fdatasync() + self.limit.total()
+        downtime + 2.0 * self.lower_bound.fdatasync() + self.lower_bound.total()
     }
 }
 
 /// Ends a node of each build in each way, in turns.
 pub(super) async fn measure(builds: &mut [Build], times: usize) -> Result<Vec<Failover>, Error> {
-    let mut found = Vec::new();
-    for (name, way) in WAYS {
+    let mut failovers = Vec::new();
+    for (name, disruption) in DISRUPTIONS {
         for build in &*builds {
-            found.push(Failover {
+            failovers.push(Failover {
                 other: build.other.clone(),
                 name,
-                way,
+                disruption,
                 times: Vec::new(),
-                limit: Limit::new(Curve::Ed25519)?,
+                lower_bound: LowerBound::new(Curve::Ed25519)?,
             });
         }
     }
     for _ in 0..times {
-        for of_builds in found.chunks_mut(builds.len()) {
+        for of_builds in failovers.chunks_mut(builds.len()) {
             for (failover, Build { cluster, disks, .. }) in of_builds.iter_mut().zip(&mut *builds) {
-                failover.limit.measure(&disks.node_dir(1))?;
+                failover.lower_bound.measure(&disks.node_dir(1))?;
                 let key = cluster.keys().first().ok_or("there is no key")?.hash();
                 let leader = cluster.leader().await?;
                 let follower = if leader == 1 { 2 } else { 1 };
-                failover.times.push(match failover.way {
-                    Way::Signal(signal) => end(cluster, key, [leader, follower], signal).await?,
-                    Way::Restart { is_leader: true } => restart(cluster, key, leader).await?,
-                    Way::Restart { is_leader: false } => restart(cluster, key, follower).await?,
+                failover.times.push(match failover.disruption {
+                    Disruption::Signal(signal) => {
+                        signal_leader(cluster, key, [leader, follower], signal).await?
+                    }
+                    Disruption::Restart { is_leader: true } => {
+                        restart(cluster, key, leader).await?
+                    }
+                    Disruption::Restart { is_leader: false } => {
+                        restart(cluster, key, follower).await?
+                    }
                 });
-                wait_until_whole(cluster).await?;
+                wait_for_fault_tolerance(cluster).await?;
             }
         }
     }
-    Ok(found)
+    Ok(failovers)
 }
 
 /// Ends the leader and starts it again. Returns the longest time between two signatures.
-async fn end(
+async fn signal_leader(
     cluster: &mut Cluster,
     key: PublicKeyHash,
     [leader, follower]: [u64; 2],
@@ -109,7 +121,7 @@ async fn end(
     loop {
         let has_ended = cluster.node(leader)?.ended()?.is_some();
         sign(&mut connection).await?;
-        longest = longest.max(milliseconds(last));
+        longest = longest.max(elapsed_ms(last));
         last = Instant::now();
         if has_ended {
             cluster.node(leader)?.start()?;
@@ -126,7 +138,7 @@ async fn restart(cluster: &mut Cluster, key: PublicKeyHash, id: u64) -> Result<f
     sleep(DOWNTIME.saturating_sub(killed.elapsed())).await;
     cluster.node(id)?.start()?;
     sign(&mut signer.connection(0)).await?;
-    Ok(milliseconds(killed))
+    Ok(elapsed_ms(killed))
 }
 
 /// Sends one message until it is signed, as a baker does.
@@ -141,17 +153,17 @@ async fn sign(connection: &mut Connection<'_>) -> Result<(), Error> {
 }
 
 /// Waits until every node says that one may fail, as an operator does.
-async fn wait_until_whole(cluster: &Cluster) -> Result<(), Error> {
+async fn wait_for_fault_tolerance(cluster: &Cluster) -> Result<(), Error> {
     let nodes = cluster.nodes().iter().map(NodeProcess::id);
     for id in nodes.collect::<Vec<_>>() {
-        let is_whole = || async {
+        let tolerates_failure = || async {
             let status = cluster.status(id).await;
             match status.map_err(|error| error.to_string())?.may_fail {
                 Some(1) => Ok(()),
                 other => Err(format!("{other:?} nodes may fail")),
             }
         };
-        wait_for("one node may fail", FAILOVER_MAX, is_whole).await?;
+        wait_for("one node may fail", FAILOVER_MAX, tolerates_failure).await?;
     }
     Ok(())
 }

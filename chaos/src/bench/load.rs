@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 
 use super::connection::{Connection, Signer};
-use super::limit::milliseconds;
+use super::lower_bound::elapsed_ms;
 use super::{Error, percentile};
 
 /// How long one measurement takes.
-const TIME: Duration = Duration::from_millis(250);
+const MEASUREMENT_TIME: Duration = Duration::from_millis(250);
 
 /// Linux counts the processor time of a process in hundredths of a second.
 const TICK_MS: f64 = 10.0;
@@ -19,11 +19,11 @@ const TICK_MS: f64 = 10.0;
 #[derive(Default)]
 pub(super) struct Load {
     /// The time of each reply in milliseconds.
-    replies: Vec<f64>,
+    latencies_ms: Vec<f64>,
     /// The time of all measurements, in milliseconds.
     time: f64,
     /// The processor time of the leader, and of both followers together.
-    processor_times: [f64; 2],
+    cpu_times: [f64; 2],
 }
 
 impl Load {
@@ -35,25 +35,22 @@ impl Load {
         connections: u8,
         processes: &[u32],
     ) -> Result<(), Error> {
-        let before = processor_times(processes)?;
+        let before = cpu_times(processes)?;
         let start = Instant::now();
-        let replies = (0..connections).map(|number| send(signer.connection(number), start));
-        self.replies.extend(try_join_all(replies).await?.concat());
-        self.time += milliseconds(start);
-        let after = processor_times(processes)?;
-        for (sum, (before, after)) in self
-            .processor_times
-            .iter_mut()
-            .zip(before.iter().zip(after))
-        {
+        let latencies_ms = (0..connections).map(|number| send(signer.connection(number), start));
+        self.latencies_ms
+            .extend(try_join_all(latencies_ms).await?.concat());
+        self.time += elapsed_ms(start);
+        let after = cpu_times(processes)?;
+        for (sum, (before, after)) in self.cpu_times.iter_mut().zip(before.iter().zip(after)) {
             *sum += after - before;
         }
         Ok(())
     }
 
     /// Returns a percentile of the time of a reply, in milliseconds.
-    pub(super) fn reply(&self, percent: usize) -> f64 {
-        percentile(&self.replies, percent)
+    pub(super) fn latency_ms(&self, percent: usize) -> f64 {
+        percentile(&self.latencies_ms, percent)
     }
 
     /// Returns the number of signatures per second.
@@ -62,8 +59,8 @@ impl Load {
     }
 
     /// Returns the processor time for one signature in milliseconds, of the leader and of one follower.
-    pub(super) fn processor_times(&self) -> [f64; 2] {
-        let [leader, followers] = self.processor_times;
+    pub(super) fn cpu_times(&self) -> [f64; 2] {
+        let [leader, followers] = self.cpu_times;
         let each = |time: f64| {
             if time > 0.0 {
                 time / self.count()
@@ -75,24 +72,24 @@ impl Load {
     }
 
     fn count(&self) -> f64 {
-        f64::from(u32::try_from(self.replies.len()).unwrap_or(u32::MAX))
+        f64::from(u32::try_from(self.latencies_ms.len()).unwrap_or(u32::MAX))
     }
 }
 
 /// Sends one request after another.
 async fn send(mut connection: Connection<'_>, start: Instant) -> Result<Vec<f64>, Error> {
     let mut times = Vec::new();
-    while start.elapsed() < TIME {
+    while start.elapsed() < MEASUREMENT_TIME {
         let request = connection.request()?;
         let sent = Instant::now();
         connection.sign(&request).await?;
-        times.push(milliseconds(sent));
+        times.push(elapsed_ms(sent));
     }
     Ok(times)
 }
 
 /// Returns the processor time that the leader and the followers have used, in milliseconds.
-fn processor_times(processes: &[u32]) -> Result<[f64; 2], Error> {
+fn cpu_times(processes: &[u32]) -> Result<[f64; 2], Error> {
     let mut times = [0.0; 2];
     for (place, pid) in processes.iter().enumerate() {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;

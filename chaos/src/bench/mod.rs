@@ -6,8 +6,8 @@ mod counters;
 mod disks;
 mod failover;
 mod footprint;
-mod limit;
 mod load;
+mod lower_bound;
 mod table;
 
 use std::path::PathBuf;
@@ -25,8 +25,8 @@ use crate::results::results_dir;
 use crate::screen;
 pub use connection::Signer;
 use disks::Disks;
-use limit::Limit;
 use load::Load;
+use lower_bound::LowerBound;
 
 /// The options of `quorate-chaos bench`.
 #[derive(clap::Args, Clone, Debug)]
@@ -106,7 +106,7 @@ struct Row {
     keystore: &'static str,
     signatures: &'static str,
     curve: Curve,
-    limit: Limit,
+    lower_bound: LowerBound,
     /// One request after another to the leader and to a follower, then 16 and 64 connections to the
     /// leader.
     loads: [Load; 4],
@@ -208,7 +208,7 @@ impl Args {
 
 async fn measure_distances(args: &Args) -> Result<(), Error> {
     fs::create_dir_all(results_dir())?;
-    screen::line(table::DISTANCE_HEAD);
+    screen::line(table::DISTANCE_HEADER);
     for round_trip in &args.round_trip {
         let others = args
             .compare
@@ -279,7 +279,7 @@ async fn start(
         if let (Some(count), Some(key), Some(node)) =
             (bakers, keys.first(), cluster.nodes().first())
         {
-            let options = connection::REQUEST_KEYS
+            let options = connection::AUTHORIZED_KEYS
                 .iter()
                 .take(count)
                 .map(|it| format!(" --authorized-key {}", it.public_key()));
@@ -361,7 +361,7 @@ async fn measure_keys(
             keystore,
             signatures,
             curve,
-            limit: Limit::new(curve)?,
+            lower_bound: LowerBound::new(curve)?,
             loads: Default::default(),
         })
     };
@@ -382,7 +382,7 @@ async fn measure_keys(
     }
     for _ in 0..args.rounds {
         for (row, key, build) in &mut rows {
-            row.limit.measure(&dir)?;
+            row.lower_bound.measure(&dir)?;
             let (to_leader, to_follower, processes) = match build {
                 Some(Build {
                     cluster, bakers, ..
@@ -393,7 +393,7 @@ async fn measure_keys(
                     nodes.sort_by_key(|node| node.id() != leader);
                     let processes = nodes.iter().filter_map(|node| node.pid()).collect();
                     let [leader, follower] = [leader, follower].map(|id| {
-                        Signer::of(cluster, id, *key).map(|signer| signer.signing_requests(*bakers))
+                        Signer::of(cluster, id, *key).map(|signer| signer.with_bakers(*bakers))
                     });
                     (Some(leader?), Some(follower?), processes)
                 }

@@ -10,14 +10,14 @@ use super::{OTHER, Row, percentile};
 use crate::real::distance::Times;
 use crate::screen;
 
-const HEAD: &str = "\
+const HEADER: &str = "\
 Times in milliseconds.
 
                             |       | one request after another     |                               | processor time
                             |       | to the leader | to a follower | 16 connections 64 connections | per signature
 keystore signatures    key  | limit |   p50     p99 |   p50     p99 |   per s    p50   per s    p50 | leader follower";
 
-pub(super) const DISTANCE_HEAD: &str = "\
+pub(super) const DISTANCE_HEADER: &str = "\
 Times in milliseconds: median / longest.
 
 | round trip | `deterministic` | `recorded` | shared key | through a follower | failed | elections | after a pulled cable |
@@ -44,21 +44,25 @@ pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
 
 /// Prints everything to standard output.
 pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) {
-    screen::line(HEAD);
+    screen::line(HEADER);
     for row in rows {
         let [leader, follower, few, many] = &row.loads;
-        let limit = row.limit.total();
+        let lower_bound = row.lower_bound.total();
         let name = format!("tz{}", row.curve.code().saturating_add(1));
         let sequential = [leader, follower].map(|load| {
-            let p50 = load.reply(50);
-            format!("{p50:5.2} {:4.1} x {:5.2}", p50 / limit, load.reply(99))
+            let p50 = load.latency_ms(50);
+            format!(
+                "{p50:5.2} {:4.1} x {:5.2}",
+                p50 / lower_bound,
+                load.latency_ms(99)
+            )
         });
-        let parallel =
-            [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.reply(50)));
-        let [of_leader, of_follower] = leader.processor_times();
+        let parallel = [few, many]
+            .map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.latency_ms(50)));
+        let [of_leader, of_follower] = leader.cpu_times();
         screen::line(
             &format!(
-                "{:8} {:13} {name:4} | {limit:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2} {}",
+                "{:8} {:13} {name:4} | {lower_bound:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2} {}",
                 row.keystore,
                 row.signatures,
                 sequential.join(" | "),
@@ -78,7 +82,7 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
             failover.name,
             failover.time(50),
             failover.time(100),
-            failover.limit(),
+            failover.lower_bound(),
             failover.other.as_deref().unwrap_or_default()
         ));
     }
@@ -102,8 +106,8 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
 fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + 'a {
     let figures = |row: &Row| {
         let [one, _, _, many] = &row.loads;
-        let [processor, _] = one.processor_times();
-        [one.reply(50), many.per_second(), processor]
+        let [processor, _] = one.cpu_times();
+        [one.latency_ms(50), many.per_second(), processor]
     };
     rows.iter().filter_map(move |row| {
         let other = row.other.as_ref().filter(|_| own.other.is_none() && row.curve == own.curve)?;
@@ -130,10 +134,10 @@ fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde
                 .zip(["leader", "follower", "connections_16", "connections_64"]);
         let loads = loads.map(|(load, name)| {
             let figures = json!({
-                "p50_ms": load.reply(50),
-                "p99_ms": load.reply(99),
+                "p50_ms": load.latency_ms(50),
+                "p99_ms": load.latency_ms(99),
                 "per_second": load.per_second(),
-                "processor_ms": load.processor_times(),
+                "processor_ms": load.cpu_times(),
             });
             (name.to_owned(), figures)
         });
@@ -142,7 +146,7 @@ fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde
             "keystore": row.keystore,
             "signatures": row.signatures,
             "curve": row.curve.to_string(),
-            "limit_ms": row.limit.total(),
+            "limit_ms": row.lower_bound.total(),
             "loads": loads.collect::<serde_json::Map<_, _>>(),
         })
     });
@@ -153,7 +157,7 @@ fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde
             "p50_ms": failover.time(50),
             "p99_ms": failover.time(99),
             "longest_ms": failover.time(100),
-            "limit_ms": failover.limit(),
+            "limit_ms": failover.lower_bound(),
         })
     });
     json!({ "keys": rows.collect::<Vec<_>>(), "failovers": failovers.collect::<Vec<_>>(), "per_day": footprints })

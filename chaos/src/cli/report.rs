@@ -57,13 +57,13 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
 }
 
 fn replace(path: &Path, page: &str) -> Result<(), ResultsError> {
-    let fails = |source| ResultsError::File {
+    let write_error = |source| ResultsError::File {
         what: "cannot write",
         path: path.into(),
         source,
     };
     if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(fails)?;
+        std::fs::create_dir_all(directory).map_err(write_error)?;
     }
-    disk::write_atomically(path, &[page.as_bytes()]).map_err(fails)
+    disk::write_atomically(path, &[page.as_bytes()]).map_err(write_error)
 }

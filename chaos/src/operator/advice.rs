@@ -4,13 +4,13 @@ use std::{io, thread};
 
 use serde_json::Value;
 
-use super::command::{self, Said};
-use super::machine::{Machine, named_in};
-use super::person::Person;
+use super::actions::Operator;
+use super::command::{self, CommandOutput};
+use super::machine::{Machine, machines_named_in};
 use super::view::{enrolled, list, text};
 
 /// How often the operator asks for advice at the end.
-const ROUNDS: usize = 12;
+const REPAIR_ROUNDS: usize = 12;
 
 /// What a text can advise, from the mildest to the most drastic.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -80,9 +80,9 @@ fn advice_in(text: &str) -> Vec<Advice> {
 
 /// Returns the advice that begins after the first character of `rest`.
 fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
-    let named = || named_in(before).last();
-    let begins = |words: &[&str]| {
-        words
+    let named = || machines_named_in(before).last();
+    let begins = |arguments: &[&str]| {
+        arguments
             .iter()
             .any(|it| rest.get(1..).is_some_and(|rest| rest.starts_with(it)))
     };
@@ -117,22 +117,22 @@ fn check_arguments(machine: &Machine) -> &'static str {
     }
 }
 
-fn check(machine: &Machine) -> io::Result<Option<Said>> {
+fn check(machine: &Machine) -> io::Result<Option<CommandOutput>> {
     let is_installed = machine.config().exists() && !machine.state().is_off;
     is_installed
-        .then(|| command::script(&machine.line(check_arguments(machine))))
+        .then(|| command::run_unattended(&machine.command_line(check_arguments(machine))))
         .transpose()
 }
 
-impl Person<'_> {
+impl Operator<'_> {
     /// Returns the advice of the last error, then that of `quorate check`.
-    fn advice(&mut self, machine: &Machine, checked: Option<Said>) -> Vec<Advice> {
+    fn advice(&mut self, machine: &Machine, checked: Option<CommandOutput>) -> Vec<Advice> {
         let error = self.errors.remove(&machine.number).unwrap_or_default();
         let mut advice = advice_in(&error);
-        if let Some(said) = checked {
-            self.read(machine, check_arguments(machine), &said);
+        if let Some(output) = checked {
+            self.record_output(machine, check_arguments(machine), &output);
             self.errors.remove(&machine.number);
-            advice.extend(advice_in_check(&said.text));
+            advice.extend(advice_in_check(&output.text));
         }
         let off = self.lab.machines.iter().filter(|it| it.state().is_off);
         let done: Vec<_> = off.map(|it| Advice::SwitchOff(it.number)).collect();
@@ -149,25 +149,29 @@ impl Person<'_> {
 
     fn follow(&mut self, machine: &Machine, advice: Advice) -> io::Result<()> {
         let (lab, backup) = (self.lab, self.safe.backup(u64::MAX));
-        lab.note(&format!(
+        lab.log(&format!(
             "m{} follows the advice {advice:?}",
             machine.number
         ));
         let key = lab.key.public_key().hash();
-        let words = match advice {
+        let arguments = match advice {
             Advice::Start => return machine.start(),
             Advice::UpdateBalancer => return self.update_balancer(machine),
             Advice::SwitchOff(other) => {
                 return lab.machine(other).map_or(Ok(()), |it| it.power(false));
             }
-            Advice::SendKey if lab.is_shared => return self.split_again(machine),
-            Advice::AddKey if lab.is_shared => return self.enroll_shared(machine, None),
-            Advice::SetupBackup if lab.is_shared => return self.recover_shared(&backup),
+            Advice::SendKey if lab.has_threshold_key => return self.split_again(machine),
+            Advice::AddKey if lab.has_threshold_key => {
+                return self.enroll_threshold_key(machine, None);
+            }
+            Advice::SetupBackup if lab.has_threshold_key => {
+                return self.recover_threshold_key(&backup);
+            }
             Advice::StopOldSigner => {
                 self.old_signers.remove(&machine.number);
                 return Ok(());
             }
-            Advice::Recover if lab.is_shared => {
+            Advice::Recover if lab.has_threshold_key => {
                 return self.run_guided(machine, "recover").map(drop);
             }
             Advice::Recover => {
@@ -183,18 +187,18 @@ impl Person<'_> {
             Advice::Enable => format!("key enable {key}"),
             Advice::AddKey => format!("key add --baker {key} {}", lab.key_option()),
         };
-        self.run(machine, &format!("{words} --yes")).map(drop)
+        self.run(machine, &format!("{arguments} --yes")).map(drop)
     }
 
     /// Erases all old nodes, and recovers on three new ones.
-    fn recover_shared(&mut self, backup: &str) -> io::Result<()> {
+    fn recover_threshold_key(&mut self, backup: &str) -> io::Result<()> {
         let lab = self.lab;
         lab.machines
             .iter()
             .try_for_each(|machine| self.erase(machine))?;
         match lab.machines.as_slice() {
             [first, second, third, ..] => {
-                self.install_shared(first, &[second, third], Some(backup))
+                self.install_threshold_key(first, &[second, third], Some(backup))
             }
             _ => Ok(()),
         }
@@ -203,10 +207,10 @@ impl Person<'_> {
     /// Runs `invite` "on a node that works", and its line on the machines that this cluster misses.
     fn invite_missing(&mut self, advised: &Machine, there: Option<u8>) -> io::Result<()> {
         let lab = self.lab;
-        lab.look();
+        lab.observe();
         let member = there.or_else(|| {
             let judge = lab.judge.lock();
-            let works = judge.views.values().filter(|view| view.has_majority);
+            let works = judge.views.values().filter(|view| view.has_quorum);
             let works = works.max_by_key(|view| {
                 (
                     judge.signs_from(view).is_some(),
@@ -220,16 +224,16 @@ impl Person<'_> {
         let nodes = list(&status, "/nodes");
         let missing = nodes.iter().filter(|node| text(node, "/role") == "unknown");
         let missing: Vec<_> = missing
-            .flat_map(|node| named_in(text(node, "/address")))
+            .flat_map(|node| machines_named_in(text(node, "/address")))
             .collect();
         let is_guest = |it: &&Machine| {
             it.number != member.number && (nodes.len() == 1 || missing.contains(&it.number))
         };
-        let mut guests: Vec<_> = lab.machines.iter().filter(is_guest).collect();
-        guests.sort_by_key(|guest| guest.number != advised.number);
-        guests.truncate(2);
-        guests.iter().try_for_each(|guest| guest.power(true))?;
-        self.invite(member, &guests)
+        let mut joiners: Vec<_> = lab.machines.iter().filter(is_guest).collect();
+        joiners.sort_by_key(|joiner| joiner.number != advised.number);
+        joiners.truncate(2);
+        joiners.iter().try_for_each(|joiner| joiner.power(true))?;
+        self.invite(member, &joiners)
     }
 
     /// Connects everything, and follows the advice until the baker gets signatures through HAProxy.
@@ -242,8 +246,8 @@ impl Person<'_> {
             })?;
         }
         let mut tried = Vec::new();
-        for _ in 0..ROUNDS {
-            if self.bakes(5) {
+        for _ in 0..REPAIR_ROUNDS {
+            if self.is_baking(5) {
                 return Ok(());
             }
             self.begin("the repair");
@@ -254,7 +258,7 @@ impl Person<'_> {
             }
             // This advice is only for the case that no cluster is left. The empty one from a refused recovery doesn't count.
             let views = lab.judge.lock().views.clone();
-            let with_quorum = views.values().filter(|view| view.has_majority);
+            let with_quorum = views.values().filter(|view| view.has_quorum);
             let works = with_quorum
                 .filter_map(|view| lab.machine(view.node.machine))
                 .any(|machine| enrolled(machine).is_some());
@@ -275,13 +279,13 @@ impl Person<'_> {
                 .transpose()?;
             self.safe.keep_backups(u64::MAX)?;
         }
-        if !self.bakes(15) {
-            let (asked, answers) = (
+        if !self.is_baking(15) {
+            let (asked, last_responses) = (
                 lab.balancer.lock().machines(),
-                lab.baker.answers.lock().clone(),
+                lab.baker.last_responses.lock().clone(),
             );
             let case = format!(
-                "after the advice {tried:?}, HAProxy asks {asked:?}; the last answers: {answers:?}"
+                "after the advice {tried:?}, HAProxy asks {asked:?}; the last answers: {last_responses:?}"
             );
             lab.judge
                 .lock()
@@ -320,7 +324,7 @@ impl Person<'_> {
     }
 
     /// Returns whether two new levels are attested in time, after all sides have met.
-    fn bakes(&self, seconds: u64) -> bool {
+    fn is_baking(&self, seconds: u64) -> bool {
         let lab = self.lab;
         lab.settle();
         lab.reach_first_levels();

@@ -16,14 +16,14 @@ use tezos::{ChainId, Kind, Level, LevelRound, Round, SecretKey};
 use super::balancer::NODE_HEADER;
 use super::http;
 use super::lab::Lab;
-use super::machine::{Machine, named_in};
+use super::machine::{Machine, machines_named_in};
 use super::view::View;
 use crate::real::test_keys::BAKER_SECRET;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the baker waits after a failure.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// How long the other messages wait for the one that goes through HAProxy.
 const HEAD_START: Duration = Duration::from_millis(700);
@@ -31,43 +31,45 @@ const HEAD_START: Duration = Duration::from_millis(700);
 #[derive(Debug)]
 pub(super) struct Baker {
     /// Signs the requests for a shared key.
-    request_key: SecretKey,
+    authorized_key: SecretKey,
     /// The last level for which HAProxy has answered.
-    balanced: AtomicU32,
+    last_balanced_level: AtomicU32,
     /// The last answer at each address.
-    pub(super) answers: Mutex<BTreeMap<Ipv4Addr, String>>,
+    pub(super) last_responses: Mutex<BTreeMap<Ipv4Addr, String>>,
 }
 
 impl Baker {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
-            request_key: SecretKey::parse(BAKER_SECRET).map_err(io::Error::other)?,
-            balanced: AtomicU32::new(0),
-            answers: Mutex::default(),
+            authorized_key: SecretKey::parse(BAKER_SECRET).map_err(io::Error::other)?,
+            last_balanced_level: AtomicU32::new(0),
+            last_responses: Mutex::default(),
         })
     }
 }
 
 /// Asks HAProxy for each level, until the process ends.
-pub(super) fn ask_balancer(lab: &Lab) {
+pub(super) fn request_through_balancer(lab: &Lab) {
     each_level(
         lab,
         || false,
         |level| {
             // The messages for old levels go first, because a new level closes them.
             thread::sleep(PAUSE);
-            let status = offer(lab, Ipv4Addr::LOCALHOST, level, 0);
+            let status = request_signature(lab, Ipv4Addr::LOCALHOST, level, 0);
             if status == Some(200) {
                 lab.chain.attest(level);
             }
-            lab.baker.balanced.store(level, Ordering::Relaxed);
+            lab.baker
+                .last_balanced_level
+                .store(level, Ordering::Relaxed);
             status
         },
     );
 }
 
 /// Asks a machine for each level, until the process ends.
-pub(super) fn ask_machine(lab: &Lab, machine: &Machine) {
+pub(super) fn request_from_machine(lab: &Lab, machine: &Machine) {
     let (ip, content) = (machine.ip(), u64::from(machine.number));
     each_level(
         lab,
@@ -77,13 +79,14 @@ pub(super) fn ask_machine(lab: &Lab, machine: &Machine) {
             // As a baker does after a restart.
             let last = lab.judge.lock().signed_below(level);
             if let Some(last) = last {
-                offer(lab, ip, last, content | 0x20)?;
+                request_signature(lab, ip, last, content | 0x20)?;
             }
             // In each fourth level, all machines get their messages at the same time.
-            let may_send = || level % 4 == 0 || lab.baker.balanced.load(Ordering::Relaxed) >= level;
+            let may_send =
+                || level % 4 == 0 || lab.baker.last_balanced_level.load(Ordering::Relaxed) >= level;
             wait_for_blocking("the request through HAProxy", HEAD_START, may_send).ok();
-            offer(lab, ip, level, content)?;
-            offer(lab, ip, level, content | 0x10)
+            request_signature(lab, ip, level, content)?;
+            request_signature(lab, ip, level, content | 0x10)
         },
     );
 }
@@ -97,7 +100,11 @@ fn each_level(lab: &Lab, is_urgent: impl Fn() -> bool, ask: impl Fn(u32) -> Opti
         if level != done {
             match ask(level) {
                 Some(..500) => done = level,
-                _ => drop(wait_for_blocking("an urgent request", RETRY, &is_urgent)),
+                _ => drop(wait_for_blocking(
+                    "an urgent request",
+                    RETRY_DELAY,
+                    &is_urgent,
+                )),
             }
         }
         thread::sleep(Duration::from_millis(if is_urgent() { 5 } else { 50 }));
@@ -105,7 +112,7 @@ fn each_level(lab: &Lab, is_urgent: impl Fn() -> bool, ask: impl Fn(u32) -> Opti
 }
 
 /// Sends one message, and shows a signature to the judge. Returns the status of the response.
-fn offer(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
+fn request_signature(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
     let key = lab.key.public_key();
     let at = LevelRound::new(Level::new(level)?, Round::new(0)?);
     let message = consensus(
@@ -116,10 +123,10 @@ fn offer(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
         content,
     );
     let mut path = format!("/keys/{}", key.hash());
-    if lab.is_shared {
+    if lab.has_threshold_key {
         let signature = lab
             .baker
-            .request_key
+            .authorized_key
             .sign(&authentication_message(&key.hash(), &message));
         path = format!("{path}?version=3&authentication={signature}");
     }
@@ -133,7 +140,7 @@ fn offer(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
             .as_ref()
             .map(|it| format!("{} {:.200}", it.status, it.body.trim()));
         lab.baker
-            .answers
+            .last_responses
             .lock()
             .insert(to, answer.unwrap_or_else(|| "no answer".to_owned()));
     }
@@ -143,17 +150,17 @@ fn offer(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
             .head
             .split_once(NODE_HEADER)
             .map_or_else(|| to.to_string(), |it| it.1.to_owned());
-        let machine = lab.machine(named_in(&signer).next()?)?;
+        let machine = lab.machine(machines_named_in(&signer).next()?)?;
         // The node may have ended since.
         let by = View::of(machine).or_else(|| before.get(&machine.number).cloned())?;
         let is_known = before
             .get(&machine.number)
             .is_some_and(|view| view.pid == by.pid);
         if !is_known || lab.judge.lock().is_signed(level) {
-            lab.look();
+            lab.observe();
         }
         let second = lab.judge.lock().record(level, content, &by, asked);
-        second.inspect(|text| lab.note(text));
+        second.inspect(|text| lab.log(text));
     }
     Some(response.status)
 }

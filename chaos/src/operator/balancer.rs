@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use raft_store::disk;
 
 use super::http;
-use super::machine::{Machine, named_in};
+use super::machine::{Machine, machines_named_in};
 
 pub(super) const PROGRAM: &str = "/usr/sbin/haproxy";
 
@@ -52,6 +52,6 @@ impl Balancer {
 
     /// Returns the machines that HAProxy asks, in its order.
     pub(super) fn machines(&self) -> Vec<u8> {
-        named_in(&self.config).collect()
+        machines_named_in(&self.config).collect()
     }
 }

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use test_kit::wait_for_blocking;
 
 /// How long a command may take. Some wait half a minute for a node.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a terminal may show a question that the operator cannot answer.
-const PUZZLED: Duration = Duration::from_secs(3);
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a command.
 #[derive(Debug)]
-pub(super) struct Said {
+pub(super) struct CommandOutput {
     pub(super) is_ok: bool,
     /// Both outputs.
     pub(super) text: String,
@@ -30,7 +30,7 @@ pub(super) fn sh(commands: &str) -> io::Result<()> {
 }
 
 /// Returns the words from `join` on, if a command has printed the line for other machines.
-pub(super) fn join_line(text: &str) -> Option<String> {
+pub(super) fn join_command(text: &str) -> Option<String> {
     text.split("quorate join ").skip(1).find_map(|rest| {
         let (address, code) = rest.split_once('\n')?.0.trim().split_once(' ')?;
         let is_code = code.len() >= 20 && !code.contains(char::is_lowercase);
@@ -39,17 +39,17 @@ pub(super) fn join_line(text: &str) -> Option<String> {
 }
 
 /// Runs a command line without a terminal.
-pub(super) fn script(line: &str) -> io::Result<Said> {
+pub(super) fn run_unattended(line: &str) -> io::Result<CommandOutput> {
     let output = tempfile::NamedTempFile::new_in(".")?;
     let mut child = spawn(&format!("exec {line} </dev/null"), output.path())?;
-    let is_ok = end(&mut child, PATIENCE)?;
+    let is_ok = wait_or_kill(&mut child, COMMAND_TIMEOUT)?;
     let text = read(output.path());
-    Ok(Said { is_ok, text })
+    Ok(CommandOutput { is_ok, text })
 }
 
 /// Runs a command line in a terminal, and says yes to everything. Presses Ctrl-C when the command waits for other
 /// machines or for the chain, or has another question.
-pub(super) fn terminal(line: &str) -> io::Result<Said> {
+pub(super) fn run_in_terminal(line: &str) -> io::Result<CommandOutput> {
     let output = tempfile::NamedTempFile::new_in(".")?;
     let line =
         format!("exec env --default-signal SHELL=/bin/sh script -qefc \"exec {line}\" /dev/null");
@@ -74,14 +74,14 @@ pub(super) fn terminal(line: &str) -> io::Result<Said> {
         let waits =
             text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
         let has_ended = !matches!(child.try_wait(), Ok(None));
-        has_ended || join_line(&text).is_some() || waits && changed.elapsed() > PUZZLED
+        has_ended || join_command(&text).is_some() || waits && changed.elapsed() > PROMPT_TIMEOUT
     };
-    wait_for_blocking("the command to finish", PATIENCE, answer_prompts).ok();
+    wait_for_blocking("the command to finish", COMMAND_TIMEOUT, answer_prompts).ok();
     // This fails if the command has ended.
     keys.write_all(&[3]).ok();
-    let is_ok = end(&mut child, PUZZLED)? || join_line(&text).is_some();
+    let is_ok = wait_or_kill(&mut child, PROMPT_TIMEOUT)? || join_command(&text).is_some();
     let text = read(output.path());
-    Ok(Said { is_ok, text })
+    Ok(CommandOutput { is_ok, text })
 }
 
 /// The output is a file, because a pipe would stay open in a node that the command starts.
@@ -95,7 +95,7 @@ fn spawn(line: &str, output: &Path) -> io::Result<Child> {
 }
 
 /// Waits for a process, and kills it if it is late. Returns whether it has succeeded.
-pub(super) fn end(child: &mut Child, limit: Duration) -> io::Result<bool> {
+pub(super) fn wait_or_kill(child: &mut Child, limit: Duration) -> io::Result<bool> {
     wait_for_blocking("the process to exit", limit, || {
         !matches!(child.try_wait(), Ok(None))
     })

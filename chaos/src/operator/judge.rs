@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::verdict::{Case, GRACE, Knower, Verdict};
+use super::verdict::{Case, DISCOVERY_GRACE, InformedNode, Verdict};
 use super::view::{Node, View};
 
 /// The result of a run.
@@ -21,7 +21,7 @@ pub(super) struct Outcome {
 
 /// What a node has stored.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct NodeKnowledge {
     /// The machines of members, former members and lost nodes.
     pub(super) machines: BTreeSet<u8>,
     /// The fingerprints of lost nodes.
@@ -32,7 +32,7 @@ pub(super) struct Known {
 
 /// The first signature for a level.
 #[derive(Debug)]
-struct Signed {
+struct SignatureRecord {
     content: u64,
     node: Node,
     /// That node, the members that it reached, and those that have got their log since.
@@ -48,7 +48,7 @@ pub(super) struct Judge {
     pub(super) connected: BTreeSet<u8>,
     /// The machines with the earlier program.
     pub(super) earlier: BTreeSet<u8>,
-    pub(super) known: BTreeMap<Node, Known>,
+    pub(super) known: BTreeMap<Node, NodeKnowledge>,
     /// For each cluster, a level from before it existed.
     pub(super) created: BTreeMap<String, u32>,
     /// The running step, and the level at its start.
@@ -56,19 +56,20 @@ pub(super) struct Judge {
     /// The time of the run, without that in which this test was stalled.
     pub(super) clock: Duration,
     /// Since when two processes can meet, by that clock.
-    met: BTreeMap<[i32; 2], Duration>,
-    signed: BTreeMap<u32, Signed>,
+    in_contact_since: BTreeMap<[i32; 2], Duration>,
+    signed: BTreeMap<u32, SignatureRecord>,
     pub(super) outcome: Outcome,
-    signs_orders: bool,
+    supports_fencing: bool,
 }
 
 impl Judge {
     /// Notes what the node of a machine says now.
-    pub(super) fn see(&mut self, machine: u8, view: Option<View>) {
+    pub(super) fn update_view(&mut self, machine: u8, view: Option<View>) {
         let old = self.views.remove(&machine);
         let Some(view) = view else { return };
-        if view.has_majority && old.is_some_and(|old| !old.has_majority) {
-            self.met.retain(|pair, _| !pair.contains(&view.pid));
+        if view.has_quorum && old.is_some_and(|old| !old.has_quorum) {
+            self.in_contact_since
+                .retain(|pair, _| !pair.contains(&view.pid));
         }
         let known = self.known.entry(view.node.clone()).or_default();
         known
@@ -82,21 +83,28 @@ impl Judge {
     }
 
     /// Notes who can meet now.
-    pub(super) fn update(&mut self, signs_orders: bool) {
-        self.signs_orders = signs_orders;
-        let (mut met, mut handovers, mut members) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for (one, other) in self.pairs() {
+    pub(super) fn update(&mut self, supports_fencing: bool) {
+        self.supports_fencing = supports_fencing;
+        let (mut contact_time, mut handovers, mut members) =
+            (BTreeMap::new(), Vec::new(), Vec::new());
+        for (one, other) in self.pairs_in_contact() {
             let pair = [one.pid, other.pid];
-            met.insert(pair, self.met.get(&pair).copied().unwrap_or(self.clock));
-            if one.reaches(other) && other.reaches(one) && other.has_majority {
+            contact_time.insert(
+                pair,
+                self.in_contact_since
+                    .get(&pair)
+                    .copied()
+                    .unwrap_or(self.clock),
+            );
+            if one.reaches(other) && other.reaches(one) && other.has_quorum {
                 members.push([one.node.clone(), other.node.clone()]);
             }
             // A lost node names its members when it stops.
-            if self.orders(one, other) && !other.is_earlier {
+            if self.can_fence(one, other) && !other.is_earlier {
                 handovers.push((one.node.clone(), other.members.clone()));
             }
         }
-        self.met = met;
+        self.in_contact_since = contact_time;
         for signed in self.signed.values_mut() {
             let heirs = members.iter().filter(|[one, _]| signed.side.contains(one));
             let heirs: Vec<_> = heirs.map(|[_, heir]| heir.clone()).collect();
@@ -112,7 +120,7 @@ impl Judge {
     }
 
     /// Returns the nodes that can meet, in both orders.
-    fn pairs(&self) -> impl Iterator<Item = (&View, &View)> {
+    fn pairs_in_contact(&self) -> impl Iterator<Item = (&View, &View)> {
         let views = || {
             self.views
                 .values()
@@ -122,14 +130,14 @@ impl Judge {
             let known = self.known.get(&one.node);
             known.is_some_and(|known| known.machines.contains(&other.node.machine))
         };
-        let pairs = views().flat_map(move |one| views().map(move |other| (one, other)));
-        pairs.filter(move |(one, other)| {
+        let pairs_in_contact = views().flat_map(move |one| views().map(move |other| (one, other)));
+        pairs_in_contact.filter(move |(one, other)| {
             one.pid != other.pid && (calls(one, other) || calls(other, one))
         })
     }
 
-    fn met(&self, one: &View, other: &View) -> Option<Duration> {
-        let since = self.met.get(&[one.pid, other.pid])?;
+    fn contact_time(&self, one: &View, other: &View) -> Option<Duration> {
+        let since = self.in_contact_since.get(&[one.pid, other.pid])?;
         Some(self.clock.saturating_sub(*since))
     }
 
@@ -138,13 +146,13 @@ impl Judge {
         self.known
             .get(&view.node)?
             .first_level
-            .filter(|_| view.has_majority)
+            .filter(|_| view.has_quorum)
     }
 
     /// Returns whether one node can order the other to stop. Neither a share nor a device can.
-    fn orders(&self, one: &View, other: &View) -> bool {
+    fn can_fence(&self, one: &View, other: &View) -> bool {
         self.signs_from(one).is_some()
-            && self.signs_orders
+            && self.supports_fencing
             && !one.is_earlier
             && self.has_recovered(one, other)
     }
@@ -155,7 +163,7 @@ impl Judge {
     }
 
     /// Returns whether a running cluster that this node can reach has recovered its cluster.
-    pub(super) fn is_wanted(&self, node: &Node) -> bool {
+    pub(super) fn is_fencing_target(&self, node: &Node) -> bool {
         let views = self
             .views
             .values()
@@ -166,17 +174,22 @@ impl Judge {
     }
 
     /// Returns whether two sides have met so recently that a second signature would not count yet.
-    pub(super) fn is_undecided(&self) -> bool {
-        let limit = GRACE.saturating_add(Duration::from_secs(2));
-        let mut strangers = self.pairs().filter(|(one, other)| !one.reaches(other));
-        strangers.any(|(one, other)| self.met(one, other).is_none_or(|met| met < limit))
+    pub(super) fn is_discovery_pending(&self) -> bool {
+        let limit = DISCOVERY_GRACE.saturating_add(Duration::from_secs(2));
+        let mut strangers = self
+            .pairs_in_contact()
+            .filter(|(one, other)| !one.reaches(other));
+        strangers.any(|(one, other)| {
+            self.contact_time(one, other)
+                .is_none_or(|contact_time| contact_time < limit)
+        })
     }
 
     /// Returns whether two sides that can meet may both sign within three levels. They need real time to settle that.
     pub(super) fn is_contested(&self, level: u32) -> bool {
         let soon = level.saturating_add(3);
         let is_due = |view: &View| self.signs_from(view).is_some_and(|first| first <= soon);
-        self.pairs()
+        self.pairs_in_contact()
             .any(|(one, other)| !one.reaches(other) && is_due(one) && is_due(other))
     }
 
@@ -206,10 +219,10 @@ impl Judge {
             .filter(|other| other.node != by.node && by.reaches(other));
         let side: Vec<&View> = others.chain([by]).collect();
         let mut machines = by
-            .answering
+            .reachable
             .iter()
             .filter_map(|member| by.members.get(member));
-        let second = Signed {
+        let second = SignatureRecord {
             content,
             node: by.node.clone(),
             side: side.iter().map(|view| view.node.clone()).collect(),
@@ -225,22 +238,25 @@ impl Judge {
         }
         // The node may have signed as soon as it got the request.
         let waited = self.clock.saturating_sub(asked);
-        let knowers = self
+        let informed_nodes = self
             .views
             .values()
             .filter(|view| first.side.contains(&view.node));
-        let knowers = knowers.map(|knower| {
-            let met = side.iter().filter_map(|view| self.met(knower, view)).max();
-            Knower {
-                is_lost: side.iter().any(|view| self.has_recovered(view, knower)),
-                orders: self.orders(knower, by),
-                met: met.map(|met| met.saturating_sub(waited)),
+        let informed_nodes = informed_nodes.map(|informed| {
+            let contact_time = side
+                .iter()
+                .filter_map(|view| self.contact_time(informed, view))
+                .max();
+            InformedNode {
+                is_lost: side.iter().any(|view| self.has_recovered(view, informed)),
+                can_fence: self.can_fence(informed, by),
+                contact_time: contact_time.map(|contact_time| contact_time.saturating_sub(waited)),
             }
         });
-        let is_complete = by.has_majority && side.len() == by.answering.len();
+        let is_complete = by.has_quorum && side.len() == by.reachable.len();
         let ages: Option<Vec<_>> = side.iter().map(|view| view.age()).collect();
         let case = Case {
-            is_one_node: first.side.contains(&second.node),
+            is_in_own_log: first.side.contains(&second.node),
             is_before_cluster: self
                 .created
                 .get(&by.cluster)
@@ -248,7 +264,7 @@ impl Judge {
             first_is_earlier: first.is_earlier,
             second_is_earlier: second.is_earlier,
             second_age: ages.into_iter().flatten().max().filter(|_| is_complete),
-            knowers: knowers.collect(),
+            informed_nodes: informed_nodes.collect(),
         };
         let (one, other, step) = (first.node.machine, by.node.machine, &self.step.0);
         let text = format!("level {level}, by m{one} and m{other}, during `{step}`");

@@ -18,18 +18,18 @@ use super::view::{self, View};
 use crate::screen;
 
 /// How often the judge looks at the nodes.
-const LOOK: Duration = Duration::from_millis(300);
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(300);
 
 /// If a look ends later than this after the last one, the test or a node was stalled.
-const STALLED: Duration = Duration::from_millis(600);
+const STALL_THRESHOLD: Duration = Duration::from_millis(600);
 
 #[derive(Debug)]
 pub(super) struct Lab {
     pub(super) machines: Vec<Machine>,
     pub(super) key: SecretKey,
-    pub(super) is_shared: bool,
+    pub(super) has_threshold_key: bool,
     /// If the key is in devices: the machines that only vote when they join.
-    pub(super) voters: Option<Vec<u8>>,
+    pub(super) voting_only: Option<Vec<u8>>,
     pub(super) chain: Chain,
     pub(super) baker: Baker,
     pub(super) balancer: Mutex<Balancer>,
@@ -40,9 +40,9 @@ impl Lab {
     /// Creates the machines for these steps, and starts the threads. They end with the process.
     pub(super) fn start(steps: &Steps, programs: &Programs) -> io::Result<Arc<Self>> {
         machine::create_network()?;
-        let (count, is_shared) = (steps.machines(), steps.has(Verb::Split));
+        let (count, has_threshold_key) = (steps.machine_count(), steps.has(Verb::Split));
         let machines = (1..=count).map(|number| Machine::create(number, count, programs.clone()));
-        let curve = if is_shared {
+        let curve = if has_threshold_key {
             Curve::Bls12_381
         } else {
             Curve::Ed25519
@@ -52,8 +52,8 @@ impl Lab {
             machines: machines.collect::<Result<_, _>>()?,
             chain: Chain::start(key.public_key().hash())?,
             key,
-            is_shared,
-            voters: steps
+            has_threshold_key,
+            voting_only: steps
                 .0
                 .iter()
                 .find(|step| step.verb == Verb::Devices)
@@ -63,12 +63,12 @@ impl Lab {
             judge: Mutex::default(),
         });
         lab.spawn(Self::watch);
-        lab.spawn(baker::ask_balancer);
+        lab.spawn(baker::request_through_balancer);
         for number in 1..=count {
             lab.spawn(move |lab| {
                 lab.machine(number)
                     .into_iter()
-                    .for_each(|it| baker::ask_machine(lab, it))
+                    .for_each(|it| baker::request_from_machine(lab, it))
             });
         }
         Ok(lab)
@@ -80,13 +80,13 @@ impl Lab {
     }
 
     /// Returns whether a cluster can order old nodes to stop.
-    pub(super) const fn signs_orders(&self) -> bool {
-        !self.is_shared && self.voters.is_none()
+    pub(super) const fn supports_fencing(&self) -> bool {
+        !self.has_threshold_key && self.voting_only.is_none()
     }
 
     /// Returns the option with which a command finds the key.
     pub(super) fn key_option(&self) -> String {
-        match self.voters {
+        match self.voting_only {
             Some(_) => format!("--signer {}", machine::SIGNER),
             None => "--secret-key-file safe/secret".to_owned(),
         }
@@ -99,7 +99,7 @@ impl Lab {
     }
 
     /// Writes to the log of the run, with the time of the nodes' logs.
-    pub(super) fn note(&self, text: &str) {
+    pub(super) fn log(&self, text: &str) {
         let ms = i64::try_from(raft_store::replica::system_clock()().as_millis()).unwrap_or(0);
         let time = chrono::DateTime::from_timestamp_millis(ms)
             .unwrap_or_default()
@@ -108,10 +108,10 @@ impl Lab {
     }
 
     /// Shows all nodes and the network to the judge.
-    pub(super) fn look(&self) {
+    pub(super) fn observe(&self) {
         for machine in &self.machines {
             let view = View::of(machine);
-            self.judge.lock().see(machine.number, view);
+            self.judge.lock().update_view(machine.number, view);
         }
         let mut judge = self.judge.lock();
         let those = |has: fn(State) -> bool| {
@@ -120,25 +120,25 @@ impl Lab {
         };
         judge.connected = those(State::reaches_peers);
         judge.earlier = those(|state| state.is_earlier);
-        judge.update(self.signs_orders());
+        judge.update(self.supports_fencing());
     }
 
     /// Returns what a node says now.
     pub(super) fn view(&self, machine: &Machine) -> Option<View> {
-        self.look();
+        self.observe();
         self.judge.lock().views.get(&machine.number).cloned()
     }
 
     fn watch(&self) {
         loop {
             let began = Instant::now();
-            thread::sleep(LOOK);
-            self.look();
+            thread::sleep(OBSERVATION_INTERVAL);
+            self.observe();
             let (mut judge, took) = (self.judge.lock(), began.elapsed());
-            if took < STALLED {
+            if took < STALL_THRESHOLD {
                 judge.clock = judge.clock.saturating_add(took);
             } else {
-                self.note(&format!("stalled for {took:.1?}"));
+                self.log(&format!("stalled for {took:.1?}"));
             }
         }
     }
@@ -155,7 +155,7 @@ impl Lab {
     }
 
     /// Lets the chain reach a level sooner, with this time for each level. Gives up after 20 seconds.
-    pub(super) fn hurry(&self, to: u32, pace: Duration) {
+    pub(super) fn fast_forward(&self, to: u32, pace: Duration) {
         let began = Instant::now();
         while self.chain.level() < to && began.elapsed().as_secs() < 20 {
             if !self.judge.lock().is_contested(self.chain.level()) {
@@ -167,10 +167,10 @@ impl Lab {
 
     /// Shows the first level of each running cluster to the judge, and returns the highest one.
     fn read_first_levels(&self) -> Option<u32> {
-        self.look();
+        self.observe();
         let views = self.judge.lock().views.clone();
         thread::scope(|scope| {
-            for view in views.values().filter(|view| view.has_majority) {
+            for view in views.values().filter(|view| view.has_quorum) {
                 scope.spawn(|| {
                     let first = self.machine(view.node.machine).and_then(view::first_level);
                     self.judge
@@ -194,7 +194,7 @@ impl Lab {
         let Some(first) = self.read_first_levels() else {
             return;
         };
-        self.hurry(first, Duration::from_millis(20));
+        self.fast_forward(first, Duration::from_millis(20));
         let level = self.chain.level();
         self.wait(5, || {
             self.judge.lock().signed_below(u32::MAX) >= Some(level)
@@ -205,6 +205,6 @@ impl Lab {
     pub(super) fn settle(&self) {
         thread::sleep(Duration::from_millis(700));
         self.read_first_levels();
-        self.wait(7, || !self.judge.lock().is_undecided());
+        self.wait(7, || !self.judge.lock().is_discovery_pending());
     }
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use test_kit::wait_for_blocking;
 
 use super::chain::HOST;
-use super::command::{PATIENCE, sh};
+use super::command::{COMMAND_TIMEOUT, sh};
 use super::http;
 
 /// Where the signer of each device listens.
@@ -72,14 +72,14 @@ pub(super) fn create_network() -> io::Result<()> {
 }
 
 /// Returns the machines whose addresses are in a text.
-pub(super) fn named_in(text: &str) -> impl Iterator<Item = u8> {
+pub(super) fn machines_named_in(text: &str) -> impl Iterator<Item = u8> {
     let numbers = text.split("10.0.0.").skip(1).filter_map(|rest| {
         rest.split(|c: char| !c.is_ascii_digit())
             .next()?
             .parse()
             .ok()
     });
-    numbers.filter(|number| *number <= super::step::MACHINES)
+    numbers.filter(|number| *number <= super::step::MACHINES_MAX)
 }
 
 impl Machine {
@@ -121,7 +121,7 @@ impl Machine {
     }
 
     /// Returns the command line that runs `quorate` with these words here.
-    pub(super) fn line(&self, words: &str) -> String {
+    pub(super) fn command_line(&self, arguments: &str) -> String {
         let earlier = self
             .programs
             .earlier
@@ -130,7 +130,7 @@ impl Machine {
         let program = earlier.unwrap_or(&self.programs.tested).display();
         let (number, config) = (self.number, self.config());
         format!(
-            "nsenter --net=/run/netns/m{number} '{program}' -c '{}' {words}",
+            "nsenter --net=/run/netns/m{number} '{program}' -c '{}' {arguments}",
             config.display()
         )
     }
@@ -214,15 +214,15 @@ impl Machine {
     /// Starts the node if there is one, and waits until it answers or has ended.
     pub(super) fn start(&self) -> io::Result<()> {
         if self.config().exists() && self.pid().is_none() {
-            let (n, line) = (self.number, self.line("node"));
+            let (n, line) = (self.number, self.command_line("node"));
             let line = format!("exec setsid {line} </dev/null >>m{n}/node.log 2>&1");
             self.state.lock().is_starting = true;
             let mut node = std::process::Command::new("sh")
                 .args(["-c", &line])
                 .spawn()?;
             let has_settled =
-                || !matches!(node.try_wait(), Ok(None)) || self.ask("/status").is_some();
-            wait_for_blocking("the node to respond or exit", PATIENCE, has_settled).ok();
+                || !matches!(node.try_wait(), Ok(None)) || self.admin_get("/status").is_some();
+            wait_for_blocking("the node to respond or exit", COMMAND_TIMEOUT, has_settled).ok();
             self.state.lock().is_starting = false;
             std::thread::spawn(move || node.wait());
         }
@@ -235,7 +235,7 @@ impl Machine {
         // Its files stay locked until the last thread has ended.
         let has_ended = || pid.is_none_or(|pid| !Path::new(&format!("/proc/{pid}")).exists());
         let late = || io::Error::other(format!("the node of m{} does not stop", self.number));
-        wait_for_blocking("the node to exit", PATIENCE, has_ended)
+        wait_for_blocking("the node to exit", COMMAND_TIMEOUT, has_ended)
             .ok()
             .ok_or_else(late)
     }
@@ -282,7 +282,7 @@ impl Machine {
     }
 
     /// Asks the admin socket, which costs far less than a command. Also returns the process that has answered.
-    pub(super) fn ask(&self, path: &str) -> Option<(Pid, Value)> {
+    pub(super) fn admin_get(&self, path: &str) -> Option<(Pid, Value)> {
         let socket = UnixStream::connect(self.dir.join("data/admin.sock")).ok()?;
         socket.set_read_timeout(Some(http::TIMEOUT)).ok()?;
         let pid = socket_peercred(&socket).ok()?.pid;
@@ -292,7 +292,7 @@ impl Machine {
 
     /// Returns what `quorate cluster status --json` prints, or null.
     pub(super) fn status(&self) -> Value {
-        self.ask("/status")
+        self.admin_get("/status")
             .map(|(_, status)| status)
             .unwrap_or_default()
     }

@@ -3,6 +3,7 @@
 //!
 //! It uses only the command line and HTTP, and reads JSON loosely. So it can drive earlier programs too.
 
+mod actions;
 mod advice;
 mod baker;
 mod balancer;
@@ -13,12 +14,11 @@ mod judge;
 mod lab;
 mod machine;
 mod old_signer;
-mod person;
 mod plan;
 mod run;
 mod safe;
-mod shared_key;
 mod step;
+mod threshold_key;
 mod verdict;
 mod view;
 
@@ -130,7 +130,7 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let needs_earlier = runs.iter().any(|(_, steps)| steps.has(Verb::Earlier));
     let missing = (needs_earlier && programs.earlier.is_none())
         .then(|| "no earlier program; use --earlier or `make test-all`".to_owned());
-    if let Some(reason) = missing.or_else(run::missing) {
+    if let Some(reason) = missing.or_else(run::missing_prerequisite) {
         return Ok(test_kit::record_skip(&reason));
     }
     let dir = path::absolute(results_dir())?;

@@ -6,9 +6,9 @@
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use super::command::Said;
+use super::actions::Operator;
+use super::command::CommandOutput;
 use super::machine::Machine;
-use super::person::Person;
 use super::view;
 
 /// The default address of octez-signer's socket protocol.
@@ -44,7 +44,7 @@ impl Drop for OldSigner {
     }
 }
 
-impl Person<'_> {
+impl Operator<'_> {
     pub(super) fn start_old_signer(&mut self, machine: &Machine) -> io::Result<()> {
         self.old_signers.remove(&machine.number);
         self.old_signers
@@ -56,8 +56,8 @@ impl Person<'_> {
     pub(super) fn watch_activation(
         &self,
         machine: &Machine,
-        command: impl FnOnce() -> io::Result<Said>,
-    ) -> io::Result<Said> {
+        command: impl FnOnce() -> io::Result<CommandOutput>,
+    ) -> io::Result<CommandOutput> {
         // Earlier releases are known to recover beside an old signer.
         if !self.old_signers.contains_key(&machine.number) || machine.state().is_earlier {
             return command();
@@ -67,18 +67,18 @@ impl Person<'_> {
         let was_enabled = view::first_level(machine).is_some();
         let known_clusters = self.lab.judge.lock().created.clone();
 
-        let said = command()?;
+        let output = command()?;
         let Some(after) = self
             .lab
             .view(machine)
             .filter(|_| view::first_level(machine).is_some())
         else {
-            return Ok(said);
+            return Ok(output);
         };
 
         // Starting a node, or joining a cluster whose key is already enabled, doesn't activate anything.
         let has_activated = match before.filter(|before| before.cluster == after.cluster) {
-            Some(before) => before.has_majority && !was_enabled,
+            Some(before) => before.has_quorum && !was_enabled,
             None => !known_clusters.contains_key(&after.cluster),
         };
         if has_activated {
@@ -90,6 +90,6 @@ impl Person<'_> {
                 .entry("the key was activated beside an old signer".to_owned())
                 .or_insert(case);
         }
-        Ok(said)
+        Ok(output)
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::step::{MACHINES, Step, Steps, Verb};
+use super::step::{MACHINES_MAX, Step, Steps, Verb};
 use crate::sim::dice::{Dice, RngStream};
 
 const WEIGHTS: [(u64, Verb); 23] = [
@@ -42,21 +42,21 @@ type Machines = BTreeSet<u8>;
 struct Plan {
     dice: Dice,
     steps: Vec<Step>,
-    is_shared: bool,
+    has_threshold_key: bool,
     all: Machines,
     used: Machines,
     on: Machines,
-    cut: Machines,
+    disconnected: Machines,
     earlier: Machines,
 }
 
 /// Returns the steps of a seed. Without an earlier program, only `earlier` and `upgrade` are left out.
 pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     let mut dice = Dice::new(seed, RngStream::Plan, 0);
-    let (is_shared, begins_earlier) = (dice.chance(200), dice.chance(250));
+    let (has_threshold_key, begins_earlier) = (dice.chance(200), dice.chance(250));
     // A shared key is recovered on three machines.
-    let counts = if is_shared {
-        [4, 5, MACHINES]
+    let counts = if has_threshold_key {
+        [4, 5, MACHINES_MAX]
     } else {
         [3, 4, 5]
     };
@@ -64,17 +64,17 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     let mut plan = Plan {
         dice,
         steps: Vec::new(),
-        is_shared,
+        has_threshold_key,
         used: Machines::new(),
         on: all.clone(),
         all,
-        cut: Machines::new(),
+        disconnected: Machines::new(),
         earlier: Machines::new(),
     };
     if begins_earlier {
         plan.add(Verb::Earlier, vec![1, 2, 3]);
     }
-    let begins_alone = !is_shared && plan.dice.chance(500);
+    let begins_alone = !has_threshold_key && plan.dice.chance(500);
     plan.add(
         Verb::Script,
         if begins_alone { vec![1] } else { vec![1, 2, 3] },
@@ -92,7 +92,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
         plan.bridge_outage();
     }
     // With other dice and the label 0, so that the other steps of a seed do not depend on it.
-    if !is_shared && !begins_earlier && Dice::new(seed, RngStream::Plan, 1).chance(300) {
+    if !has_threshold_key && !begins_earlier && Dice::new(seed, RngStream::Plan, 1).chance(300) {
         plan.steps.insert(
             0,
             Step {
@@ -114,7 +114,7 @@ impl Plan {
     }
 
     /// Draws one of the counts, and then that many machines.
-    fn some(&mut self, among: &Machines, counts: &[usize]) -> Vec<u8> {
+    fn pick_machines(&mut self, among: &Machines, counts: &[usize]) -> Vec<u8> {
         let count = self.dice.one_of(counts).copied().unwrap_or(1);
         let mut machines: Vec<u8> = among.iter().copied().collect();
         machines.sort_by_cached_key(|_| self.dice.between(0, u64::MAX));
@@ -127,12 +127,12 @@ impl Plan {
         let is_new_cluster = matches!(verb, Verb::Script | Verb::SetupBackup);
         // People mostly do this after an outage.
         if is_new_cluster && self.dice.chance(500) {
-            let gone = self.some(&(&self.used & &self.on), &[2, 3, 3]);
+            let gone = self.pick_machines(&(&self.used & &self.on), &[2, 3, 3]);
             self.add(Verb::Off, gone);
         }
         let (among, counts) = self.candidates(verb);
-        let mut machines = self.some(&among, counts);
-        let guests: &[usize] = match (verb, self.is_shared) {
+        let mut machines = self.pick_machines(&among, counts);
+        let joiners: &[usize] = match (verb, self.has_threshold_key) {
             (Verb::Script | Verb::SetupBackup, true) => &[2],
             (Verb::Script, false) => &[0, 2],
             (Verb::Invite, _) => &[1, 1, 2],
@@ -144,14 +144,17 @@ impl Plan {
             if is_new_cluster && (&others - &self.used).len() >= 2 {
                 others = &others - &self.used;
             }
-            machines.extend(self.some(&others, guests));
+            machines.extend(self.pick_machines(&others, joiners));
             self.add(verb, machines);
         }
     }
 
     /// Adds an outage that the operator bridges with their old signer, and a recovery on the same machine.
     fn bridge_outage(&mut self) {
-        let machines = self.some(&self.all.clone(), if self.is_shared { &[3] } else { &[1] });
+        let machines = self.pick_machines(
+            &self.all.clone(),
+            if self.has_threshold_key { &[3] } else { &[1] },
+        );
         let Some(&bridge) = machines.first() else {
             return;
         };
@@ -164,7 +167,8 @@ impl Plan {
                 .filter(|machine| *machine != bridge)
                 .collect(),
         );
-        let has_survivor = !self.is_shared && self.used.contains(&bridge) && self.dice.chance(500);
+        let has_survivor =
+            !self.has_threshold_key && self.used.contains(&bridge) && self.dice.chance(500);
         if !has_survivor {
             self.add(Verb::Reinstall, vec![bridge]);
         }
@@ -187,7 +191,7 @@ impl Plan {
         match verb {
             Verb::Off => (running, &[1, 2, 2, 3]),
             Verb::On => (&self.all - &self.on, &[1, 6, 6]),
-            Verb::Connect => (self.cut.clone(), &[6]),
+            Verb::Connect => (self.disconnected.clone(), &[6]),
             Verb::Upgrade => (&self.earlier & &self.on, &[1, 3, 3]),
             Verb::Restore => (self.used.clone(), &[1, 1, 1, 2, 3]),
             Verb::Reinstall => (self.used.clone(), &[1, 1, 2]),
@@ -207,12 +211,12 @@ impl Plan {
         let chosen: Machines = machines.iter().copied().collect();
         match verb {
             Verb::Off => self.on = &self.on - &chosen,
-            Verb::Connect => self.cut.clear(),
+            Verb::Connect => self.disconnected.clear(),
             Verb::Wait => {}
             _ => self.on.extend(&chosen),
         }
         match verb {
-            Verb::Unplug | Verb::Firewall => self.cut.extend(chosen),
+            Verb::Unplug | Verb::Firewall => self.disconnected.extend(chosen),
             Verb::Reinstall => self.used = &self.used - &chosen,
             Verb::Script | Verb::Setup | Verb::SetupBackup | Verb::Invite => {
                 self.used.extend(chosen)
@@ -228,7 +232,7 @@ impl Plan {
         let at = looks_back
             .contains(&verb)
             .then(|| self.dice.between(1, last));
-        let is_split = self.is_shared && verb == Verb::Script;
+        let is_split = self.has_threshold_key && verb == Verb::Script;
         self.steps.push(Step {
             label: last.saturating_add(1),
             verb: if is_split { Verb::Split } else { verb },
@@ -245,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundred_seeds_have_every_verb_and_can_be_repeated() {
+    fn first_hundred_seeds_cover_every_verb_and_are_reproducible() {
         let plans: Vec<_> = (1..=100).map(|seed| of_seed(seed, true)).collect();
         for verb in Verb::value_variants() {
             assert!(plans.iter().any(|steps| steps.has(*verb)), "{verb:?}");

@@ -9,10 +9,10 @@ use std::{env, io};
 
 use raft_store::disk;
 
+use super::actions::Operator;
 use super::judge::Outcome;
 use super::lab::Lab;
 use super::machine::{Machine, Programs};
-use super::person::Person;
 use super::step::{Steps, Verb};
 use super::{balancer, command};
 use crate::real::scenario::Need;
@@ -30,9 +30,9 @@ const UNSHARE: &str =
     "--pdeathsig KILL unshare --net --pid --uts --fork --kill-child --mount-proc sh -c";
 
 /// Several times what the longest run takes on a busy machine.
-const LIMIT: Duration = Duration::from_secs(1_200);
+const RUN_TIMEOUT: Duration = Duration::from_secs(1_200);
 
-const OUTCOME: &str = "./outcome.json";
+const OUTCOME_FILE: &str = "./outcome.json";
 
 fn unshare(script: &str) -> Command {
     let mut command = Command::new("setpriv");
@@ -48,7 +48,7 @@ fn unshare(script: &str) -> Command {
 }
 
 /// Returns what this machine lacks.
-pub(super) fn missing() -> Option<String> {
+pub(super) fn missing_prerequisite() -> Option<String> {
     NEEDS.into_iter().find_map(Need::missing).or_else(|| {
         let tried = unshare("ip link add type bridge && ip link add type veth").status();
         let works = tried.is_ok_and(|status| status.success());
@@ -117,14 +117,14 @@ impl Runner {
         let mut command = unshare(&format!("{} --inside; exit", self.command_line(steps)));
         command.current_dir(&work).env("HOME", work.path());
         let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        if !command::end(&mut child, LIMIT)? {
+        if !command::wait_or_kill(&mut child, RUN_TIMEOUT)? {
             let log = fs::read_to_string(logs.join("commands.log"))?;
             return Err(io::Error::other(format!(
                 "its log ends with {:?}",
                 log.lines().next_back().unwrap_or("")
             )));
         }
-        let outcome: Outcome = serde_json::from_slice(&fs::read(work.path().join(OUTCOME))?)?;
+        let outcome: Outcome = serde_json::from_slice(&fs::read(work.path().join(OUTCOME_FILE))?)?;
         if outcome.broken.is_empty() && !self.keeps_logs {
             fs::remove_dir_all(logs)?;
         }
@@ -142,12 +142,12 @@ pub(super) fn inside(steps: &Steps, programs: &Programs) -> io::Result<()> {
     // With this name, the nodes are called n1, n2 and so on.
     rustix::system::sethostname(b"localhost")?;
     let lab = Lab::start(steps, programs)?;
-    lab.note(&steps.to_string());
-    let mut person = Person::new(&lab)?;
-    let played = person.play(steps).and_then(|()| person.repair());
+    lab.log(&steps.to_string());
+    let mut operator = Operator::new(&lab)?;
+    let played = operator.play(steps).and_then(|()| operator.repair());
     lab.machines.iter().try_for_each(Machine::keep_log)?;
     played?;
     let outcome = lab.judge.lock().outcome.clone();
-    lab.note(&outcome.to_string());
-    disk::write_atomically(Path::new(OUTCOME), &[&serde_json::to_vec(&outcome)?])
+    lab.log(&outcome.to_string());
+    disk::write_atomically(Path::new(OUTCOME_FILE), &[&serde_json::to_vec(&outcome)?])
 }

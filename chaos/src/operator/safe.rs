@@ -8,7 +8,7 @@ use raft_store::disk;
 use tezos::ChainId;
 
 use super::chain::FIRST_LEVEL;
-use super::judge::Known;
+use super::judge::NodeKnowledge;
 use super::lab::Lab;
 use super::machine::Machine;
 use super::step::{Step, Verb};
@@ -19,7 +19,7 @@ use super::view::Node;
 struct SavedDisk {
     path: String,
     is_earlier: bool,
-    known: Vec<(Node, Known)>,
+    known: Vec<(Node, NodeKnowledge)>,
 }
 
 /// The directory `safe`.
@@ -73,12 +73,15 @@ impl<'a> Safe<'a> {
     /// Restores a node twice more if a recovered cluster stops it. Each start is a race with that order.
     pub(super) fn restore_again(&self, label: u64, machine: &Machine) -> io::Result<()> {
         let (lab, saved) = (self.lab, self.disks.get(&(label, machine.number)));
-        lab.look();
+        lab.observe();
         let mut nodes = saved.into_iter().flat_map(|saved| &saved.known);
-        let is_wanted = nodes.any(|(node, _)| lab.judge.lock().is_wanted(node));
+        let is_fencing_target = nodes.any(|(node, _)| lab.judge.lock().is_fencing_target(node));
         for _ in 0..2 {
-            if is_wanted && lab.signs_orders() && lab.wait(6, || machine.status().is_null()) {
-                lab.note(&format!(
+            if is_fencing_target
+                && lab.supports_fencing()
+                && lab.wait(6, || machine.status().is_null())
+            {
+                lab.log(&format!(
                     "m{} has stopped, and is restored again",
                     machine.number
                 ));

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use clap::ValueEnum;
 
 /// The highest number of a machine. They all fit into 10.0.0.0/29.
-pub(super) const MACHINES: u8 = 6;
+pub(super) const MACHINES_MAX: u8 = 6;
 
 /// What the operator does. Unless it says otherwise, a verb switches its machines on, and runs on the first one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -79,7 +79,7 @@ impl Steps {
     }
 
     /// Returns the number of machines that the steps need.
-    pub(super) fn machines(&self) -> u8 {
+    pub(super) fn machine_count(&self) -> u8 {
         let named = self.0.iter().flat_map(|step| &step.machines);
         named.copied().fold(3, u8::max)
     }
@@ -111,7 +111,11 @@ impl Step {
             [label, verb, machines, at] => (label, verb, machines, at),
             _ => return None,
         };
-        let machine = |text: &str| text.parse().ok().filter(|it| (1..=MACHINES).contains(it));
+        let machine = |text: &str| {
+            text.parse()
+                .ok()
+                .filter(|it| (1..=MACHINES_MAX).contains(it))
+        };
         Some(Self {
             label: label.parse().ok()?,
             verb: Verb::from_str(verb, false).ok()?,

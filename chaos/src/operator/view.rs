@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::machine::{Machine, named_in};
+use super::machine::{Machine, machines_named_in};
 
 /// One life of a disk. A restored node is another one, although it has the same key.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -26,10 +26,10 @@ pub(super) struct View {
     /// The machine of each member, by its fingerprint.
     pub(super) members: BTreeMap<String, u8>,
     /// The members that it reaches, with itself.
-    pub(super) answering: BTreeSet<String>,
+    pub(super) reachable: BTreeSet<String>,
     /// The nodes of lost clusters.
     pub(super) lost: BTreeMap<String, u8>,
-    pub(super) has_majority: bool,
+    pub(super) has_quorum: bool,
 }
 
 /// Returns a string in a JSON value, or an empty one.
@@ -49,11 +49,13 @@ pub(super) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 }
 
 /// Returns the machine of each of these nodes, by its fingerprint.
-pub(super) fn places<'a>(nodes: impl IntoIterator<Item = &'a Value>) -> BTreeMap<String, u8> {
+pub(super) fn machines_by_fingerprint<'a>(
+    nodes: impl IntoIterator<Item = &'a Value>,
+) -> BTreeMap<String, u8> {
     let place = |node| {
         Some((
             text(node, "/fingerprint").to_owned(),
-            named_in(text(node, "/address")).next()?,
+            machines_named_in(text(node, "/address")).next()?,
         ))
     };
     nodes.into_iter().filter_map(place).collect()
@@ -62,7 +64,7 @@ pub(super) fn places<'a>(nodes: impl IntoIterator<Item = &'a Value>) -> BTreeMap
 /// Returns the policy of the key, if it is enrolled. A run has only one key. The node first asks a
 /// majority, which may take seconds.
 pub(super) fn enrolled(machine: &Machine) -> Option<Value> {
-    let (_, keys) = machine.ask("/keys")?;
+    let (_, keys) = machine.admin_get("/keys")?;
     let mut policies = list(&keys, "/keys")
         .iter()
         .filter_map(|key| key.get("enrolled"));
@@ -79,7 +81,7 @@ pub(super) fn first_level(machine: &Machine) -> Option<u32> {
 impl View {
     pub(super) fn of(machine: &Machine) -> Option<Self> {
         let state = machine.state();
-        let (pid, status) = machine.ask("/status")?;
+        let (pid, status) = machine.admin_get("/status")?;
         let nodes = list(&status, "/nodes");
         let answers = |node: &&Value| text(node, "/role") != "unknown";
         let voters = nodes
@@ -94,17 +96,19 @@ impl View {
             pid: pid.as_raw_pid(),
             is_earlier: state.is_earlier,
             cluster: status.get("cluster_id")?.as_str()?.to_owned(),
-            members: places(nodes),
-            answering: places(nodes.iter().filter(answers)).into_keys().collect(),
-            lost: places(list(&status, "/old_nodes")),
-            has_majority: voters.clone().filter(answers).count() > voters.count() / 2,
+            members: machines_by_fingerprint(nodes),
+            reachable: machines_by_fingerprint(nodes.iter().filter(answers))
+                .into_keys()
+                .collect(),
+            lost: machines_by_fingerprint(list(&status, "/old_nodes")),
+            has_quorum: voters.clone().filter(answers).count() > voters.count() / 2,
         };
         (machine.state().disk == state.disk).then_some(view)
     }
 
     /// Returns whether the other node is a member that this one reaches.
     pub(super) fn reaches(&self, other: &Self) -> bool {
-        self.cluster == other.cluster && self.answering.contains(&other.node.fingerprint)
+        self.cluster == other.cluster && self.reachable.contains(&other.node.fingerprint)
     }
 
     /// Returns how long the process has run. The kernel knows that even if this test was stalled.

@@ -49,16 +49,17 @@ impl Results {
 
     /// Writes a results file.
     pub fn write(&self, path: &Path) -> Result<(), ResultsError> {
-        let fails = |source| ResultsError::File {
+        let write_error = |source| ResultsError::File {
             what: "cannot write",
             path: path.into(),
             source,
         };
         if let Some(directory) = path.parent() {
-            fs::create_dir_all(directory).map_err(fails)?;
+            fs::create_dir_all(directory).map_err(write_error)?;
         }
-        let mut text = serde_json::to_vec_pretty(self).map_err(|error| fails(error.into()))?;
+        let mut text =
+            serde_json::to_vec_pretty(self).map_err(|error| write_error(error.into()))?;
         text.push(b'\n');
-        disk::write_atomically(path, &[&text]).map_err(fails)
+        disk::write_atomically(path, &[&text]).map_err(write_error)
     }
 }

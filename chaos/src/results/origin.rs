@@ -81,11 +81,11 @@ impl Versions {
     pub fn here() -> Self {
         Self {
             quorate: env!("CARGO_PKG_VERSION").into(),
-            openraft: locked("openraft"),
+            openraft: locked_version("openraft"),
             rocksdb: format!(
                 "{} (librocksdb-sys {})",
-                locked("rocksdb"),
-                locked("librocksdb-sys")
+                locked_version("rocksdb"),
+                locked_version("librocksdb-sys")
             ),
         }
     }
@@ -109,7 +109,7 @@ impl Machine {
 }
 
 /// Returns the version of a package in `Cargo.lock`. There is only one of each: see `deny.toml`.
-fn locked(package: &str) -> String {
+fn locked_version(package: &str) -> String {
     const LOCK: &str = include_str!("../../../Cargo.lock");
     let name = format!("name = \"{package}\"");
     let mut lines = LOCK.lines().skip_while(|line| *line != name);
@@ -147,18 +147,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_versions_are_those_of_the_lock_file() {
+    fn versions_come_from_the_lock_file() {
         let versions = Versions::here();
         assert!(versions.openraft.starts_with("0.10."), "{versions:?}");
         assert!(
             versions.rocksdb.contains("0.25.0 (librocksdb-sys 0."),
             "{versions:?}"
         );
-        assert_eq!(locked("no-such-package"), "not in Cargo.lock");
+        assert_eq!(locked_version("no-such-package"), "not in Cargo.lock");
     }
 
     #[test]
-    fn the_date_is_one_that_people_read() {
+    fn date_is_human_readable() {
         let mut origin = Origin::here();
         origin.started = 1_795_259_222;
         assert_eq!(origin.date(), "Sat, 21 Nov 2026 11:07:02 GMT");

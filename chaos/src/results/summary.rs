@@ -29,19 +29,21 @@ pub struct Summary {
 impl Summary {
     /// Summarizes results.
     pub fn of(results: &Results) -> Self {
-        let count = Count::of(results);
+        let count = Counts::of(results);
         let grade = count.grade();
         let headline = match grade {
             Grade::Held => "Quorate did not double sign, and all invariants held.",
             Grade::Partly => "All invariants held, but not all tests ran.",
-            Grade::NotShown if count.anything() => {
+            Grade::NotShown if count.has_results() => {
                 "No invariant was violated, but some tests failed to run."
             }
             Grade::NotShown if count.failed > 0 || count.skipped > 0 => {
                 "Nothing was tested: all tests failed to run."
             }
             Grade::NotShown => "Nothing was tested.",
-            Grade::Broken if twice(results) => "Quorate double signed. Do not use this version.",
+            Grade::Broken if has_double_signed(results) => {
+                "Quorate double signed. Do not use this version."
+            }
             Grade::Broken => "Quorate did not double sign, but another invariant was violated.",
         };
         let sentences = [
@@ -61,7 +63,7 @@ impl Summary {
 
 /// Counts the results of each kind.
 #[derive(Debug)]
-struct Count {
+struct Counts {
     held: usize,
     expected: usize,
     broken: usize,
@@ -73,7 +75,7 @@ struct Count {
     caught: usize,
 }
 
-impl Count {
+impl Counts {
     fn of(results: &Results) -> Self {
         let scenarios = |pick: fn(&ScenarioOutcome) -> bool| {
             let outcomes = results.scenarios.iter().map(|scenario| &scenario.outcome);
@@ -100,7 +102,7 @@ impl Count {
         }
     }
 
-    const fn anything(&self) -> bool {
+    const fn has_results(&self) -> bool {
         self.ran() > 0 || self.expected > 0 || self.seeds > 0 || self.mutants > 0
     }
 
@@ -112,7 +114,7 @@ impl Count {
     fn grade(&self) -> Grade {
         if self.broken > 0 || self.failing_seeds > 0 {
             Grade::Broken
-        } else if !self.anything() || self.failed > 0 || self.caught < self.mutants {
+        } else if !self.has_results() || self.failed > 0 || self.caught < self.mutants {
             Grade::NotShown
         } else if self.skipped > 0 || !self.parts().is_empty() {
             Grade::Partly
@@ -154,8 +156,8 @@ impl Count {
         if self.ran() > 0 {
             sentences.push(format!(
                 "Three real nodes ran {} with {}: {}.",
-                many(self.ran(), "scenario"),
-                many(faults, "fault"),
+                pluralize(self.ran(), "scenario"),
+                pluralize(faults, "fault"),
                 match self.broken {
                     0 => "all invariants held".into(),
                     broken => format!("{broken} violated an invariant"),
@@ -166,13 +168,13 @@ impl Count {
         if self.expected > 0 {
             sentences.push(format!(
                 "{} (not counted above) deliberately broke the guarantees, and the checker detected it.",
-                many(self.expected, "scenario")
+                pluralize(self.expected, "scenario")
             ));
         }
         if self.failed > 0 {
             sentences.push(format!(
                 "{} failed to run and proved nothing.",
-                many(self.failed, "scenario")
+                pluralize(self.failed, "scenario")
             ));
         }
         sentences
@@ -220,7 +222,7 @@ impl Count {
 
     fn missing(&self) -> Vec<String> {
         let parts = self.parts();
-        if parts.is_empty() || !self.anything() {
+        if parts.is_empty() || !self.has_results() {
             return Vec::new();
         }
         vec![format!("Not tested: {}.", parts.join(", "))]
@@ -231,7 +233,7 @@ impl Count {
             .then(|| {
                 format!(
                     "{} could not run on this machine.",
-                    many(self.skipped, "scenario")
+                    pluralize(self.skipped, "scenario")
                 )
             })
             .into_iter()
@@ -241,7 +243,7 @@ impl Count {
 
 /// Returns whether two messages were signed for one level and round (I1), or two signatures of a
 /// message were released (I7).
-fn twice(results: &Results) -> bool {
+fn has_double_signed(results: &Results) -> bool {
     let real = results
         .scenarios
         .iter()
@@ -265,7 +267,7 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
         lost => {
             format!(
                 "{} were neither signed nor refused",
-                many(usize::try_from(lost).unwrap_or(usize::MAX), "message")
+                pluralize(usize::try_from(lost).unwrap_or(usize::MAX), "message")
             )
         }
     };
@@ -277,7 +279,7 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
 }
 
 /// Formats for example `1 fault` or `2 faults`.
-fn many(number: usize, noun: &str) -> String {
+fn pluralize(number: usize, noun: &str) -> String {
     let s = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{s}")
 }

@@ -13,7 +13,7 @@ use raft_store::rollback_guard::RollbackGuard;
 use raft_store::types::Vote;
 use test_kit::{contains, wait_for_blocking};
 
-use crate::{LIMIT, Machine, Running, TURN, ended};
+use crate::{Machine, SERIAL, StoreProcess, TIMEOUT, exit_with};
 
 const PEER: u64 = 2;
 const LAST_TERM: u64 = 2;
@@ -24,8 +24,10 @@ fn mirror(directory: &Path) -> PathBuf {
 
 /// Runs in the child process. Each term stores a vote, and a peer address with the term as its port.
 pub(crate) async fn start_and_stop(directory: &Path) {
-    let opened = DataDir::open(directory, Some(&mirror(directory))).unwrap_or_else(ended);
-    let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
+    let opened = DataDir::open(directory, Some(&mirror(directory))).unwrap_or_else(exit_with);
+    let mut log = opened
+        .open_store(&Auditor::default())
+        .unwrap_or_else(exit_with);
     println!("opened");
 
     for term in 1..=LAST_TERM {
@@ -40,7 +42,7 @@ pub(crate) async fn start_and_stop(directory: &Path) {
             let guard = fs::read(directory.join("rollback-guard")).unwrap();
             contains(&guard, address.as_bytes())
         };
-        wait_for_blocking("the guard to be written", LIMIT, is_written).unwrap();
+        wait_for_blocking("the guard to be written", TIMEOUT, is_written).unwrap();
         // This write may not be synced yet, but the previous one is.
         println!("peer {}", term - 1);
     }
@@ -49,7 +51,7 @@ pub(crate) async fn start_and_stop(directory: &Path) {
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1_r11() {
-    let _turn = TURN.lock().await;
+    let _serial = SERIAL.lock().await;
     let disks = [
         (Options::strict(), Survival::Drop),
         (Options::strict(), Survival::Keep),
@@ -61,11 +63,11 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
             let path = machine.path();
             DataDir::create(&path).unwrap();
             machine.control.cut_at_fsync(number, When::Before);
-            let (status, heard) = Running::start(&path, "start-and-stop").wait();
-            let case = format!("fsync {number}, {survival}, {heard:?}");
+            let (status, acknowledged) = StoreProcess::start(&path, "start-and-stop").wait();
+            let case = format!("fsync {number}, {survival}, {acknowledged:?}");
             if machine.control.is_cut().is_none() {
                 assert!(
-                    status.success() && heard.vote == LAST_TERM,
+                    status.success() && acknowledged.vote == LAST_TERM,
                     "{case}: {status}"
                 );
                 break;
@@ -77,7 +79,7 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
             {
                 assert_eq!(
                     format_1.vote.map_or(0, |vote| vote.leader_id.term),
-                    heard.vote,
+                    acknowledged.vote,
                     "{case}"
                 );
             }
@@ -89,14 +91,14 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
                 .address(PEER)
                 .map_or(0, |address| address.port());
             assert!(
-                port >= heard.peer_port,
+                port >= acknowledged.peer_port,
                 "{case}: the peer record went back to port {port}"
             );
             let log = opened
                 .open_store(&Auditor::default())
                 .unwrap_or_else(|error| panic!("{case}: {error}"));
             assert!(
-                log.durable().vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote,
+                log.durable().vote.map_or(0, |vote| vote.leader_id.term) >= acknowledged.vote,
                 "{case}"
             );
         }

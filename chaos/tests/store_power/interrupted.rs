@@ -8,13 +8,13 @@ use raft_store::data_dir::DataDir;
 use raft_store::disk;
 
 use crate::archive::state;
-use crate::{Machine, Running, TURN, look};
+use crate::{Machine, SERIAL, StoreProcess, reopen};
 use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn an_interrupted_init_is_refused_or_completed_r9() {
-    let _turn = TURN.lock().await;
+    let _serial = SERIAL.lock().await;
     for (when, survival) in [
         (When::Before, Survival::Drop),
         (When::After, Survival::Random),
@@ -23,9 +23,9 @@ async fn an_interrupted_init_is_refused_or_completed_r9() {
         for number in 1.. {
             let machine = Machine::start(Options::strict());
             machine.control.cut_at_fsync(number, when);
-            let (status, heard) = Running::start(&machine.path(), "create").wait();
+            let (status, acknowledged) = StoreProcess::start(&machine.path(), "create").wait();
             if machine.control.is_cut().is_none() {
-                assert!(status.success() && heard.created, "{status}");
+                assert!(status.success() && acknowledged.created, "{status}");
                 assert!(
                     number > 5,
                     "{number}: identity, guard and store have fsyncs"
@@ -33,13 +33,13 @@ async fn an_interrupted_init_is_refused_or_completed_r9() {
                 break;
             }
             assert!(
-                !heard.created,
+                !acknowledged.created,
                 "{when:?} {number}: acknowledged in the dark"
             );
             machine.control.reboot(survival, number);
-            if look(&machine.path()).await.is_err() {
+            if reopen(&machine.path()).await.is_err() {
                 DataDir::create(&machine.path()).unwrap();
-                look(&machine.path()).await.unwrap();
+                reopen(&machine.path()).await.unwrap();
             }
         }
     }
@@ -66,7 +66,7 @@ fn copy(from: &Path, to: &Path) {
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
-    let _turn = TURN.lock().await;
+    let _serial = SERIAL.lock().await;
     let released = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let releases = releases();
     let mut oldest = releases
@@ -76,7 +76,7 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
     let old = released.path().join("node1/data");
     let converted = released.path().join("converted");
     copy(&old, &converted);
-    let wanted = state(&converted);
+    let expected = state(&converted);
     for (when, survival) in [
         (When::Before, Survival::Drop),
         (When::After, Survival::Random),
@@ -86,7 +86,7 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
             let machine = Machine::start(Options::strict());
             copy(&old, &machine.path());
             machine.control.cut_at_fsync(number, when);
-            let (status, _) = Running::start(&machine.path(), "open").wait();
+            let (status, _) = StoreProcess::start(&machine.path(), "open").wait();
             if machine.control.is_cut().is_none() {
                 assert!(status.success() && number > 30, "{number}: {status}");
                 break;
@@ -94,7 +94,7 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
             machine.control.reboot(survival, number);
             assert_eq!(
                 state(&machine.path()),
-                wanted,
+                expected,
                 "{when:?} {number} {survival}"
             );
         }

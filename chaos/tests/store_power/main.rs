@@ -47,12 +47,12 @@ const SEEDS: &str = "QUORATE_TEST_SEEDS";
 
 /// Runs one test at a time. Otherwise, a process that another test starts could inherit an open
 /// directory and keep its lock.
-static TURN: Mutex<()> = Mutex::const_new(());
+static SERIAL: Mutex<()> = Mutex::const_new(());
 
 /// Longer than any of these runs takes on a busy machine.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn id(term: u64, index: u64) -> LogId {
+fn log_id(term: u64, index: u64) -> LogId {
     LogId {
         leader_id: term.into(),
         index,
@@ -66,7 +66,7 @@ fn entry(term: u64, index: u64) -> Entry {
         at_s: index,
         action: act,
     };
-    Entry::new(id(term, index), EntryPayload::Normal(proposal))
+    Entry::new(log_id(term, index), EntryPayload::Normal(proposal))
 }
 
 /// Runs a store until the power is cut. Does nothing unless another test has started it. Takes snapshots
@@ -80,7 +80,7 @@ async fn subprocess_main() {
     let directory = Path::new(&directory);
     let job = env::var(JOB).unwrap();
     if job == "create" {
-        DataDir::create(directory).unwrap_or_else(ended);
+        DataDir::create(directory).unwrap_or_else(exit_with);
         println!("created");
         return;
     }
@@ -90,11 +90,13 @@ async fn subprocess_main() {
     if job == "rotate" {
         return rotation::rotate(directory).await;
     }
-    let opened = DataDir::open(directory, None).unwrap_or_else(ended);
+    let opened = DataDir::open(directory, None).unwrap_or_else(exit_with);
     if job == "open" {
         return;
     }
-    let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
+    let mut log = opened
+        .open_store(&Auditor::default())
+        .unwrap_or_else(exit_with);
     println!("opened"); // ends the line that the test harness began
     let last = log.get_log_state().await.unwrap().last_log_id;
     let start = last.map_or(0, |last| last.index + 1);
@@ -105,20 +107,20 @@ async fn subprocess_main() {
     for index in start.. {
         log.blocking_append([entry(term, index)]).await.unwrap();
         println!("entry {index}");
-        log.save_committed(Some(id(term, index))).await.unwrap();
+        log.save_committed(Some(log_id(term, index))).await.unwrap();
         if index % 50 == 49 && index > start + 20 {
             let meta = SnapshotMeta {
-                last_log_id: Some(id(term, index)),
+                last_log_id: Some(log_id(term, index)),
                 ..SnapshotMeta::default()
             };
             log.publish_snapshot(&meta, b"state").unwrap();
-            log.purge(id(term, index - 20)).await.unwrap();
+            log.purge(log_id(term, index - 20)).await.unwrap();
         }
     }
 }
 
 /// Exits like a node that cannot use its data directory.
-fn ended<T>(error: DataDirError) -> T {
+fn exit_with<T>(error: DataDirError) -> T {
     eprintln!("{error}");
     std::process::exit(error.exit_code().into())
 }
@@ -132,12 +134,12 @@ struct Acknowledged {
 }
 
 /// A child process, and a thread that reads what it acknowledges.
-struct Running {
+struct StoreProcess {
     child: Child,
-    heard: thread::JoinHandle<Acknowledged>,
+    acknowledged: thread::JoinHandle<Acknowledged>,
 }
 
-impl Running {
+impl StoreProcess {
     fn start(directory: &Path, job: &str) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
         command
@@ -154,26 +156,29 @@ impl Running {
             .stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
         let stdout = child.stdout.take().unwrap();
-        let heard = thread::spawn(move || {
-            let mut heard = Acknowledged::default();
+        let acknowledged = thread::spawn(move || {
+            let mut acknowledged = Acknowledged::default();
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 match line.split_once(' ') {
-                    Some(("vote", term)) => heard.vote = term.parse().unwrap(),
-                    Some(("entry", index)) => heard.entry = Some(index.parse().unwrap()),
-                    Some(("peer", port)) => heard.peer_port = port.parse().unwrap(),
-                    _ if line.ends_with("created") => heard.created = true,
+                    Some(("vote", term)) => acknowledged.vote = term.parse().unwrap(),
+                    Some(("entry", index)) => acknowledged.entry = Some(index.parse().unwrap()),
+                    Some(("peer", port)) => acknowledged.peer_port = port.parse().unwrap(),
+                    _ if line.ends_with("created") => acknowledged.created = true,
                     _ => {}
                 }
             }
-            heard
+            acknowledged
         });
-        Self { child, heard }
+        Self {
+            child,
+            acknowledged,
+        }
     }
 
     /// Waits until it exits.
     fn wait(mut self) -> (ExitStatus, Acknowledged) {
         let status = self.child.wait().unwrap();
-        (status, self.heard.join().unwrap())
+        (status, self.acknowledged.join().unwrap())
     }
 
     /// Kills it.
@@ -210,7 +215,7 @@ impl Machine {
 
 /// What a restarted node finds on the disk.
 #[derive(Debug)]
-struct Found {
+struct RecoveredState {
     vote: u64,
     last: Option<u64>,
     /// Whether the store has cut off an unreadable end of the log.
@@ -218,7 +223,7 @@ struct Found {
 }
 
 /// Opens the data directory like a restarted node. Checks the content of all entries.
-async fn look(path: &Path) -> Result<Found, DataDirError> {
+async fn reopen(path: &Path) -> Result<RecoveredState, DataDirError> {
     let directory = DataDir::open(path, None)?;
     let mut log = directory.open_store(&Auditor::default())?;
     let vote = log.read_vote().await.unwrap();
@@ -227,7 +232,7 @@ async fn look(path: &Path) -> Result<Found, DataDirError> {
         let term = found.log_id.leader_id.term;
         assert_eq!(found.payload, entry(term, found.log_id.index).payload);
     }
-    Ok(Found {
+    Ok(RecoveredState {
         vote: vote.map_or(0, |vote| vote.leader_id.term),
         last: last.map(|last| last.index),
         torn: log.torn().is_some(),
@@ -249,18 +254,18 @@ fn run_until_cut(
             .cut_at_fsync(random.random_range(1..150), When::After),
         _ => machine.control.cut_at_op(random.random_range(1..600)),
     }
-    let running = Running::start(&machine.path(), "use");
-    machine.control.wait_cut(LIMIT).unwrap();
-    let heard = running.kill();
+    let running = StoreProcess::start(&machine.path(), "use");
+    machine.control.wait_cut(TIMEOUT).unwrap();
+    let acknowledged = running.kill();
     let survival = survivals[random.random_range(0..survivals.len())];
     machine.control.reboot(survival, random.random());
-    (heard, survival)
+    (acknowledged, survival)
 }
 
 /// Returns whether the manifest of RocksDB is missing. RocksDB writes its name to `CURRENT` before
 /// it fsyncs the directory. Without a journal, a power cut may lose only the manifest, and the node
 /// refuses to start.
-fn is_nameless(error: &DataDirError) -> bool {
+fn is_manifest_missing(error: &DataDirError) -> bool {
     let words = error.to_string();
     error.exit_code() == 65
         && words.contains("db/MANIFEST-")
@@ -268,43 +273,43 @@ fn is_nameless(error: &DataDirError) -> bool {
 }
 
 /// Cuts the power repeatedly. After each cut, the node must have all that it acknowledged.
-async fn restarts(options: Options, survivals: &[Survival]) {
-    let _turn = TURN.lock().await;
-    let (mut entries, mut dropped, mut torn, mut nameless) = (0, 0, 0, 0);
+async fn assert_survives_power_cuts(options: Options, survivals: &[Survival]) {
+    let _serial = SERIAL.lock().await;
+    let (mut entries, mut dropped, mut torn, mut missing_manifests) = (0, 0, 0, 0);
     let seeds = env::var(SEEDS).map_or(5, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let machine = Machine::start(options);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         DataDir::create(&machine.path()).unwrap();
         // All rounds use the same disk, so that the power is also cut during recovery.
-        let mut owed = Acknowledged::default();
+        let mut required = Acknowledged::default();
         for round in 0..8 {
-            let (heard, survival) = run_until_cut(&machine, &mut random, survivals);
-            owed.vote = owed.vote.max(heard.vote);
-            owed.entry = owed.entry.max(heard.entry);
-            let found = look(&machine.path()).await;
+            let (acknowledged, survival) = run_until_cut(&machine, &mut random, survivals);
+            required.vote = required.vote.max(acknowledged.vote);
+            required.entry = required.entry.max(acknowledged.entry);
+            let found = reopen(&machine.path()).await;
             let found = match found {
                 Ok(found) => found,
-                Err(error) if options.order == Order::Strict && is_nameless(&error) => {
+                Err(error) if options.order == Order::Strict && is_manifest_missing(&error) => {
                     assert_eq!(survival, Survival::Random, "{error}");
-                    nameless += 1;
+                    missing_manifests += 1;
                     break;
                 }
-                Err(error) => panic!("seed {seed} round {round} {survival}: {error}, {owed:?}"),
+                Err(error) => panic!("seed {seed} round {round} {survival}: {error}, {required:?}"),
             };
             torn += u64::from(found.torn);
             assert!(
-                found.vote >= owed.vote && found.last >= owed.entry,
-                "seed {seed} round {round} {survival}: {found:?}, {owed:?}"
+                found.vote >= required.vote && found.last >= required.entry,
+                "seed {seed} round {round} {survival}: {found:?}, {required:?}"
             );
-            owed.entry = found.last;
+            required.entry = found.last;
         }
-        entries += owed.entry.unwrap_or(0);
+        entries += required.entry.unwrap_or(0);
         dropped += machine.control.stats().dropped_ops;
     }
     println!(
         "{entries} entries over at most {} power cuts, none lost; {dropped} changes dropped; {torn} \
-         logs with an end that could not be read; {nameless} databases without a manifest",
+         logs with an end that could not be read; {missing_manifests} databases without a manifest",
         seeds * 8
     );
     assert!(
@@ -317,33 +322,33 @@ async fn restarts(options: Options, survivals: &[Survival]) {
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn power_cuts_lose_nothing_acknowledged_r5() {
-    restarts(Options::strict(), &Survival::ALL).await;
+    assert_survives_power_cuts(Options::strict(), &Survival::ALL).await;
 }
 
 /// The disk may lose an unsynced sector of the log but keep a later one. RocksDB alone cannot
 /// distinguish that from a damaged record that was synced.
 #[tokio::test]
 #[ignore = "needs FUSE"]
-async fn a_node_starts_after_a_cut_that_kept_random_writes_r8() {
-    restarts(Options::default(), &[Survival::Random]).await;
+async fn node_starts_after_a_power_cut_that_kept_random_writes_r8() {
+    assert_survives_power_cuts(Options::default(), &[Survival::Random]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs FUSE"]
-async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
-    let _turn = TURN.lock().await;
+async fn failed_fsync_exits_the_process_without_data_loss_r6() {
+    let _serial = SERIAL.lock().await;
     for number in [1, 2, 3, 5, 8, 13, 40, 41] {
         let machine = Machine::start(Options::strict());
         DataDir::create(&machine.path()).unwrap();
         machine.control.eio_at_fsync(number);
-        let (status, heard) = Running::start(&machine.path(), "use").wait();
+        let (status, acknowledged) = StoreProcess::start(&machine.path(), "use").wait();
         assert_eq!(machine.control.stats().eios, 1, "fsync {number} failed");
-        assert_eq!(status.code(), Some(74), "fsync {number}: {heard:?}");
+        assert_eq!(status.code(), Some(74), "fsync {number}: {acknowledged:?}");
         machine.control.reboot(Survival::Keep, 0);
-        let found = look(&machine.path()).await.unwrap();
+        let found = reopen(&machine.path()).await.unwrap();
         assert!(
-            found.vote >= heard.vote && found.last >= heard.entry,
-            "fsync {number}: {found:?}, {heard:?}"
+            found.vote >= acknowledged.vote && found.last >= acknowledged.entry,
+            "fsync {number}: {found:?}, {acknowledged:?}"
         );
     }
 }
@@ -351,18 +356,18 @@ async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
 /// Proves that these tests would notice a lost entry.
 #[tokio::test]
 #[ignore = "needs FUSE"]
-async fn this_test_notices_a_disk_that_lies() {
-    let _turn = TURN.lock().await;
+async fn harness_detects_a_disk_that_ignores_fsync() {
+    let _serial = SERIAL.lock().await;
     let machine = Machine::start(Options::strict());
     DataDir::create(&machine.path()).unwrap();
     machine.control.lie(true);
     machine.control.cut_at_fsync(60, When::After);
-    let running = Running::start(&machine.path(), "use");
-    machine.control.wait_cut(LIMIT).unwrap();
-    let heard = running.kill();
+    let running = StoreProcess::start(&machine.path(), "use");
+    machine.control.wait_cut(TIMEOUT).unwrap();
+    let acknowledged = running.kill();
     assert!(machine.control.stats().lies > 50);
-    assert!(heard.entry > Some(10), "{heard:?}");
+    assert!(acknowledged.entry > Some(10), "{acknowledged:?}");
     machine.control.reboot(Survival::Drop, 0);
-    let found = look(&machine.path()).await.unwrap();
-    assert_eq!((found.vote, found.last), (0, None), "{heard:?}");
+    let found = reopen(&machine.path()).await.unwrap();
+    assert_eq!((found.vote, found.last), (0, None), "{acknowledged:?}");
 }

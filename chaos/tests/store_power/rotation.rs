@@ -10,7 +10,7 @@ use raft_store::data_dir::DataDir;
 use test_kit::wait_for_blocking;
 
 use crate::entries::{entry, indexes, large_entry, vote};
-use crate::{LIMIT, Machine, Running, TURN, ended};
+use crate::{Machine, SERIAL, StoreProcess, TIMEOUT, exit_with};
 
 /// This many entries of 1 MiB fill a memory table, so the next write starts a new log.
 const LARGE_ENTRIES: u64 = 4;
@@ -31,8 +31,10 @@ fn count_logs(directory: &Path) -> usize {
 
 /// Runs in the child process.
 pub(crate) async fn rotate(directory: &Path) {
-    let opened = DataDir::open(directory, None).unwrap_or_else(ended);
-    let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
+    let opened = DataDir::open(directory, None).unwrap_or_else(exit_with);
+    let mut log = opened
+        .open_store(&Auditor::default())
+        .unwrap_or_else(exit_with);
     println!("opened");
     log.save_vote(&vote(1, 1)).await.unwrap();
     log.blocking_append((0..LARGE_ENTRIES).map(|index| large_entry(1, index, 1100 << 10)))
@@ -42,7 +44,7 @@ pub(crate) async fn rotate(directory: &Path) {
 
     assert_eq!(count_logs(directory), 1);
     fs::File::create(directory.join(PAUSED)).unwrap();
-    wait_for_blocking("the parent", LIMIT, || !directory.join(PAUSED).exists()).unwrap();
+    wait_for_blocking("the parent", TIMEOUT, || !directory.join(PAUSED).exists()).unwrap();
 
     for index in LARGE_ENTRIES..ALL_ENTRIES {
         log.blocking_append([entry(1, index)]).await.unwrap();
@@ -68,15 +70,15 @@ fn extend_log(directory: &Path) {
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
-    let _turn = TURN.lock().await;
+    let _serial = SERIAL.lock().await;
     for survival in [Survival::Drop, Survival::Random, Survival::Torn] {
         // The first operation is the one that resumes the child.
         for operation in 2.. {
             let machine = Machine::start(Options::default());
             let path = machine.path();
             DataDir::create(&path).unwrap();
-            let running = Running::start(&path, "rotate");
-            wait_for_blocking("the first log to fill up", LIMIT, || {
+            let running = StoreProcess::start(&path, "rotate");
+            wait_for_blocking("the first log to fill up", TIMEOUT, || {
                 path.join(PAUSED).exists()
             })
             .unwrap();
@@ -85,8 +87,8 @@ async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
             // The guard's writes are operations too, so the power can already be off.
             fs::remove_file(path.join(PAUSED)).ok();
 
-            let (status, heard) = running.wait();
-            let case = format!("operation {operation}, {survival}, {heard:?}");
+            let (status, acknowledged) = running.wait();
+            let case = format!("operation {operation}, {survival}, {acknowledged:?}");
             if machine.control.is_cut().is_none() {
                 assert!(status.success() && operation > 30, "{case}: {status}");
                 break;
@@ -98,7 +100,10 @@ async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
             let mut log = opened
                 .open_store(&Auditor::default())
                 .unwrap_or_else(|error| panic!("{case}: {error}"));
-            assert!(indexes(&mut log).await.pop() >= heard.entry, "{case}");
+            assert!(
+                indexes(&mut log).await.pop() >= acknowledged.entry,
+                "{case}"
+            );
         }
     }
 }

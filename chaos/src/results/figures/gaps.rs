@@ -8,7 +8,7 @@ use super::requests::Outcome;
 use super::{Clock, FaultBand, Gap, GapAfter, KILL_LEADER, TRANSFER};
 
 /// A short fault counts as at least this long.
-const AT_LEAST_MS: u64 = 1_000;
+const FAULT_WINDOW_MIN_MS: u64 = 1_000;
 
 /// Returns all gaps. A gap starts with a request, or with a signature while another baker is
 /// waiting. It ends with the next signature, or when all waiting bakers got a refusal. A failure
@@ -52,11 +52,13 @@ pub(super) fn after(faults: &[FaultBand], gaps: &[Gap]) -> Vec<GapAfter> {
         .iter()
         .filter(|fault| fault.name == KILL_LEADER || fault.name == TRANSFER)
         .filter_map(|fault| {
-            let end = fault.to_ms.max(fault.from_ms.saturating_add(AT_LEAST_MS));
-            let touched = gaps
+            let end = fault
+                .to_ms
+                .max(fault.from_ms.saturating_add(FAULT_WINDOW_MIN_MS));
+            let overlapping = gaps
                 .iter()
                 .filter(|gap| gap.to_ms >= fault.from_ms && gap.from_ms <= end);
-            touched.map(Gap::ms).max().map(|ms| GapAfter {
+            overlapping.map(Gap::ms).max().map(|ms| GapAfter {
                 fault: fault.name.clone(),
                 ms,
             })

@@ -143,7 +143,7 @@ fn a_failure_at_the_end_counts_as_a_gap() {
 }
 
 #[test]
-fn a_killed_leader_has_its_gap() {
+fn gap_is_attributed_to_a_killed_leader() {
     let history: Vec<Line> = history()
         .into_iter()
         .filter(|line| line.at_us < 7_715_000)

@@ -5,15 +5,15 @@ use std::{fs, io};
 use raft_store::disk;
 use serde_json::Value;
 
+use super::actions::Operator;
 use super::chain::HOST;
-use super::machine::{Machine, named_in};
-use super::person::Person;
+use super::machine::{Machine, machines_named_in};
 use super::view::{list, text};
 use crate::real::test_keys::BAKER;
 
-impl Person<'_> {
+impl Operator<'_> {
     /// Creates a cluster, and gives it the key. With a backup, erases the machines first, and recovers.
-    pub(super) fn install_shared(
+    pub(super) fn install_threshold_key(
         &mut self,
         first: &Machine,
         others: &[&Machine],
@@ -25,27 +25,30 @@ impl Person<'_> {
                 .chain(others)
                 .try_for_each(|machine| self.erase(machine))?;
         }
-        let said = self.run(first, &format!("{} --yes", self.setup_words()))?;
-        if !said.is_ok {
+        let output = self.run(first, &format!("{} --yes", self.setup_arguments()))?;
+        if !output.is_ok {
             return Ok(());
         }
-        self.join(first, &said, others, "")?;
-        self.enroll_shared(first, backup)
+        self.join(first, &output, others, "")?;
+        self.enroll_threshold_key(first, backup)
     }
 
     /// Gives the key to a cluster, and writes the first backup.
-    pub(super) fn enroll_shared(
+    pub(super) fn enroll_threshold_key(
         &mut self,
         member: &Machine,
         backup: Option<&str>,
     ) -> io::Result<()> {
-        self.give_shares(member)?;
-        let words = match backup {
+        self.distribute_shares(member)?;
+        let arguments = match backup {
             Some(backup) => format!("cluster recover --watermarks {backup}"),
             None => format!("key enroll {}", self.lab.key.public_key().hash()),
         };
         if self
-            .run(member, &format!("{words} --head http://{HOST}:8732 --yes"))?
+            .run(
+                member,
+                &format!("{arguments} --head http://{HOST}:8732 --yes"),
+            )?
             .is_ok
         {
             self.run(
@@ -58,12 +61,12 @@ impl Person<'_> {
 
     /// Gives new shares to a cluster whose nodes have changed, and deletes the old ones.
     pub(super) fn split_again(&mut self, member: &Machine) -> io::Result<()> {
-        self.give_shares(member)?;
+        self.distribute_shares(member)?;
         self.run(member, "key check").map(drop)
     }
 
     /// Splits the key for the nodes of a cluster. Each that runs gets the baker's key and its share.
-    fn give_shares(&mut self, member: &Machine) -> io::Result<()> {
+    fn distribute_shares(&mut self, member: &Machine) -> io::Result<()> {
         let (lab, status) = (self.lab, member.status());
         let nodes = list(&status, "/nodes");
         let ids: Vec<_> = nodes
@@ -72,7 +75,7 @@ impl Person<'_> {
             .collect();
         let out = tempfile::tempdir_in("safe")?;
         let split = "key split --key safe/secret --password-file safe/password --json";
-        let said = self.run(
+        let output = self.run(
             member,
             &format!(
                 "{split} --nodes {} --out '{}'",
@@ -80,18 +83,19 @@ impl Person<'_> {
                 out.path().display()
             ),
         )?;
-        let made = said
+        let made = output
             .text
             .lines()
             .find_map(|line| serde_json::from_str::<Value>(line).ok());
         for (node, share) in nodes.iter().zip(list(&made.unwrap_or_default(), "/shares")) {
-            let machine = named_in(text(node, "/address")).find_map(|number| lab.machine(number));
+            let machine =
+                machines_named_in(text(node, "/address")).find_map(|number| lab.machine(number));
             let is_member =
                 |it: &&Machine| text(&it.status(), "/member").ends_with(text(node, "/fingerprint"));
             let Some(machine) = machine.filter(is_member) else {
                 continue;
             };
-            set_baker(machine)?;
+            authorize_baker(machine)?;
             let (file, password) = (text(share, "/file"), out.path().join("password"));
             disk::write_atomically(&password, &[text(share, "/password").as_bytes()])?;
             self.run(
@@ -113,7 +117,7 @@ impl Person<'_> {
 }
 
 /// Writes the key that signs the baker's requests into `node.toml`.
-fn set_baker(machine: &Machine) -> io::Result<()> {
+fn authorize_baker(machine: &Machine) -> io::Result<()> {
     let config = fs::read_to_string(machine.config())?;
     if config.contains(BAKER) {
         return Ok(());

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tezos::ChainId;
 
 use super::chain::{FIRST_LEVEL, HOST};
-use super::command::{self, Said, join_line};
+use super::command::{self, CommandOutput, join_command};
 use super::lab::Lab;
 use super::machine::Machine;
 use super::old_signer::OldSigner;
@@ -18,7 +18,7 @@ use super::view::{self, list, text};
 
 /// The operator.
 #[derive(Debug)]
-pub(super) struct Person<'a> {
+pub(super) struct Operator<'a> {
     pub(super) lab: &'a Lab,
     pub(super) safe: Safe<'a>,
     /// The error of the last command on each machine.
@@ -27,7 +27,7 @@ pub(super) struct Person<'a> {
     pub(super) old_signers: BTreeMap<u8, OldSigner>,
 }
 
-impl<'a> Person<'a> {
+impl<'a> Operator<'a> {
     pub(super) fn new(lab: &'a Lab) -> io::Result<Self> {
         Ok(Self {
             lab,
@@ -48,13 +48,13 @@ impl<'a> Person<'a> {
             let machines: Vec<_> = machines.collect();
             machines
                 .iter()
-                .try_for_each(|machine| self.touch(step, machine))?;
+                .try_for_each(|machine| self.prepare_machine(step, machine))?;
             if let [first, others @ ..] = machines.as_slice() {
-                self.type_commands(step, first, others)?;
+                self.run_step_commands(step, first, others)?;
             }
             // These take a minute or two, after which the chain shows whether the baker still attests.
             if matches!(step.verb, Verb::Off | Verb::Reinstall | Verb::Unplug) {
-                self.lab.hurry(
+                self.lab.fast_forward(
                     self.lab.chain.level().saturating_add(13),
                     Duration::from_millis(200),
                 );
@@ -68,13 +68,13 @@ impl<'a> Person<'a> {
     }
 
     pub(super) fn begin(&self, step: &str) {
-        self.lab.note(&format!("== {step}"));
+        self.lab.log(&format!("== {step}"));
         self.lab.judge.lock().step = (step.to_owned(), self.lab.chain.level());
     }
 
     /// Does the part of a step that concerns the power, the cables and the disk of a machine.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are commands")]
-    fn touch(&mut self, step: &Step, machine: &Machine) -> io::Result<()> {
+    fn prepare_machine(&mut self, step: &Step, machine: &Machine) -> io::Result<()> {
         match step.verb {
             Verb::Wait => return Ok(()),
             Verb::Off => return machine.power(false),
@@ -103,23 +103,23 @@ impl<'a> Person<'a> {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no commands")]
-    fn type_commands(
+    fn run_step_commands(
         &mut self,
         step: &Step,
         first: &Machine,
         others: &[&Machine],
     ) -> io::Result<()> {
         let (key, backup) = (self.lab.key.public_key().hash(), self.safe.backup(step.at));
-        let words = match step.verb {
-            Verb::Script | Verb::Split if self.lab.is_shared => {
-                return self.install_shared(first, others, None);
+        let arguments = match step.verb {
+            Verb::Script | Verb::Split if self.lab.has_threshold_key => {
+                return self.install_threshold_key(first, others, None);
             }
-            Verb::SetupBackup if self.lab.is_shared => {
-                return self.install_shared(first, others, Some(&backup));
+            Verb::SetupBackup if self.lab.has_threshold_key => {
+                return self.install_threshold_key(first, others, Some(&backup));
             }
             Verb::Script => {
-                let said = self.run(first, &format!("{} --yes", self.setup_words()))?;
-                return self.join(first, &said, others, "");
+                let output = self.run(first, &format!("{} --yes", self.setup_arguments()))?;
+                return self.join(first, &output, others, "");
             }
             Verb::Devices => {
                 return self
@@ -158,36 +158,53 @@ impl<'a> Person<'a> {
         {
             self.lab.judge.lock().created.insert(view.cluster, 0);
         }
-        self.run(first, &words).map(drop)
+        self.run(first, &arguments).map(drop)
     }
 
     /// Runs `quorate` without a terminal.
-    pub(super) fn run(&mut self, machine: &Machine, words: &str) -> io::Result<Said> {
-        let said = self.watch_activation(machine, || command::script(&machine.line(words)))?;
-        self.read(machine, words, &said);
-        Ok(said)
+    pub(super) fn run(&mut self, machine: &Machine, arguments: &str) -> io::Result<CommandOutput> {
+        let output = self.watch_activation(machine, || {
+            command::run_unattended(&machine.command_line(arguments))
+        })?;
+        self.record_output(machine, arguments, &output);
+        Ok(output)
     }
 
-    fn run_setup(&mut self, machine: &Machine, options: &str) -> io::Result<Said> {
-        self.run_guided(machine, &format!("{} {options}", self.setup_words()))
+    fn run_setup(&mut self, machine: &Machine, options: &str) -> io::Result<CommandOutput> {
+        self.run_guided(machine, &format!("{} {options}", self.setup_arguments()))
     }
 
     /// Runs a guided command in a terminal.
-    pub(super) fn run_guided(&mut self, machine: &Machine, words: &str) -> io::Result<Said> {
-        let said = self.watch_activation(machine, || command::terminal(&machine.line(words)))?;
-        self.read(machine, words, &said);
-        self.join(machine, &said, &[], "")?;
-        Ok(said)
+    pub(super) fn run_guided(
+        &mut self,
+        machine: &Machine,
+        arguments: &str,
+    ) -> io::Result<CommandOutput> {
+        let output = self.watch_activation(machine, || {
+            command::run_in_terminal(&machine.command_line(arguments))
+        })?;
+        self.record_output(machine, arguments, &output);
+        self.join(machine, &output, &[], "")?;
+        Ok(output)
     }
 
     /// Writes a command to the log, and remembers its error.
-    pub(super) fn read(&mut self, machine: &Machine, words: &str, said: &Said) {
-        let (number, result) = (machine.number, if said.is_ok { "ok" } else { "failed" });
-        let output = said.text.trim().replace('\n', "\n    | ");
-        self.lab.note(&format!(
-            "m{number}$ quorate {words} -> {result}\n    | {output}"
+    pub(super) fn record_output(
+        &mut self,
+        machine: &Machine,
+        arguments: &str,
+        output: &CommandOutput,
+    ) {
+        let (number, result) = (machine.number, if output.is_ok { "ok" } else { "failed" });
+        let indented = output.text.trim().replace('\n', "\n    | ");
+        self.lab.log(&format!(
+            "m{number}$ quorate {arguments} -> {result}\n    | {indented}"
         ));
-        let error = said.text.rsplit("quorate: ").next().filter(|_| !said.is_ok);
+        let error = output
+            .text
+            .rsplit("quorate: ")
+            .next()
+            .filter(|_| !output.is_ok);
         self.errors
             .insert(number, error.unwrap_or_default().to_owned());
     }
@@ -195,16 +212,16 @@ impl<'a> Person<'a> {
     pub(super) fn update_balancer(&self, from: &Machine) -> io::Result<()> {
         let mut balancer = self.lab.balancer.lock();
         balancer.update(from)?;
-        self.lab.note(&format!(
+        self.lab.log(&format!(
             "HAProxy asks the machines {:?}",
             balancer.machines()
         ));
         Ok(())
     }
 
-    pub(super) fn setup_words(&self) -> String {
+    pub(super) fn setup_arguments(&self) -> String {
         let key = self.lab.key.public_key().hash();
-        match self.lab.is_shared {
+        match self.lab.has_threshold_key {
             true => format!("setup --octez-node {HOST} --no-key"),
             false => {
                 format!(
@@ -216,7 +233,7 @@ impl<'a> Person<'a> {
     }
 
     pub(super) fn setup(&mut self, machine: &Machine) -> io::Result<()> {
-        let is_asked = !self.lab.is_shared && view::enrolled(machine).is_none();
+        let is_asked = !self.lab.has_threshold_key && view::enrolled(machine).is_none();
         let options = if is_asked {
             "--authorized-key none"
         } else {
@@ -227,15 +244,17 @@ impl<'a> Person<'a> {
 
     pub(super) fn setup_from(&mut self, machine: &Machine, backup: &str) -> io::Result<()> {
         let before = self.lab.view(machine).map(|view| view.node);
-        let said = self.run_setup(machine, &format!("--backup {backup}"))?;
+        let output = self.run_setup(machine, &format!("--backup {backup}"))?;
         // A cluster that has accepted a backup, or was created for it, was given the nodes in it.
         if let Some(after) = self.lab.view(machine).filter(|view| !view.is_earlier)
-            && (said.is_ok || before.as_ref() != Some(&after.node))
+            && (output.is_ok || before.as_ref() != Some(&after.node))
         {
             let backup: Value =
                 serde_json::from_slice(&fs::read(backup).unwrap_or_default()).unwrap_or_default();
             let voters = backup.get("voters").and_then(Value::as_object);
-            let voters = view::places(voters.into_iter().flat_map(|voters| voters.values()));
+            let voters = view::machines_by_fingerprint(
+                voters.into_iter().flat_map(|voters| voters.values()),
+            );
             self.lab
                 .judge
                 .lock()
@@ -248,10 +267,10 @@ impl<'a> Person<'a> {
         Ok(())
     }
 
-    pub(super) fn invite(&mut self, member: &Machine, guests: &[&Machine]) -> io::Result<()> {
-        let said = self.run(member, "invite --yes")?;
-        self.join(member, &said, guests, "--yes")?;
-        match self.lab.is_shared && said.is_ok {
+    pub(super) fn invite(&mut self, member: &Machine, joiners: &[&Machine]) -> io::Result<()> {
+        let output = self.run(member, "invite --yes")?;
+        self.join(member, &output, joiners, "--yes")?;
+        match self.lab.has_threshold_key && output.is_ok {
             true => self.split_again(member),
             false => Ok(()),
         }
@@ -261,25 +280,25 @@ impl<'a> Person<'a> {
     pub(super) fn join(
         &mut self,
         member: &Machine,
-        said: &Said,
-        guests: &[&Machine],
+        output: &CommandOutput,
+        joiners: &[&Machine],
         options: &str,
     ) -> io::Result<()> {
-        let mut is_changed = said.is_ok
+        let mut is_changed = output.is_ok
             && ["haproxy.cfg", "quorate connect 10."]
                 .iter()
-                .any(|it| said.text.contains(it));
-        if let Some(line) = join_line(&said.text) {
-            let members = || view::places(list(&member.status(), "/nodes"));
+                .any(|it| output.text.contains(it));
+        if let Some(line) = join_command(&output.text) {
+            let members = || view::machines_by_fingerprint(list(&member.status(), "/nodes"));
             let (before, mut has_joined) = (members(), false);
-            for guest in guests {
-                let signer = match &self.lab.voters {
-                    Some(voters) if voters.contains(&guest.number) => "--signer none".to_owned(),
+            for joiner in joiners {
+                let signer = match &self.lab.voting_only {
+                    Some(voters) if voters.contains(&joiner.number) => "--signer none".to_owned(),
                     Some(_) => self.lab.key_option(),
                     None => String::new(),
                 };
                 has_joined |=
-                    self.join_one(member, guest, &format!("{line} {options} {signer}"))?;
+                    self.join_one(member, joiner, &format!("{line} {options} {signer}"))?;
             }
             let all_vote = || {
                 list(&member.status(), "/nodes")
@@ -289,7 +308,7 @@ impl<'a> Person<'a> {
             is_changed |= has_joined && self.lab.wait(4, || members() != before && all_vote());
         }
         // "When both have joined": one node cannot sign with a shared key.
-        let is_alone = self.lab.is_shared && list(&member.status(), "/nodes").len() == 1;
+        let is_alone = self.lab.has_threshold_key && list(&member.status(), "/nodes").len() == 1;
         match is_changed && !is_alone {
             true => self.update_balancer(member),
             false => Ok(()),
@@ -297,19 +316,24 @@ impl<'a> Person<'a> {
     }
 
     /// Runs `join`. If that asks for the version of the member, installs it and tries again.
-    fn join_one(&mut self, member: &Machine, guest: &Machine, words: &str) -> io::Result<bool> {
-        let said = self.run(guest, words)?;
-        if said.is_ok || !said.text.contains("quorate: this is Quorate ") {
-            return Ok(said.is_ok);
+    fn join_one(
+        &mut self,
+        member: &Machine,
+        joiner: &Machine,
+        arguments: &str,
+    ) -> io::Result<bool> {
+        let output = self.run(joiner, arguments)?;
+        if output.is_ok || !output.text.contains("quorate: this is Quorate ") {
+            return Ok(output.is_ok);
         }
         match member.state().is_earlier {
             // The earlier program may not read the data of a later one.
-            true => guest
+            true => joiner
                 .change_disk(None, true)
-                .and_then(|()| guest.power(true))?,
-            false => guest.restart(false)?,
+                .and_then(|()| joiner.power(true))?,
+            false => joiner.restart(false)?,
         }
-        Ok(self.run(guest, words)?.is_ok)
+        Ok(self.run(joiner, arguments)?.is_ok)
     }
 
     /// Replaces the node at the address of `new`, or else the last one. That machine must have a `node.toml`.
@@ -326,20 +350,20 @@ impl<'a> Person<'a> {
             return Ok(());
         };
         new.power(false)?;
-        let said = self.run(
+        let output = self.run(
             new,
             &format!("init --again --yes --join {}", text(&status, "/member")),
         )?;
         new.power(true)?;
-        let mut words = said.text.split_whitespace();
-        if let Some(new) = words.find(|word| word.starts_with(&format!("{address}#"))) {
+        let mut arguments = output.text.split_whitespace();
+        if let Some(new) = arguments.find(|word| word.starts_with(&format!("{address}#"))) {
             if self
                 .run(member, &format!("cluster replace {old} {new} --yes"))?
                 .is_ok
             {
                 self.update_balancer(member)?;
             }
-            match self.lab.is_shared {
+            match self.lab.has_threshold_key {
                 true => self.split_again(member)?,
                 false => drop(self.run(member, "key send --yes")?),
             }

@@ -20,14 +20,14 @@ const SAMPLES: usize = 100;
 const BYTES: [u8; 256] = [0x51; 256];
 
 /// The steps without which there is no signature. All times are in milliseconds.
-pub(super) struct Limit {
+pub(super) struct LowerBound {
     secret: SecretKey,
     fdatasync: Vec<f64>,
     round_trip: Vec<f64>,
     sign: Vec<f64>,
 }
 
-impl Limit {
+impl LowerBound {
     pub(super) fn new(curve: Curve) -> Result<Self, Error> {
         Ok(Self {
             secret: SecretKey::generate(curve)?,
@@ -54,7 +54,7 @@ impl Limit {
         for _ in 0..SAMPLES {
             let start = Instant::now();
             black_box(self.secret.sign(black_box(&BYTES)));
-            self.sign.push(milliseconds(start));
+            self.sign.push(elapsed_ms(start));
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ fn fdatasync(dir: &Path) -> Result<Vec<f64>, Error> {
         let start = Instant::now();
         file.write_all(&BYTES)?;
         file.sync_data()?;
-        times.push(milliseconds(start));
+        times.push(elapsed_ms(start));
     }
     Ok(times)
 }
@@ -94,13 +94,13 @@ fn round_trips() -> Result<Vec<f64>, Error> {
         let start = Instant::now();
         client.write_all(&bytes)?;
         client.read_exact(&mut bytes)?;
-        times.push(milliseconds(start));
+        times.push(elapsed_ms(start));
     }
     drop(client);
     echo.join().ok();
     Ok(times)
 }
 
-pub(super) fn milliseconds(since: Instant) -> f64 {
+pub(super) fn elapsed_ms(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1_000.0
 }
