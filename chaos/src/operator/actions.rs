@@ -1,4 +1,4 @@
-//! Does what the steps say.
+//! Carries out the steps of a run, by manipulating machines and running `quorate` on them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use super::safe::Safe;
 use super::step::{Step, Steps, Verb};
 use super::view::{self, list, text};
 
-/// The operator.
 #[derive(Debug)]
 pub(super) struct Operator<'a> {
     pub(super) lab: &'a Lab,
@@ -41,18 +40,17 @@ impl<'a> Operator<'a> {
         let mut left = steps.0.as_slice();
         while let [step, later @ ..] = left {
             self.begin(&step.to_string());
-            let machines = step
-                .machines
-                .iter()
-                .filter_map(|number| self.lab.machine(*number));
-            let machines: Vec<_> = machines.collect();
-            machines
-                .iter()
-                .try_for_each(|machine| self.prepare_machine(step, machine))?;
+
+            let machines = self.lab.machines_of(step);
+            for machine in &machines {
+                self.prepare_machine(step, machine)?;
+            }
             if let [first, others @ ..] = machines.as_slice() {
                 self.run_step_commands(step, first, others)?;
             }
-            // These take a minute or two, after which the chain shows whether the baker still attests.
+
+            // In real life these take a minute or two, after which the chain shows whether the
+            // baker is still attesting.
             if matches!(step.verb, Verb::Off | Verb::Reinstall | Verb::Unplug) {
                 self.lab.fast_forward(
                     self.lab.chain.level().saturating_add(13),
@@ -60,6 +58,7 @@ impl<'a> Operator<'a> {
                 );
             }
             self.lab.settle();
+
             self.safe.keep_backups(step.label)?;
             self.safe.save_disks(step.label, later)?;
             left = later;
@@ -69,17 +68,24 @@ impl<'a> Operator<'a> {
 
     pub(super) fn begin(&self, step: &str) {
         self.lab.log(&format!("== {step}"));
-        self.lab.judge.lock().step = (step.to_owned(), self.lab.chain.level());
+
+        let level = self.lab.chain.level();
+        let mut judge = self.lab.judge.lock();
+        judge.step = step.to_owned();
+        judge.step_level = level;
     }
 
-    /// Does the part of a step that concerns the power, the cables and the disk of a machine.
+    /// Applies a step's changes to a machine's power, network and disk.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are commands")]
     fn prepare_machine(&mut self, step: &Step, machine: &Machine) -> io::Result<()> {
         match step.verb {
             Verb::Wait => return Ok(()),
             Verb::Off => return machine.power(false),
             Verb::Connect => {
-                return machine.change(|it| (it.is_unplugged, it.has_firewall) = (false, false));
+                return machine.change(|state| {
+                    state.is_unplugged = false;
+                    state.has_firewall = false;
+                });
             }
             Verb::Unplug => machine.change(|state| state.is_unplugged = true)?,
             Verb::Firewall => machine.change(|state| state.has_firewall = true)?,
@@ -102,14 +108,16 @@ impl<'a> Operator<'a> {
         machine.power(true)
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no commands")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others run no command")]
     fn run_step_commands(
         &mut self,
         step: &Step,
         first: &Machine,
         others: &[&Machine],
     ) -> io::Result<()> {
-        let (key, backup) = (self.lab.key.public_key().hash(), self.safe.backup(step.at));
+        let key = self.lab.key.public_key().hash();
+        let backup = self.safe.backup(step.at);
+
         let arguments = match step.verb {
             Verb::Script | Verb::Split if self.lab.has_threshold_key => {
                 return self.install_threshold_key(first, others, None);
@@ -152,12 +160,14 @@ impl<'a> Operator<'a> {
             }
             _ => return Ok(()),
         };
-        // The earlier program accepts a first level below the head, and an upgrade does not undo that.
+
+        // Version 0.6.0 accepts a first level below the head, and upgrading doesn't undo that.
         if matches!(step.verb, Verb::Apply | Verb::Edit)
             && let Some(view) = self.lab.view(first).filter(|view| view.is_earlier)
         {
             self.lab.judge.lock().created.insert(view.cluster, 0);
         }
+
         self.run(first, &arguments).map(drop)
     }
 
@@ -188,53 +198,51 @@ impl<'a> Operator<'a> {
         Ok(output)
     }
 
-    /// Writes a command to the log, and remembers its error.
+    /// Logs a command's output, and remembers its error as a source of advice.
     pub(super) fn record_output(
         &mut self,
         machine: &Machine,
         arguments: &str,
         output: &CommandOutput,
     ) {
-        let (number, result) = (machine.number, if output.is_ok { "ok" } else { "failed" });
+        let number = machine.number;
+        let result = if output.is_ok { "ok" } else { "failed" };
         let indented = output.text.trim().replace('\n', "\n    | ");
         self.lab.log(&format!(
             "m{number}$ quorate {arguments} -> {result}\n    | {indented}"
         ));
-        let error = output
-            .text
-            .rsplit("quorate: ")
-            .next()
-            .filter(|_| !output.is_ok);
-        self.errors
-            .insert(number, error.unwrap_or_default().to_owned());
+
+        let error = if output.is_ok {
+            ""
+        } else {
+            output.text.rsplit("quorate: ").next().unwrap_or_default()
+        };
+        self.errors.insert(number, error.to_owned());
     }
 
     pub(super) fn update_balancer(&self, from: &Machine) -> io::Result<()> {
         let mut balancer = self.lab.balancer.lock();
         balancer.update(from)?;
         self.lab.log(&format!(
-            "HAProxy asks the machines {:?}",
+            "HAProxy's backends are machines {:?}",
             balancer.machines()
         ));
         Ok(())
     }
 
     pub(super) fn setup_arguments(&self) -> String {
-        let key = self.lab.key.public_key().hash();
-        match self.lab.has_threshold_key {
-            true => format!("setup --octez-node {HOST} --no-key"),
-            false => {
-                format!(
-                    "setup --octez-node {HOST} --baker {key} {}",
-                    self.lab.key_option()
-                )
-            }
+        if self.lab.has_threshold_key {
+            return format!("setup --octez-node {HOST} --no-key");
         }
+
+        let key = self.lab.key.public_key().hash();
+        let key_option = self.lab.key_option();
+        format!("setup --octez-node {HOST} --baker {key} {key_option}")
     }
 
     pub(super) fn setup(&mut self, machine: &Machine) -> io::Result<()> {
-        let is_asked = !self.lab.has_threshold_key && view::enrolled(machine).is_none();
-        let options = if is_asked {
+        let will_enroll = !self.lab.has_threshold_key && view::enrolled(machine).is_none();
+        let options = if will_enroll {
             "--authorized-key none"
         } else {
             ""
@@ -245,38 +253,39 @@ impl<'a> Operator<'a> {
     pub(super) fn setup_from(&mut self, machine: &Machine, backup: &str) -> io::Result<()> {
         let before = self.lab.view(machine).map(|view| view.node);
         let output = self.run_setup(machine, &format!("--backup {backup}"))?;
-        // A cluster that has accepted a backup, or was created for it, was given the nodes in it.
-        if let Some(after) = self.lab.view(machine).filter(|view| !view.is_earlier)
-            && (output.is_ok || before.as_ref() != Some(&after.node))
-        {
-            let backup: Value =
-                serde_json::from_slice(&fs::read(backup).unwrap_or_default()).unwrap_or_default();
-            let voters = backup.get("voters").and_then(Value::as_object);
-            let voters = view::machines_by_fingerprint(
-                voters.into_iter().flat_map(|voters| voters.values()),
-            );
-            self.lab
-                .judge
-                .lock()
-                .known
-                .entry(after.node)
-                .or_default()
-                .machines
-                .extend(voters.values());
+
+        let Some(after) = self.lab.view(machine).filter(|view| !view.is_earlier) else {
+            return Ok(());
+        };
+        if !output.is_ok && before.as_ref() == Some(&after.node) {
+            return Ok(());
         }
+
+        // A cluster that accepted a backup, or was created for it, knows the nodes listed in it.
+        let backup: Value =
+            serde_json::from_slice(&fs::read(backup).unwrap_or_default()).unwrap_or_default();
+        let voters = backup.get("voters").and_then(Value::as_object);
+        let voters =
+            view::machines_by_fingerprint(voters.into_iter().flat_map(|voters| voters.values()));
+
+        let mut judge = self.lab.judge.lock();
+        let known = judge.known.entry(after.node).or_default();
+        known.machines.extend(voters.values());
         Ok(())
     }
 
     pub(super) fn invite(&mut self, member: &Machine, joiners: &[&Machine]) -> io::Result<()> {
         let output = self.run(member, "invite --yes")?;
         self.join(member, &output, joiners, "--yes")?;
-        match self.lab.has_threshold_key && output.is_ok {
-            true => self.split_again(member),
-            false => Ok(()),
+
+        if self.lab.has_threshold_key && output.is_ok {
+            self.split_again(member)?;
         }
+        Ok(())
     }
 
-    /// Runs the line that `member` has printed on the guests. Then updates HAProxy, as these commands say.
+    /// Runs the join command in `member`'s output, if any, on the joiners. Then updates HAProxy if
+    /// the output says so or the membership has changed.
     pub(super) fn join(
         &mut self,
         member: &Machine,
@@ -284,38 +293,53 @@ impl<'a> Operator<'a> {
         joiners: &[&Machine],
         options: &str,
     ) -> io::Result<()> {
-        let mut is_changed = output.is_ok
-            && ["haproxy.cfg", "quorate connect 10."]
-                .iter()
-                .any(|it| output.text.contains(it));
-        if let Some(line) = join_command(&output.text) {
-            let members = || view::machines_by_fingerprint(list(&member.status(), "/nodes"));
-            let (before, mut has_joined) = (members(), false);
-            for joiner in joiners {
-                let signer = match &self.lab.voting_only {
-                    Some(voters) if voters.contains(&joiner.number) => "--signer none".to_owned(),
-                    Some(_) => self.lab.key_option(),
-                    None => String::new(),
-                };
-                has_joined |=
-                    self.join_one(member, joiner, &format!("{line} {options} {signer}"))?;
-            }
-            let all_vote = || {
-                list(&member.status(), "/nodes")
-                    .iter()
-                    .all(|node| node.get("votes") == Some(&true.into()))
-            };
-            is_changed |= has_joined && self.lab.wait(4, || members() != before && all_vote());
+        let mentions_balancer =
+            output.text.contains("haproxy.cfg") || output.text.contains("quorate connect 10.");
+        let mut needs_update = output.is_ok && mentions_balancer;
+        if let Some(command) = join_command(&output.text) {
+            needs_update |= self.join_all(member, joiners, &format!("{command} {options}"))?;
         }
-        // "When both have joined": one node cannot sign with a shared key.
+
+        // A single node can't sign with a threshold key, so the update waits for the others to join.
         let is_alone = self.lab.has_threshold_key && list(&member.status(), "/nodes").len() == 1;
-        match is_changed && !is_alone {
-            true => self.update_balancer(member),
-            false => Ok(()),
+        if needs_update && !is_alone {
+            self.update_balancer(member)?;
         }
+        Ok(())
     }
 
-    /// Runs `join`. If that asks for the version of the member, installs it and tries again.
+    /// Returns whether the membership changed and all members became voters.
+    fn join_all(
+        &mut self,
+        member: &Machine,
+        joiners: &[&Machine],
+        arguments: &str,
+    ) -> io::Result<bool> {
+        let members = || view::machines_by_fingerprint(list(&member.status(), "/nodes"));
+        let before = members();
+
+        let mut has_joined = false;
+        for joiner in joiners {
+            let signer = match &self.lab.voting_only {
+                Some(machines) if machines.contains(&joiner.number) => "--signer none".to_owned(),
+                Some(_) => self.lab.key_option(),
+                None => String::new(),
+            };
+            has_joined |= self.join_one(member, joiner, &format!("{arguments} {signer}"))?;
+        }
+        if !has_joined {
+            return Ok(false);
+        }
+
+        let all_vote = || {
+            list(&member.status(), "/nodes")
+                .iter()
+                .all(|node| node.get("votes") == Some(&Value::Bool(true)))
+        };
+        Ok(self.lab.wait(4, || members() != before && all_vote()))
+    }
+
+    /// Runs `join`. On a version mismatch, installs the member's version and tries again.
     fn join_one(
         &mut self,
         member: &Machine,
@@ -326,49 +350,55 @@ impl<'a> Operator<'a> {
         if output.is_ok || !output.text.contains("quorate: this is Quorate ") {
             return Ok(output.is_ok);
         }
-        match member.state().is_earlier {
-            // The earlier program may not read the data of a later one.
-            true => joiner
-                .change_disk(None, true)
-                .and_then(|()| joiner.power(true))?,
-            false => joiner.restart(false)?,
+
+        if member.state().is_earlier {
+            // The earlier release may be unable to read a later one's data.
+            joiner.change_disk(None, true)?;
+            joiner.power(true)?;
+        } else {
+            joiner.restart(false)?;
         }
         Ok(self.run(joiner, arguments)?.is_ok)
     }
 
-    /// Replaces the node at the address of `new`, or else the last one. That machine must have a `node.toml`.
+    /// Replaces the node at `new`'s address, or else the last one. Does nothing unless `new` has a
+    /// `node.toml`.
     fn replace(&mut self, member: &Machine, new: &Machine) -> io::Result<()> {
-        let (status, address) = (member.status(), format!("{}:7101", new.ip()));
-        let others = list(&status, "/nodes")
+        let status = member.status();
+        let address = format!("{}:7101", new.ip());
+        let old = list(&status, "/nodes")
             .iter()
-            .filter(|node| node.get("id") != status.get("me"));
-        let old = others.max_by_key(|node| text(node, "/address") == address);
-        let Some(old) = old
-            .and_then(|old| old.get("id"))
-            .filter(|_| new.config().exists())
-        else {
+            .filter(|node| node.get("id") != status.get("me"))
+            .max_by_key(|node| text(node, "/address") == address);
+        let Some(old_id) = old.and_then(|old| old.get("id")) else {
             return Ok(());
         };
-        new.power(false)?;
-        let output = self.run(
-            new,
-            &format!("init --again --yes --join {}", text(&status, "/member")),
-        )?;
-        new.power(true)?;
-        let mut arguments = output.text.split_whitespace();
-        if let Some(new) = arguments.find(|word| word.starts_with(&format!("{address}#"))) {
-            if self
-                .run(member, &format!("cluster replace {old} {new} --yes"))?
-                .is_ok
-            {
-                self.update_balancer(member)?;
-            }
-            match self.lab.has_threshold_key {
-                true => self.split_again(member)?,
-                false => drop(self.run(member, "key send --yes")?),
-            }
+        if !new.config().exists() {
+            return Ok(());
         }
-        Ok(())
+
+        new.power(false)?;
+        let init = format!("init --again --yes --join {}", text(&status, "/member"));
+        let output = self.run(new, &init)?;
+        new.power(true)?;
+
+        let prefix = format!("{address}#");
+        let mut words = output.text.split_whitespace();
+        let Some(new_member) = words.find(|word| word.starts_with(&prefix)) else {
+            return Ok(());
+        };
+        let replaced = self.run(
+            member,
+            &format!("cluster replace {old_id} {new_member} --yes"),
+        )?;
+        if replaced.is_ok {
+            self.update_balancer(member)?;
+        }
+
+        if self.lab.has_threshold_key {
+            return self.split_again(member);
+        }
+        self.run(member, "key send --yes").map(drop)
     }
 
     pub(super) fn forget(&mut self, machine: &Machine) -> io::Result<()> {

@@ -1,5 +1,7 @@
-//! Asks for attestations. One message for each level goes through HAProxy. Each machine also gets messages that no
-//! other one gets, so two signers never agree by chance.
+//! A baker that tries to obtain conflicting attestations.
+//!
+//! At each level, one message goes through HAProxy. Each machine also receives messages that no
+//! other machine does, so two independent signers never sign the same bytes by chance.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -20,7 +22,12 @@ use super::machine::{Machine, machines_named_in};
 use super::view::View;
 use crate::real::test_keys::BAKER_SECRET;
 
+/// How long the request through HAProxy waits for the requests for old levels.
 const PAUSE: Duration = Duration::from_millis(100);
+
+// A message's content is the machine number (0 for HAProxy), plus at most one of these flags.
+const CONFLICTING: u64 = 0x10;
+const OLD_LEVEL: u64 = 0x20;
 
 /// How long the baker waits after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -30,11 +37,11 @@ const HEAD_START: Duration = Duration::from_millis(700);
 
 #[derive(Debug)]
 pub(super) struct Baker {
-    /// Signs the requests for a shared key.
+    /// Authenticates requests, which threshold keys require.
     authorized_key: SecretKey,
-    /// The last level for which HAProxy has answered.
+    /// The last level whose request through HAProxy has finished.
     last_balanced_level: AtomicU32,
-    /// The last answer at each address.
+    /// The last response from each address, for the failure report.
     pub(super) last_responses: Mutex<BTreeMap<Ipv4Addr, String>>,
 }
 
@@ -48,13 +55,13 @@ impl Baker {
     }
 }
 
-/// Asks HAProxy for each level, until the process ends.
+/// Requests an attestation through HAProxy at every level, until the process exits.
 pub(super) fn request_through_balancer(lab: &Lab) {
     each_level(
         lab,
         || false,
         |level| {
-            // The messages for old levels go first, because a new level closes them.
+            // Requests for old levels go first, because signing a new level rules them out.
             thread::sleep(PAUSE);
             let status = request_signature(lab, Ipv4Addr::LOCALHOST, level, 0);
             if status == Some(200) {
@@ -68,31 +75,37 @@ pub(super) fn request_through_balancer(lab: &Lab) {
     );
 }
 
-/// Asks a machine for each level, until the process ends.
+/// Requests conflicting attestations from one machine at every level, until the process exits.
 pub(super) fn request_from_machine(lab: &Lab, machine: &Machine) {
-    let (ip, content) = (machine.ip(), u64::from(machine.number));
+    let ip = machine.ip();
+    let content = u64::from(machine.number);
+
     each_level(
         lab,
         || machine.state().is_starting,
         |level| {
-            machine.state().reaches_baker().then_some(())?;
-            // As a baker does after a restart.
+            if !machine.state().reaches_baker() {
+                return None;
+            }
+
+            // Request an old level again, as a baker does after a restart.
             let last = lab.judge.lock().signed_below(level);
             if let Some(last) = last {
-                request_signature(lab, ip, last, content | 0x20)?;
+                request_signature(lab, ip, last, content | OLD_LEVEL)?;
             }
-            // In each fourth level, all machines get their messages at the same time.
+
+            // At every fourth level, all requests race instead of letting HAProxy go first.
             let may_send =
                 || level % 4 == 0 || lab.baker.last_balanced_level.load(Ordering::Relaxed) >= level;
             wait_for_blocking("the request through HAProxy", HEAD_START, may_send).ok();
             request_signature(lab, ip, level, content)?;
-            request_signature(lab, ip, level, content | 0x10)
+            request_signature(lab, ip, level, content | CONFLICTING)
         },
     );
 }
 
-/// Repeats the requests for the current level until they get a signature or a refusal. A node that
-/// starts must get its first request before it has met anybody, so these are urgent.
+/// Retries each level until it is signed or refused. Retries are urgent while a node is starting,
+/// because its first request must arrive before it has discovered any other node.
 fn each_level(lab: &Lab, is_urgent: impl Fn() -> bool, ask: impl Fn(u32) -> Option<u16>) {
     let mut done = 0;
     loop {
@@ -100,18 +113,16 @@ fn each_level(lab: &Lab, is_urgent: impl Fn() -> bool, ask: impl Fn(u32) -> Opti
         if level != done {
             match ask(level) {
                 Some(..500) => done = level,
-                _ => drop(wait_for_blocking(
-                    "an urgent request",
-                    RETRY_DELAY,
-                    &is_urgent,
-                )),
+                _ => {
+                    wait_for_blocking("an urgent request", RETRY_DELAY, &is_urgent).ok();
+                }
             }
         }
         thread::sleep(Duration::from_millis(if is_urgent() { 5 } else { 50 }));
     }
 }
 
-/// Sends one message, and shows a signature to the judge. Returns the status of the response.
+/// Sends one message, reports any signature to the judge, and returns the HTTP status.
 fn request_signature(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
     let key = lab.key.public_key();
     let at = LevelRound::new(Level::new(level)?, Round::new(0)?);
@@ -122,6 +133,7 @@ fn request_signature(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Optio
         at,
         content,
     );
+
     let mut path = format!("/keys/{}", key.hash());
     if lab.has_threshold_key {
         let signature = lab
@@ -130,37 +142,46 @@ fn request_signature(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Optio
             .sign(&authentication_message(&key.hash(), &message));
         path = format!("{path}?version=3&authentication={signature}");
     }
-    let (asked, before) = {
+
+    let (requested_at, views_before) = {
         let judge = lab.judge.lock();
         (judge.clock, judge.views.clone())
     };
     let response = http::request(to, 6732, &path, &format!("\"{}\"", hex::encode(message)));
-    if content < 0x10 {
-        let answer = response
-            .as_ref()
-            .map(|it| format!("{} {:.200}", it.status, it.body.trim()));
-        lab.baker
-            .last_responses
-            .lock()
-            .insert(to, answer.unwrap_or_else(|| "no answer".to_owned()));
+    if content < CONFLICTING {
+        let summary = match &response {
+            Some(response) => format!("{} {:.200}", response.status, response.body.trim()),
+            None => "no response".to_owned(),
+        };
+        lab.baker.last_responses.lock().insert(to, summary);
     }
+
     let response = response?;
-    if response.status == 200 {
-        let signer = response
-            .head
-            .split_once(NODE_HEADER)
-            .map_or_else(|| to.to_string(), |it| it.1.to_owned());
-        let machine = lab.machine(machines_named_in(&signer).next()?)?;
-        // The node may have ended since.
-        let by = View::of(machine).or_else(|| before.get(&machine.number).cloned())?;
-        let is_known = before
-            .get(&machine.number)
-            .is_some_and(|view| view.pid == by.pid);
-        if !is_known || lab.judge.lock().is_signed(level) {
-            lab.observe();
-        }
-        let second = lab.judge.lock().record(level, content, &by, asked);
-        second.inspect(|text| lab.log(text));
+    if response.status != 200 {
+        return Some(response.status);
+    }
+
+    let address = match response.head.split_once(NODE_HEADER) {
+        Some((_, value)) => value.to_owned(),
+        None => to.to_string(),
+    };
+    let machine = lab.machine(machines_named_in(&address).next()?)?;
+    let view_before = views_before.get(&machine.number);
+    // The node may have exited since it signed.
+    let signer = View::of(machine).or_else(|| view_before.cloned())?;
+
+    // The judge needs fresh views for a new process, or to rule on a second signature.
+    let is_known = view_before.is_some_and(|view| view.pid == signer.pid);
+    if !is_known || lab.judge.lock().is_signed(level) {
+        lab.observe();
+    }
+
+    let conflict = lab
+        .judge
+        .lock()
+        .record(level, content, &signer, requested_at);
+    if let Some(description) = conflict {
+        lab.log(&description);
     }
     Some(response.status)
 }

@@ -13,10 +13,10 @@ use tezos::{ChainId, PublicKeyHash};
 /// The level at the start of a run.
 pub(super) const FIRST_LEVEL: u32 = 8_000_000;
 
-/// The address of the baker's machine, which has the octez-node too.
+/// The address of the baker host, which also runs the mock octez-node.
 pub(super) const HOST: &str = "10.0.0.10";
 
-/// A chain with one level a second. The operator can skip levels.
+/// A chain that advances one level per second, unless the test skips ahead.
 #[derive(Debug)]
 pub(super) struct Chain {
     key: PublicKeyHash,
@@ -38,6 +38,7 @@ impl Chain {
         );
         node.stub("pending_operations", json!({ "validated": [] }));
         node.stub("operations/0", json!([]));
+
         Ok(Self {
             key,
             node,

@@ -1,4 +1,4 @@
-//! Runs commands, each with a deadline.
+//! Runs commands with a timeout, either unattended or in a terminal whose prompts it answers.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -8,28 +8,31 @@ use std::time::{Duration, Instant};
 
 use test_kit::wait_for_blocking;
 
-/// How long a command may take. Some wait half a minute for a node.
+/// Generous, because some commands wait half a minute for a node.
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a terminal may show a question that the operator cannot answer.
+/// How long to wait at an unknown prompt before pressing Ctrl-C.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The result of a command.
+const CTRL_C: u8 = 3;
+
 #[derive(Debug)]
 pub(super) struct CommandOutput {
     pub(super) is_ok: bool,
-    /// Both outputs.
+    /// Standard output and standard error, interleaved.
     pub(super) text: String,
 }
 
 /// Runs shell commands that must succeed.
 pub(super) fn sh(commands: &str) -> io::Result<()> {
     let status = Command::new("sh").args(["-ec", commands]).status()?;
-    let failed = || io::Error::other(format!("`{commands}` failed"));
-    status.success().then_some(()).ok_or_else(failed)
+    if !status.success() {
+        return Err(io::Error::other(format!("`{commands}` failed")));
+    }
+    Ok(())
 }
 
-/// Returns the words from `join` on, if a command has printed the line for other machines.
+/// Finds a join command in `text`, and returns it without the program name.
 pub(super) fn join_command(text: &str) -> Option<String> {
     text.split("quorate join ").skip(1).find_map(|rest| {
         let (address, code) = rest.split_once('\n')?.0.trim().split_once(' ')?;
@@ -38,7 +41,6 @@ pub(super) fn join_command(text: &str) -> Option<String> {
     })
 }
 
-/// Runs a command line without a terminal.
 pub(super) fn run_unattended(line: &str) -> io::Result<CommandOutput> {
     let output = tempfile::NamedTempFile::new_in(".")?;
     let mut child = spawn(&format!("exec {line} </dev/null"), output.path())?;
@@ -47,20 +49,25 @@ pub(super) fn run_unattended(line: &str) -> io::Result<CommandOutput> {
     Ok(CommandOutput { is_ok, text })
 }
 
-/// Runs a command line in a terminal, and says yes to everything. Presses Ctrl-C when the command waits for other
-/// machines or for the chain, or has another question.
+/// Runs a command in a terminal and confirms every prompt. Presses Ctrl-C if the command waits for
+/// other machines or the chain, or asks an unknown question.
 pub(super) fn run_in_terminal(line: &str) -> io::Result<CommandOutput> {
     let output = tempfile::NamedTempFile::new_in(".")?;
     let line =
         format!("exec env --default-signal SHELL=/bin/sh script -qefc \"exec {line}\" /dev/null");
     let mut child = spawn(&line, output.path())?;
-    let mut keys = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    let (mut text, mut changed, mut answered) = (String::new(), Instant::now(), 0);
+    let mut keyboard = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+
+    let mut text = String::new();
+    let mut changed_at = Instant::now();
+    let mut answered = 0;
     let answer_prompts = || {
-        let now = read(output.path());
-        if now != text {
-            (text, changed) = (now, Instant::now());
+        let latest = read(output.path());
+        if latest != text {
+            text = latest;
+            changed_at = Instant::now();
         }
+
         let questions = text
             .matches("(yes/no)")
             .chain(text.matches("[later]"))
@@ -68,33 +75,37 @@ pub(super) fn run_in_terminal(line: &str) -> io::Result<CommandOutput> {
         if questions > answered {
             answered = questions;
             let wants_url = text.rfind("[later]") > text.rfind("(yes/no)");
-            keys.write_all(if wants_url { b"\n" } else { b"yes\n" })
-                .ok();
+            let answer = if wants_url { "\n" } else { "yes\n" };
+            keyboard.write_all(answer.as_bytes()).ok();
         }
-        let waits =
+
+        let is_waiting =
             text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
-        let has_ended = !matches!(child.try_wait(), Ok(None));
-        has_ended || join_command(&text).is_some() || waits && changed.elapsed() > PROMPT_TIMEOUT
+        let is_stuck = is_waiting && changed_at.elapsed() > PROMPT_TIMEOUT;
+        let has_exited = !matches!(child.try_wait(), Ok(None));
+        has_exited || is_stuck || join_command(&text).is_some()
     };
     wait_for_blocking("the command to finish", COMMAND_TIMEOUT, answer_prompts).ok();
-    // This fails if the command has ended.
-    keys.write_all(&[3]).ok();
+
+    // This fails if the command has already exited.
+    keyboard.write_all(&[CTRL_C]).ok();
     let is_ok = wait_or_kill(&mut child, PROMPT_TIMEOUT)? || join_command(&text).is_some();
     let text = read(output.path());
     Ok(CommandOutput { is_ok, text })
 }
 
-/// The output is a file, because a pipe would stay open in a node that the command starts.
+/// Output goes to a file, because a node that the command starts would keep a pipe open.
 fn spawn(line: &str, output: &Path) -> io::Result<Child> {
-    let (output, mut shell) = (
-        File::options().append(true).open(output)?,
-        Command::new("sh"),
-    );
-    shell.args(["-c", line]).stdin(Stdio::piped());
-    shell.stdout(output.try_clone()?).stderr(output).spawn()
+    let output = File::options().append(true).open(output)?;
+    Command::new("sh")
+        .args(["-c", line])
+        .stdin(Stdio::piped())
+        .stdout(output.try_clone()?)
+        .stderr(output)
+        .spawn()
 }
 
-/// Waits for a process, and kills it if it is late. Returns whether it has succeeded.
+/// Returns whether the process exited successfully within `limit`.
 pub(super) fn wait_or_kill(child: &mut Child, limit: Duration) -> io::Result<bool> {
     wait_for_blocking("the process to exit", limit, || {
         !matches!(child.try_wait(), Ok(None))

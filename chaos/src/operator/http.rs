@@ -1,4 +1,4 @@
-//! A small HTTP client. Many runs share the cores, so it must cost next to nothing.
+//! A minimal HTTP client, which keeps CPU usage low enough for many runs in parallel.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -14,21 +14,24 @@ pub(super) struct Response {
     pub(super) body: String,
 }
 
-/// Sends a POST request, or a GET request if the body is empty. Returns `None` if nothing answers.
+/// Sends a POST request, or a GET request if `body` is empty. Returns `None` without a response.
 pub(super) fn request(host: Ipv4Addr, port: u16, path: &str, body: &str) -> Option<Response> {
     let stream = TcpStream::connect_timeout(&(host, port).into(), Duration::from_secs(1)).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     exchange(stream, path, body)
 }
 
-/// The same on an open connection.
+/// Like [`request`], but on an open connection.
 pub(super) fn exchange(mut stream: impl Read + Write, path: &str, body: &str) -> Option<Response> {
-    let (method, length) = (if body.is_empty() { "GET" } else { "POST" }, body.len());
-    let mut text = format!(
-        "{method} {path} HTTP/1.0\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
+    let method = if body.is_empty() { "GET" } else { "POST" };
+    let length = body.len();
+    let request = format!(
+        "{method} {path} HTTP/1.0\r\nhost: localhost\r\ncontent-type: application/json\r\n\
+         content-length: {length}\r\n\r\n{body}"
     );
-    stream.write_all(text.as_bytes()).ok()?;
-    text.clear();
+    stream.write_all(request.as_bytes()).ok()?;
+
+    let mut text = String::new();
     stream.read_to_string(&mut text).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
     Some(Response {

@@ -1,4 +1,6 @@
-//! Collects the facts for a [verdict](super::verdict): who has signed, who knows which address, and who could meet.
+//! Collects the facts for a [verdict](super::verdict): which nodes have signed, which addresses
+//! they know, and which of them are *in contact*. Two nodes are in contact if the network connects
+//! them and at least one knows the other's address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,9 +14,9 @@ use super::view::{Node, View};
 /// The result of a run.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Outcome {
-    /// The first case of each kind of broken promise.
+    /// The first occurrence of each kind of violation.
     pub(super) broken: BTreeMap<String, String>,
-    /// The number of second signatures with each excuse.
+    /// The number of double signatures that each known limitation excused.
     excused: BTreeMap<String, u32>,
     levels: usize,
 }
@@ -30,12 +32,13 @@ pub(super) struct NodeKnowledge {
     pub(super) first_level: Option<u32>,
 }
 
-/// The first signature for a level.
+/// A signature, and the nodes that know about it.
 #[derive(Debug)]
 struct SignatureRecord {
     content: u64,
     node: Node,
-    /// That node, the members that it reached, and those that have got their log since.
+    /// The signing node, the members that it could reach, and any that have since replicated their
+    /// log.
     side: BTreeSet<Node>,
     is_earlier: bool,
 }
@@ -51,89 +54,100 @@ pub(super) struct Judge {
     pub(super) known: BTreeMap<Node, NodeKnowledge>,
     /// For each cluster, a level from before it existed.
     pub(super) created: BTreeMap<String, u32>,
-    /// The running step, and the level at its start.
-    pub(super) step: (String, u32),
-    /// The time of the run, without that in which this test was stalled.
+    /// The description of the current step.
+    pub(super) step: String,
+    /// The level at which the current step began.
+    pub(super) step_level: u32,
+    /// The time since the run began, excluding stalls.
     pub(super) clock: Duration,
-    /// Since when two processes can meet, by that clock.
+    /// When each pair of process IDs came into contact, according to `clock`.
     in_contact_since: BTreeMap<[i32; 2], Duration>,
+    /// The first signature at each level.
     signed: BTreeMap<u32, SignatureRecord>,
     pub(super) outcome: Outcome,
     supports_fencing: bool,
 }
 
 impl Judge {
-    /// Notes what the node of a machine says now.
+    /// Records a node's current view, or `None` if it isn't responding.
     pub(super) fn update_view(&mut self, machine: u8, view: Option<View>) {
         let old = self.views.remove(&machine);
         let Some(view) = view else { return };
+
+        // Regaining a quorum restarts the grace period for discovery.
         if view.has_quorum && old.is_some_and(|old| !old.has_quorum) {
             self.in_contact_since
                 .retain(|pair, _| !pair.contains(&view.pid));
         }
+
         let known = self.known.entry(view.node.clone()).or_default();
         known
             .machines
             .extend(view.members.values().chain(view.lost.values()));
         known.lost.extend(view.lost.keys().cloned());
+
         self.created
             .entry(view.cluster.clone())
-            .or_insert(self.step.1);
+            .or_insert(self.step_level);
         self.views.insert(machine, view);
     }
 
-    /// Notes who can meet now.
+    /// Recomputes which nodes are in contact, and what they have learned from each other.
     pub(super) fn update(&mut self, supports_fencing: bool) {
         self.supports_fencing = supports_fencing;
-        let (mut contact_time, mut handovers, mut members) =
-            (BTreeMap::new(), Vec::new(), Vec::new());
+
+        let mut in_contact_since = BTreeMap::new();
+        let mut replications = Vec::new();
+        let mut handovers = Vec::new();
         for (one, other) in self.pairs_in_contact() {
             let pair = [one.pid, other.pid];
-            contact_time.insert(
-                pair,
-                self.in_contact_since
-                    .get(&pair)
-                    .copied()
-                    .unwrap_or(self.clock),
-            );
+            let since = self.in_contact_since.get(&pair).copied();
+            in_contact_since.insert(pair, since.unwrap_or(self.clock));
+
             if one.reaches(other) && other.reaches(one) && other.has_quorum {
-                members.push([one.node.clone(), other.node.clone()]);
+                replications.push((one.node.clone(), other.node.clone()));
             }
-            // A lost node names its members when it stops.
+            // A fenced node hands over its member list when it stops.
             if self.can_fence(one, other) && !other.is_earlier {
                 handovers.push((one.node.clone(), other.members.clone()));
             }
         }
-        self.in_contact_since = contact_time;
-        for signed in self.signed.values_mut() {
-            let heirs = members.iter().filter(|[one, _]| signed.side.contains(one));
-            let heirs: Vec<_> = heirs.map(|[_, heir]| heir.clone()).collect();
-            signed.side.extend(heirs);
+        self.in_contact_since = in_contact_since;
+
+        for signature in self.signed.values_mut() {
+            let replicas: Vec<_> = replications
+                .iter()
+                .filter(|(source, _)| signature.side.contains(source))
+                .map(|(_, replica)| replica.clone())
+                .collect();
+            signature.side.extend(replicas);
         }
+
         for (node, members) in handovers {
-            self.known
-                .entry(node)
-                .or_default()
-                .machines
-                .extend(members.values());
+            let known = self.known.entry(node).or_default();
+            known.machines.extend(members.values());
         }
     }
 
-    /// Returns the nodes that can meet, in both orders.
+    /// Returns each pair twice, once in each order.
     fn pairs_in_contact(&self) -> impl Iterator<Item = (&View, &View)> {
-        let views = || {
-            self.views
-                .values()
-                .filter(|view| self.connected.contains(&view.node.machine))
-        };
-        let calls = |one: &View, other: &View| {
-            let known = self.known.get(&one.node);
-            known.is_some_and(|known| known.machines.contains(&other.node.machine))
-        };
-        let pairs_in_contact = views().flat_map(move |one| views().map(move |other| (one, other)));
-        pairs_in_contact.filter(move |(one, other)| {
-            one.pid != other.pid && (calls(one, other) || calls(other, one))
-        })
+        self.connected_views()
+            .flat_map(move |one| self.connected_views().map(move |other| (one, other)))
+            .filter(|(one, other)| one.pid != other.pid)
+            .filter(move |(one, other)| {
+                self.knows_address(one, other) || self.knows_address(other, one)
+            })
+    }
+
+    fn connected_views(&self) -> impl Iterator<Item = &View> {
+        self.views
+            .values()
+            .filter(move |view| self.connected.contains(&view.node.machine))
+    }
+
+    fn knows_address(&self, one: &View, other: &View) -> bool {
+        let known = self.known.get(&one.node);
+        known.is_some_and(|known| known.machines.contains(&other.node.machine))
     }
 
     fn contact_time(&self, one: &View, other: &View) -> Option<Duration> {
@@ -141,15 +155,14 @@ impl Judge {
         Some(self.clock.saturating_sub(*since))
     }
 
-    /// Returns the first level of a node that has a majority and an enabled key.
+    /// Returns the key's first level, if the node has a quorum and the key is enabled.
     pub(super) fn signs_from(&self, view: &View) -> Option<u32> {
-        self.known
-            .get(&view.node)?
-            .first_level
-            .filter(|_| view.has_quorum)
+        if !view.has_quorum {
+            return None;
+        }
+        self.known.get(&view.node)?.first_level
     }
 
-    /// Returns whether one node can order the other to stop. Neither a share nor a device can.
     fn can_fence(&self, one: &View, other: &View) -> bool {
         self.signs_from(one).is_some()
             && self.supports_fencing
@@ -162,18 +175,19 @@ impl Judge {
         known.is_some_and(|known| known.lost.contains(&other.node.fingerprint))
     }
 
-    /// Returns whether a running cluster that this node can reach has recovered its cluster.
+    /// Returns whether `node` can reach a running cluster that was recovered from its own.
     pub(super) fn is_fencing_target(&self, node: &Node) -> bool {
-        let views = self
-            .views
-            .values()
-            .filter(|view| self.connected.contains(&view.node.machine));
-        let mut known = views.filter_map(|view| self.known.get(&view.node));
-        self.connected.contains(&node.machine)
-            && known.any(|it| it.lost.contains(&node.fingerprint))
+        if !self.connected.contains(&node.machine) {
+            return false;
+        }
+
+        self.connected_views()
+            .filter_map(|view| self.known.get(&view.node))
+            .any(|known| known.lost.contains(&node.fingerprint))
     }
 
-    /// Returns whether two sides have met so recently that a second signature would not count yet.
+    /// Returns whether two sides came into contact so recently that double signing would be
+    /// excused.
     pub(super) fn is_discovery_pending(&self) -> bool {
         let limit = DISCOVERY_GRACE.saturating_add(Duration::from_secs(2));
         let mut strangers = self
@@ -185,7 +199,8 @@ impl Judge {
         })
     }
 
-    /// Returns whether two sides that can meet may both sign within three levels. They need real time to settle that.
+    /// Returns whether two sides in contact could both sign within three levels. The chain must not
+    /// skip ahead then, because they need real time to resolve the conflict.
     pub(super) fn is_contested(&self, level: u32) -> bool {
         let soon = level.saturating_add(3);
         let is_due = |view: &View| self.signs_from(view).is_some_and(|first| first <= soon);
@@ -205,92 +220,131 @@ impl Judge {
         self.signed.contains_key(&level)
     }
 
-    /// Notes a signature, whose request was sent at the time `asked`. Describes it if it is a second one.
+    /// Records a signature. If it conflicts with an earlier one, returns the verdict for the log.
     pub(super) fn record(
         &mut self,
         level: u32,
         content: u64,
-        by: &View,
-        asked: Duration,
+        signer: &View,
+        requested_at: Duration,
     ) -> Option<String> {
-        let others = self
-            .views
-            .values()
-            .filter(|other| other.node != by.node && by.reaches(other));
-        let side: Vec<&View> = others.chain([by]).collect();
-        let mut machines = by
-            .reachable
-            .iter()
-            .filter_map(|member| by.members.get(member));
-        let second = SignatureRecord {
-            content,
-            node: by.node.clone(),
-            side: side.iter().map(|view| view.node.clone()).collect(),
-            is_earlier: by.is_earlier || machines.any(|machine| self.earlier.contains(machine)),
-        };
         let Some(first) = self.signed.get(&level) else {
-            self.signed.insert(level, second);
+            let signature = SignatureRecord {
+                content,
+                node: signer.node.clone(),
+                side: self
+                    .side_of(signer)
+                    .iter()
+                    .map(|view| view.node.clone())
+                    .collect(),
+                is_earlier: self.side_runs_earlier_release(signer),
+            };
+            self.signed.insert(level, signature);
             self.outcome.levels = self.signed.len();
             return None;
         };
         if first.content == content {
             return None;
         }
-        // The node may have signed as soon as it got the request.
-        let waited = self.clock.saturating_sub(asked);
-        let informed_nodes = self
-            .views
-            .values()
-            .filter(|view| first.side.contains(&view.node));
-        let informed_nodes = informed_nodes.map(|informed| {
-            let contact_time = side
-                .iter()
-                .filter_map(|view| self.contact_time(informed, view))
-                .max();
-            InformedNode {
-                is_lost: side.iter().any(|view| self.has_recovered(view, informed)),
-                can_fence: self.can_fence(informed, by),
-                contact_time: contact_time.map(|contact_time| contact_time.saturating_sub(waited)),
-            }
-        });
-        let is_complete = by.has_quorum && side.len() == by.reachable.len();
-        let ages: Option<Vec<_>> = side.iter().map(|view| view.age()).collect();
-        let case = Case {
-            is_in_own_log: first.side.contains(&second.node),
-            is_before_cluster: self
-                .created
-                .get(&by.cluster)
-                .is_some_and(|created| level < *created),
-            first_is_earlier: first.is_earlier,
-            second_is_earlier: second.is_earlier,
-            second_age: ages.into_iter().flatten().max().filter(|_| is_complete),
-            informed_nodes: informed_nodes.collect(),
-        };
-        let (one, other, step) = (first.node.machine, by.node.machine, &self.step.0);
-        let text = format!("level {level}, by m{one} and m{other}, during `{step}`");
-        match case.verdict() {
-            Verdict::Broken(why) => drop(
+
+        let case = self.build_case(level, first, signer, requested_at);
+        let verdict = case.verdict();
+        let description = format!(
+            "level {level}, by m{} and m{}, during `{}`",
+            first.node.machine, signer.node.machine, self.step
+        );
+
+        match verdict {
+            Verdict::Broken(reason) => {
                 self.outcome
                     .broken
-                    .entry(why.to_owned())
-                    .or_insert_with(|| text.clone()),
-            ),
-            Verdict::Excused(why) => {
-                let count = self.outcome.excused.entry(why.to_owned()).or_default();
+                    .entry(reason.to_owned())
+                    .or_insert_with(|| description.clone());
+            }
+            Verdict::Excused(reason) => {
+                let count = self.outcome.excused.entry(reason.to_owned()).or_default();
                 *count = count.saturating_add(1);
             }
         }
-        Some(format!("{:?}: {text}; {case:?}", case.verdict()))
+        Some(format!("{verdict:?}: {description}; {case:?}"))
+    }
+
+    /// Describes the circumstances in which `signer` contradicted the `first` signature.
+    fn build_case(
+        &self,
+        level: u32,
+        first: &SignatureRecord,
+        signer: &View,
+        requested_at: Duration,
+    ) -> Case {
+        let side = self.side_of(signer);
+
+        // The node may have signed as soon as the request arrived, so later contact doesn't count.
+        let waited = self.clock.saturating_sub(requested_at);
+        let informed_nodes = self
+            .views
+            .values()
+            .filter(|view| first.side.contains(&view.node))
+            .map(|informed| {
+                let contact_time = side
+                    .iter()
+                    .filter_map(|view| self.contact_time(informed, view))
+                    .max();
+                InformedNode {
+                    is_lost: side.iter().any(|view| self.has_recovered(view, informed)),
+                    can_fence: self.can_fence(informed, signer),
+                    contact_time: contact_time.map(|time| time.saturating_sub(waited)),
+                }
+            })
+            .collect();
+
+        let is_side_complete = signer.has_quorum && side.len() == signer.reachable.len();
+        let ages: Option<Vec<_>> = side.iter().map(|view| view.age()).collect();
+        let second_age = match ages {
+            Some(ages) if is_side_complete => ages.into_iter().max(),
+            _ => None,
+        };
+
+        Case {
+            is_in_own_log: first.side.contains(&signer.node),
+            is_before_cluster: self
+                .created
+                .get(&signer.cluster)
+                .is_some_and(|created| level < *created),
+            first_is_earlier: first.is_earlier,
+            second_is_earlier: self.side_runs_earlier_release(signer),
+            second_age,
+            informed_nodes,
+        }
+    }
+
+    /// Returns `signer` and the running members that it can reach.
+    fn side_of<'a>(&'a self, signer: &'a View) -> Vec<&'a View> {
+        self.views
+            .values()
+            .filter(|other| other.node != signer.node && signer.reaches(other))
+            .chain([signer])
+            .collect()
+    }
+
+    fn side_runs_earlier_release(&self, signer: &View) -> bool {
+        let mut machines = signer
+            .reachable
+            .iter()
+            .filter_map(|member| signer.members.get(member));
+        signer.is_earlier || machines.any(|machine| self.earlier.contains(machine))
     }
 }
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} levels signed", self.levels)?;
-        for (why, count) in &self.excused {
-            write!(f, "; {count} twice because {why}")?;
+        for (reason, count) in &self.excused {
+            write!(f, "; {count} double signed because {reason}")?;
         }
-        let mut broken = self.broken.iter();
-        broken.try_for_each(|(why, case)| write!(f, "\n  FAILED: {why}: {case}"))
+        for (reason, case) in &self.broken {
+            write!(f, "\n  FAILED: {reason}: {case}")?;
+        }
+        Ok(())
     }
 }

@@ -1,5 +1,6 @@
-//! Everything in one run: the machines, the chain, the baker's machine and the judge.
+//! The environment of one run: the machines, the chain, the baker host and the judge.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -13,14 +14,13 @@ use super::balancer::Balancer;
 use super::chain::Chain;
 use super::judge::Judge;
 use super::machine::{self, Machine, Programs, State};
-use super::step::{Steps, Verb};
+use super::step::{Step, Steps, Verb};
 use super::view::{self, View};
 use crate::screen;
 
-/// How often the judge looks at the nodes.
 const OBSERVATION_INTERVAL: Duration = Duration::from_millis(300);
 
-/// If a look ends later than this after the last one, the test or a node was stalled.
+/// A longer time between two observations means that the test or a node stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(600);
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Lab {
     pub(super) machines: Vec<Machine>,
     pub(super) key: SecretKey,
     pub(super) has_threshold_key: bool,
-    /// If the key is in devices: the machines that only vote when they join.
+    /// The machines that join as voting-only nodes. `None` unless the run uses hardware signers.
     pub(super) voting_only: Option<Vec<u8>>,
     pub(super) chain: Chain,
     pub(super) baker: Baker,
@@ -37,17 +37,20 @@ pub(super) struct Lab {
 }
 
 impl Lab {
-    /// Creates the machines for these steps, and starts the threads. They end with the process.
+    /// Creates the machines and starts the background threads, which run until the process exits.
     pub(super) fn start(steps: &Steps, programs: &Programs) -> io::Result<Arc<Self>> {
         machine::create_network()?;
-        let (count, has_threshold_key) = (steps.machine_count(), steps.has(Verb::Split));
+        let count = steps.machine_count();
         let machines = (1..=count).map(|number| Machine::create(number, count, programs.clone()));
+
+        let has_threshold_key = steps.has(Verb::Split);
         let curve = if has_threshold_key {
             Curve::Bls12_381
         } else {
             Curve::Ed25519
         };
         let key = SecretKey::generate(curve).map_err(io::Error::other)?;
+
         let lab = Arc::new(Self {
             machines: machines.collect::<Result<_, _>>()?,
             chain: Chain::start(key.public_key().hash())?,
@@ -62,13 +65,14 @@ impl Lab {
             balancer: Mutex::default(),
             judge: Mutex::default(),
         });
+
         lab.spawn(Self::watch);
         lab.spawn(baker::request_through_balancer);
         for number in 1..=count {
             lab.spawn(move |lab| {
-                lab.machine(number)
-                    .into_iter()
-                    .for_each(|it| baker::request_from_machine(lab, it))
+                if let Some(machine) = lab.machine(number) {
+                    baker::request_from_machine(lab, machine);
+                }
             });
         }
         Ok(lab)
@@ -79,12 +83,12 @@ impl Lab {
         thread::spawn(move || work(&lab));
     }
 
-    /// Returns whether a cluster can order old nodes to stop.
+    /// Returns whether the key can sign fencing orders. Threshold keys and hardware signers can't.
     pub(super) const fn supports_fencing(&self) -> bool {
         !self.has_threshold_key && self.voting_only.is_none()
     }
 
-    /// Returns the option with which a command finds the key.
+    /// Returns the command-line option that tells `quorate` where the key is.
     pub(super) fn key_option(&self) -> String {
         match self.voting_only {
             Some(_) => format!("--signer {}", machine::SIGNER),
@@ -98,7 +102,14 @@ impl Lab {
             .find(|machine| machine.number == number)
     }
 
-    /// Writes to the log of the run, with the time of the nodes' logs.
+    pub(super) fn machines_of(&self, step: &Step) -> Vec<&Machine> {
+        step.machines
+            .iter()
+            .filter_map(|number| self.machine(*number))
+            .collect()
+    }
+
+    /// Writes to the run's log, with a timestamp that can be matched against the nodes' logs.
     pub(super) fn log(&self, text: &str) {
         let ms = i64::try_from(raft_store::replica::system_clock()().as_millis()).unwrap_or(0);
         let time = chrono::DateTime::from_timestamp_millis(ms)
@@ -107,23 +118,28 @@ impl Lab {
         screen::line(&format!("[{time} level {}] {text}", self.chain.level()));
     }
 
-    /// Shows all nodes and the network to the judge.
+    /// Updates the judge with the current state of every node and the network.
     pub(super) fn observe(&self) {
         for machine in &self.machines {
             let view = View::of(machine);
             self.judge.lock().update_view(machine.number, view);
         }
+
         let mut judge = self.judge.lock();
-        let those = |has: fn(State) -> bool| {
-            let machines = self.machines.iter().filter(|machine| has(machine.state()));
-            machines.map(|machine| machine.number).collect()
-        };
-        judge.connected = those(State::reaches_peers);
-        judge.earlier = those(|state| state.is_earlier);
+        judge.connected = self.machines_where(State::reaches_peers);
+        judge.earlier = self.machines_where(|state| state.is_earlier);
         judge.update(self.supports_fencing());
     }
 
-    /// Returns what a node says now.
+    fn machines_where(&self, predicate: fn(State) -> bool) -> BTreeSet<u8> {
+        self.machines
+            .iter()
+            .filter(|machine| predicate(machine.state()))
+            .map(|machine| machine.number)
+            .collect()
+    }
+
+    /// Observes all nodes, and returns the view of the one on `machine`.
     pub(super) fn view(&self, machine: &Machine) -> Option<View> {
         self.observe();
         self.judge.lock().views.get(&machine.number).cloned()
@@ -134,7 +150,9 @@ impl Lab {
             let began = Instant::now();
             thread::sleep(OBSERVATION_INTERVAL);
             self.observe();
-            let (mut judge, took) = (self.judge.lock(), began.elapsed());
+
+            let mut judge = self.judge.lock();
+            let took = began.elapsed();
             if took < STALL_THRESHOLD {
                 judge.clock = judge.clock.saturating_add(took);
             } else {
@@ -143,10 +161,13 @@ impl Lab {
         }
     }
 
-    /// Waits for a condition, and returns whether it came. A stall makes the limit up to five times as long.
+    /// Waits for a condition and returns whether it holds. Stalls don't count toward the timeout,
+    /// but can only extend it to five times its length.
     pub(super) fn wait(&self, seconds: u64, mut is_done: impl FnMut() -> bool) -> bool {
-        let (limit, clock) = (Duration::from_secs(seconds), || self.judge.lock().clock);
+        let limit = Duration::from_secs(seconds);
+        let clock = || self.judge.lock().clock;
         let end = clock().saturating_add(limit);
+
         wait_for_blocking("the condition", limit.saturating_mul(5), || {
             is_done() || clock() > end
         })
@@ -154,7 +175,7 @@ impl Lab {
         is_done()
     }
 
-    /// Lets the chain reach a level sooner, with this time for each level. Gives up after 20 seconds.
+    /// Skips one level per `pace` until the chain reaches level `to`. Gives up after 20 seconds.
     pub(super) fn fast_forward(&self, to: u32, pace: Duration) {
         let began = Instant::now();
         while self.chain.level() < to && began.elapsed().as_secs() < 20 {
@@ -165,10 +186,11 @@ impl Lab {
         }
     }
 
-    /// Shows the first level of each running cluster to the judge, and returns the highest one.
+    /// Reports each running cluster's first level to the judge, and returns the highest.
     fn read_first_levels(&self) -> Option<u32> {
         self.observe();
         let views = self.judge.lock().views.clone();
+
         thread::scope(|scope| {
             for view in views.values().filter(|view| view.has_quorum) {
                 scope.spawn(|| {
@@ -182,6 +204,7 @@ impl Lab {
                 });
             }
         });
+
         let judge = self.judge.lock();
         views
             .values()
@@ -189,19 +212,20 @@ impl Lab {
             .max()
     }
 
-    /// Lets the chain reach the first level of each running cluster, and waits for a signature.
+    /// Advances the chain to every running cluster's first level, and waits for a signature.
     pub(super) fn reach_first_levels(&self) {
         let Some(first) = self.read_first_levels() else {
             return;
         };
         self.fast_forward(first, Duration::from_millis(20));
+
         let level = self.chain.level();
         self.wait(5, || {
             self.judge.lock().signed_below(u32::MAX) >= Some(level)
         });
     }
 
-    /// Waits a moment, and then while two sides have only just met.
+    /// Gives the last step time to take effect, and clusters time to discover each other.
     pub(super) fn settle(&self) {
         thread::sleep(Duration::from_millis(700));
         self.read_first_levels();

@@ -1,6 +1,7 @@
-//! A machine: a network namespace, a directory as its disk, and a program.
+//! Emulates a machine with a network namespace, a directory for its disk, and a `quorate` binary.
 //!
-//! **Invariant:** a run has a separate namespace of processes, so it can find and end only its own.
+//! **Invariant:** each run has its own PID namespace, so it can only find and kill its own
+//! processes.
 
 use std::fs;
 use std::io;
@@ -19,10 +20,10 @@ use super::chain::HOST;
 use super::command::{COMMAND_TIMEOUT, sh};
 use super::http;
 
-/// Where the signer of each device listens.
+/// The URL of the mock hardware signer on each machine.
 pub(super) const SIGNER: &str = "http://127.0.0.1:20190";
 
-/// The programs that a machine may have.
+/// The `quorate` binaries that can be installed on a machine.
 #[derive(Clone, Debug)]
 pub(super) struct Programs {
     pub(super) tested: PathBuf,
@@ -37,9 +38,9 @@ pub(super) struct State {
     /// A firewall lets only the baker through.
     pub(super) has_firewall: bool,
     pub(super) is_earlier: bool,
-    /// Rises with each disk that is erased or restored.
+    /// Incremented whenever the disk is erased or restored.
     pub(super) disk: u32,
-    /// The node was started, and does not answer yet.
+    /// The node has been started but isn't responding yet.
     pub(super) is_starting: bool,
 }
 
@@ -63,7 +64,7 @@ pub(super) struct Machine {
     state: Mutex<State>,
 }
 
-/// Creates the switch. This process is the baker's machine on it.
+/// Creates the bridge that connects the machines. This process acts as the baker host on it.
 pub(super) fn create_network() -> io::Result<()> {
     sh(&format!(
         "mkdir -p /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
@@ -71,7 +72,7 @@ pub(super) fn create_network() -> io::Result<()> {
     ))
 }
 
-/// Returns the machines whose addresses are in a text.
+/// Returns the numbers of the machines whose IP addresses appear in `text`.
 pub(super) fn machines_named_in(text: &str) -> impl Iterator<Item = u8> {
     let numbers = text.split("10.0.0.").skip(1).filter_map(|rest| {
         rest.split(|c: char| !c.is_ascii_digit())
@@ -84,14 +85,18 @@ pub(super) fn machines_named_in(text: &str) -> impl Iterator<Item = u8> {
 
 impl Machine {
     pub(super) fn create(number: u8, count: u8, programs: Programs) -> io::Result<Self> {
-        let (n, dir) = (number, path::absolute(format!("m{number}"))?);
-        // With fixed neighbors, a cable works as soon as it is back.
+        let n = number;
+        let dir = path::absolute(format!("m{number}"))?;
+
+        // Static ARP entries make a link usable as soon as it is reconnected.
         let neighbor = |n| format!("neighbor add 10.0.0.{n} lladdr 02:00:00:00:00:{n:02}");
         let others = (1..=count).chain([10]).filter(|other| *other != n);
         let others: Vec<_> = others
             .map(|n| format!("{} dev eth0", neighbor(n)))
             .collect();
-        let (own, others) = (neighbor(n), others.join("\n"));
+        let others = others.join("\n");
+        let own = neighbor(n);
+
         sh(&format!(
             "mkdir m{n}; ip netns add m{n}
              ip link add v{n} type veth peer name eth0 address 02:00:00:00:00:0{n} netns m{n}
@@ -99,6 +104,7 @@ impl Machine {
              echo 'link set lo up\naddress add 10.0.0.{n}/24 dev eth0\nlink set eth0 up\n{others}' | {} -batch -",
             ip_on(n)
         ))?;
+
         Ok(Self {
             number,
             dir,
@@ -120,69 +126,50 @@ impl Machine {
         self.dir.join("node.toml")
     }
 
-    /// Returns the command line that runs `quorate` with these words here.
+    /// Returns the shell command that runs `quorate` on this machine.
     pub(super) fn command_line(&self, arguments: &str) -> String {
-        let earlier = self
-            .programs
-            .earlier
-            .as_ref()
-            .filter(|_| self.state().is_earlier);
-        let program = earlier.unwrap_or(&self.programs.tested).display();
-        let (number, config) = (self.number, self.config());
+        let program = match &self.programs.earlier {
+            Some(earlier) if self.state().is_earlier => earlier,
+            _ => &self.programs.tested,
+        };
         format!(
-            "nsenter --net=/run/netns/m{number} '{program}' -c '{}' {arguments}",
-            config.display()
+            "nsenter --net=/run/netns/m{} '{}' -c '{}' {arguments}",
+            self.number,
+            program.display(),
+            self.config().display()
         )
     }
 
-    /// Starts the signer of a device with the key. It keeps its watermarks, whatever happens to the disk.
+    /// Starts a mock hardware signer with the key. Its watermarks survive the loss of the disk.
     pub(super) fn plug_in_device(&self) -> io::Result<()> {
-        let (n, program) = (
-            self.number,
-            std::env::current_exe()?.with_file_name("stand-in-signer"),
-        );
+        let n = self.number;
+        let program = std::env::current_exe()?.with_file_name("stand-in-signer");
         let line = format!(
             "nsenter --net=/run/netns/m{n} '{}' tezsign {SIGNER} safe/secret",
             program.display()
         );
+
         // It prints its address when it listens.
         sh(&format!("setsid --fork {line} | timeout 60 grep -q http"))
     }
 
-    /// Changes the power or the network. A machine without power is silent: its peers see no closed connection.
+    /// Changes the machine's state, and brings its network and node in line with it.
+    ///
+    /// The network goes down before the node is killed so that, as in a real power failure, peers
+    /// don't see their connections close.
     pub(super) fn change(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
-        let (n, old, mut new) = (self.number, self.state(), self.state());
+        let old = self.state();
+        let mut new = old;
         change(&mut new);
-        // The judge must never count a time in which the nodes could not meet.
+
+        // Publish a disconnection early and a reconnection late, so that the judge never assumes
+        // that nodes were in contact when they weren't.
         if !new.reaches_peers() {
             *self.state.lock() = new;
         }
-        let action = |add| if add { "add" } else { "delete" };
-        if old.reaches_baker() != new.reaches_baker() {
-            let switch = if new.reaches_baker() {
-                "master lan"
-            } else {
-                "nomaster"
-            };
-            sh(&format!("ip link set v{n} {switch}"))?;
-        }
-        if old.has_firewall != new.has_firewall {
-            sh(&format!(
-                "{} route {} blackhole 10.0.0.0/29",
-                ip_on(n),
-                action(new.has_firewall)
-            ))?;
-        }
-        // "No route to host", as in a LAN after three seconds.
-        if old.reaches_peers() != new.reaches_peers() {
-            let route = format!(
-                "route {} unreachable 10.0.0.{n}",
-                action(old.reaches_peers())
-            );
-            let mut others = (1..=self.count).filter(|other| *other != n);
-            others.try_for_each(|other| sh(&format!("{} {route}", ip_on(other))))?;
-        }
+        self.update_network(old, new)?;
         *self.state.lock() = new;
+
         match (old.is_off, new.is_off) {
             (false, true) => self.stop(Signal::KILL),
             (true, false) => self.start(),
@@ -190,15 +177,49 @@ impl Machine {
         }
     }
 
+    fn update_network(&self, old: State, new: State) -> io::Result<()> {
+        let n = self.number;
+
+        if old.reaches_baker() != new.reaches_baker() {
+            let bridge = if new.reaches_baker() {
+                "master lan"
+            } else {
+                "nomaster"
+            };
+            sh(&format!("ip link set v{n} {bridge}"))?;
+        }
+
+        if old.has_firewall != new.has_firewall {
+            let action = if new.has_firewall { "add" } else { "delete" };
+            sh(&format!(
+                "{} route {action} blackhole 10.0.0.0/29",
+                ip_on(n)
+            ))?;
+        }
+
+        // Peers get "No route to host", as they would on a LAN after three seconds.
+        if old.reaches_peers() != new.reaches_peers() {
+            let action = if new.reaches_peers() { "delete" } else { "add" };
+            for other in (1..=self.count).filter(|other| *other != n) {
+                sh(&format!(
+                    "{} route {action} unreachable 10.0.0.{n}",
+                    ip_on(other)
+                ))?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn power(&self, is_on: bool) -> io::Result<()> {
         self.change(|state| state.is_off = !is_on)
     }
 
-    /// Finds the process of the node. `quorate setup` may have started it.
+    /// Searches `/proc` for the node, which isn't our child if `quorate setup` started it.
     fn pid(&self) -> Option<Pid> {
         let end = format!("{}\0node\0", self.config().display());
         let is_node =
             |path: PathBuf| fs::read_to_string(path).is_ok_and(|line| line.ends_with(&end));
+
         let mut processes = fs::read_dir("/proc").ok()?.flatten();
         processes.find_map(|entry| {
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
@@ -207,86 +228,105 @@ impl Machine {
     }
 
     fn signal(&self, signal: Signal) {
-        // It may have ended just now.
-        self.pid().and_then(|pid| kill_process(pid, signal).ok());
+        if let Some(pid) = self.pid() {
+            // The process may have exited in the meantime.
+            kill_process(pid, signal).ok();
+        }
     }
 
-    /// Starts the node if there is one, and waits until it answers or has ended.
+    /// Starts the node if one is installed, and waits until it responds or exits.
     pub(super) fn start(&self) -> io::Result<()> {
-        if self.config().exists() && self.pid().is_none() {
-            let (n, line) = (self.number, self.command_line("node"));
-            let line = format!("exec setsid {line} </dev/null >>m{n}/node.log 2>&1");
-            self.state.lock().is_starting = true;
-            let mut node = std::process::Command::new("sh")
-                .args(["-c", &line])
-                .spawn()?;
-            let has_settled =
-                || !matches!(node.try_wait(), Ok(None)) || self.admin_get("/status").is_some();
-            wait_for_blocking("the node to respond or exit", COMMAND_TIMEOUT, has_settled).ok();
-            self.state.lock().is_starting = false;
-            std::thread::spawn(move || node.wait());
+        if !self.config().exists() || self.pid().is_some() {
+            return Ok(());
         }
+
+        let line = format!(
+            "exec setsid {} </dev/null >>m{}/node.log 2>&1",
+            self.command_line("node"),
+            self.number
+        );
+        self.state.lock().is_starting = true;
+        let mut node = std::process::Command::new("sh")
+            .args(["-c", &line])
+            .spawn()?;
+
+        let has_settled =
+            || !matches!(node.try_wait(), Ok(None)) || self.admin_get("/status").is_some();
+        wait_for_blocking("the node to respond or exit", COMMAND_TIMEOUT, has_settled).ok();
+        self.state.lock().is_starting = false;
+
+        // Reap the process, because `stop` waits for it to disappear from `/proc`.
+        std::thread::spawn(move || node.wait());
         Ok(())
     }
 
     fn stop(&self, signal: Signal) -> io::Result<()> {
         let pid = self.pid();
         self.signal(signal);
-        // Its files stay locked until the last thread has ended.
-        let has_ended = || pid.is_none_or(|pid| !Path::new(&format!("/proc/{pid}")).exists());
-        let late = || io::Error::other(format!("the node of m{} does not stop", self.number));
-        wait_for_blocking("the node to exit", COMMAND_TIMEOUT, has_ended)
-            .ok()
-            .ok_or_else(late)
+
+        // The node's files stay locked until its last thread has exited.
+        let has_exited = || pid.is_none_or(|pid| !Path::new(&format!("/proc/{pid}")).exists());
+        wait_for_blocking("the node to exit", COMMAND_TIMEOUT, has_exited).map_err(|_timed_out| {
+            io::Error::other(format!("the node on m{} did not stop", self.number))
+        })
     }
 
-    /// Restarts the node as systemd does, with one of the programs.
+    /// Restarts the node gracefully, with either the earlier release or the program under test.
     pub(super) fn restart(&self, is_earlier: bool) -> io::Result<()> {
         self.stop(Signal::TERM)?;
         self.state.lock().is_earlier = is_earlier;
         self.start()
     }
 
-    /// Copies the disk, as a snapshot of a running machine does.
+    /// Copies the disk while the node is paused, like a VM snapshot.
     pub(super) fn save_disk(&self, to: &str) -> io::Result<()> {
         self.signal(Signal::STOP);
-        // A thread stops only after its system call, so a file may still vanish.
+
+        // A thread finishes its system call before it stops, so a file can still vanish during the
+        // copy. Wait a moment, and retry once.
         let n = self.number;
         let copy = format!("rm -rf {to}; cp -a --sparse=always m{n} {to}; rm -f {to}/node.log");
         std::thread::sleep(Duration::from_millis(50));
         let copied = sh(&copy).or_else(|_| sh(&copy));
+
         self.signal(Signal::CONT);
         copied
     }
 
-    /// Switches the machine off, and gives it a saved disk or an empty one.
+    /// Powers the machine off, and replaces its disk with a snapshot or an empty one.
     pub(super) fn change_disk(&self, saved: Option<&str>, is_earlier: bool) -> io::Result<()> {
         self.power(false)?;
         self.keep_log()?;
         self.change(|state| {
-            (state.disk, state.is_earlier) = (state.disk.saturating_add(1), is_earlier)
+            state.disk = state.disk.saturating_add(1);
+            state.is_earlier = is_earlier;
         })?;
-        let fill = saved.map_or_else(
-            || "mkdir".to_owned(),
-            |saved| format!("cp -a --sparse=always {saved}"),
-        );
+
+        let fill = match saved {
+            Some(saved) => format!("cp -a --sparse=always {saved}"),
+            None => "mkdir".to_owned(),
+        };
         sh(&format!("rm -r m{n}; {fill} m{n}", n = self.number))
     }
 
-    /// Adds the log of the node to those of the run.
+    /// Copies the node's log to the run's log directory.
     pub(super) fn keep_log(&self) -> io::Result<()> {
-        let (n, disk) = (self.number, self.state().disk);
+        let n = self.number;
+        let disk = self.state().disk;
         sh(&format!(
             "[ ! -e m{n}/node.log ] || cp m{n}/node.log logs/m{n}-disk{disk}.log"
         ))
     }
 
-    /// Asks the admin socket, which costs far less than a command. Also returns the process that has answered.
+    /// Queries the admin socket, which is far cheaper than running a command. Returns the node's
+    /// process ID and its response.
     pub(super) fn admin_get(&self, path: &str) -> Option<(Pid, Value)> {
         let socket = UnixStream::connect(self.dir.join("data/admin.sock")).ok()?;
         socket.set_read_timeout(Some(http::TIMEOUT)).ok()?;
         let pid = socket_peercred(&socket).ok()?.pid;
-        let response = http::exchange(socket, path, "").filter(|it| it.status == 200)?;
+
+        let response =
+            http::exchange(socket, path, "").filter(|response| response.status == 200)?;
         Some((pid, serde_json::from_str(&response.body).ok()?))
     }
 

@@ -1,7 +1,8 @@
-//! The command `quorate-chaos operator`: a clumsy operator does ordinary things to real machines, in
-//! a random order. Nothing may be signed twice, and the printed advice must lead to signatures.
+//! `quorate-chaos operator`: runs ordinary operator actions on real nodes in a random order.
 //!
-//! It uses only the command line and HTTP, and reads JSON loosely. So it can drive earlier programs too.
+//! A run fails if Quorate double signs, or if following its printed advice doesn't restore signing.
+//! The test only uses the command line and HTTP, and parses JSON without a schema, so that it can
+//! also drive an earlier release.
 
 mod actions;
 mod advice;
@@ -15,6 +16,7 @@ mod lab;
 mod machine;
 mod old_signer;
 mod plan;
+mod repair;
 mod run;
 mod safe;
 mod step;
@@ -23,7 +25,7 @@ mod verdict;
 mod view;
 
 use std::num::NonZeroUsize;
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 use std::{env, io, thread};
@@ -69,129 +71,170 @@ pub struct Args {
     inside: bool,
 }
 
-/// The binary of version 0.6.0. The verdicts excuse the earlier program for not detecting a competing cluster, which
-/// would hide real faults in any later release.
+/// The binary of version 0.6.0. The verdicts excuse the earlier release for not detecting a
+/// competing cluster, which would hide real bugs in any later one.
 const EARLIER_BUILD: &str = "quorate-31c1fa0";
 
-/// Plays the seeds or the steps.
+/// Plays the given steps, or those that the seeds generate.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
-    let passed = args
-        .programs()
-        .and_then(|programs| match (args.inside, &args.steps) {
-            (true, Some(steps)) => run::inside(steps, &programs).map(|()| true),
-            _ => play_all(args, programs),
-        });
-    match passed.inspect_err(|error| screen::error(error)) {
+    match try_run(args) {
         Ok(true) => ExitCode::SUCCESS,
-        Ok(false) | Err(_) => ExitCode::FAILURE,
-    }
-}
-
-impl Args {
-    fn programs(&self) -> io::Result<Programs> {
-        let beside = env::current_exe()?.with_file_name("quorate");
-        let builds = env::var("QUORATE_EARLIER_BUILDS").unwrap_or_default();
-        let built = builds
-            .lines()
-            .map(PathBuf::from)
-            .find(|path| path.ends_with(EARLIER_BUILD));
-        let earlier = self
-            .earlier
-            .clone()
-            .or_else(|| built.filter(|path| path.exists()));
-        let find = |path: PathBuf| match path.is_file() {
-            true => path::absolute(path),
-            false => Err(io::Error::other(format!(
-                "{} does not exist; build it with `make build`",
-                path.display()
-            ))),
-        };
-        Ok(Programs {
-            tested: find(self.program.clone().unwrap_or(beside))?,
-            earlier: earlier.map(find).transpose()?,
-        })
-    }
-
-    /// Returns the name and the steps of each run.
-    fn runs(&self, has_earlier: bool) -> Vec<(String, Steps)> {
-        let seeds = (self.seed..self.seed.saturating_add(self.count))
-            .map(|seed| (format!("seed-{seed}"), plan::of_seed(seed, has_earlier)));
-        match &self.steps {
-            Some(steps) => vec![(format!("steps-{}", std::process::id()), steps.clone())],
-            None => seeds.collect(),
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            screen::error(&error);
+            ExitCode::FAILURE
         }
     }
 }
 
-/// Returns whether all runs have passed.
+fn try_run(args: &Args) -> io::Result<bool> {
+    let programs = args.programs()?;
+    if args.inside
+        && let Some(steps) = &args.steps
+    {
+        // The parent process reads the outcome from a file.
+        run::inside(steps, &programs)?;
+        return Ok(true);
+    }
+
+    play_all(args, programs)
+}
+
+impl Args {
+    fn programs(&self) -> io::Result<Programs> {
+        let default = env::current_exe()?.with_file_name("quorate");
+        let tested = self.program.clone().unwrap_or(default);
+        let earlier = self.earlier.clone().or_else(earlier_build);
+
+        Ok(Programs {
+            tested: resolve_program(&tested)?,
+            earlier: earlier.as_deref().map(resolve_program).transpose()?,
+        })
+    }
+
+    /// Returns the name and steps of each run.
+    fn runs(&self, has_earlier: bool) -> Vec<(String, Steps)> {
+        if let Some(steps) = &self.steps {
+            return vec![(format!("steps-{}", std::process::id()), steps.clone())];
+        }
+
+        (self.seed..self.seed.saturating_add(self.count))
+            .map(|seed| (format!("seed-{seed}"), plan::of_seed(seed, has_earlier)))
+            .collect()
+    }
+}
+
+fn earlier_build() -> Option<PathBuf> {
+    let builds = env::var("QUORATE_EARLIER_BUILDS").ok()?;
+    builds
+        .lines()
+        .map(PathBuf::from)
+        .find(|path| path.ends_with(EARLIER_BUILD))
+        .filter(|path| path.exists())
+}
+
+fn resolve_program(program: &Path) -> io::Result<PathBuf> {
+    if !program.is_file() {
+        return Err(io::Error::other(format!(
+            "{} does not exist; build it with `make build`",
+            program.display()
+        )));
+    }
+    path::absolute(program)
+}
+
+/// Returns whether all runs passed.
 fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let runs = args.runs(programs.earlier.is_some());
     let needs_earlier = runs.iter().any(|(_, steps)| steps.has(Verb::Earlier));
-    let missing = (needs_earlier && programs.earlier.is_none())
-        .then(|| "no earlier program; use --earlier or `make test-all`".to_owned());
-    if let Some(reason) = missing.or_else(run::missing_prerequisite) {
+    if needs_earlier && programs.earlier.is_none() {
+        return Ok(test_kit::record_skip(
+            "no earlier program; use --earlier or `make test-all`",
+        ));
+    }
+    if let Some(reason) = run::missing_prerequisite() {
         return Ok(test_kit::record_skip(&reason));
     }
+
     let dir = path::absolute(results_dir())?;
     let place = test_kit::place_for_nodes(&dir);
     stale::sweep(place);
     let scratch = Scratch::of_this_process(place);
     let runner = Runner::new(programs, scratch.path(), &dir, args.keep_logs);
-    let (waiting, failed) = (Mutex::new(runs.iter()), Mutex::new(Vec::new()));
-    let next = || waiting.lock().next();
+
+    let queue = Mutex::new(runs.iter());
+    let failed = Mutex::new(Vec::new());
+    // Locking in the loop's condition would hold the lock for the entire run.
+    let next = || queue.lock().next();
     thread::scope(|scope| {
         for _ in 0..args.jobs.get() {
             scope.spawn(|| {
                 while let Some((name, steps)) = next() {
-                    if !play_one(&runner, name, steps, args.shrink) {
+                    let passed = play_one(&runner, name, steps, args.shrink);
+                    if !passed {
                         failed.lock().push(name.as_str());
                     }
                 }
             });
         }
     });
-    let (count, failed) = (runs.len(), failed.into_inner());
-    screen::line(&match failed.is_empty() {
-        true => format!("{count} of {count} runs passed"),
-        false => format!(
+
+    let count = runs.len();
+    let failed = failed.into_inner();
+    if !failed.is_empty() {
+        screen::line(&format!(
             "{} of {count} runs failed: {}",
             failed.len(),
             failed.join(", ")
-        ),
-    });
-    Ok(failed.is_empty() && count > 0)
+        ));
+        return Ok(false);
+    }
+
+    screen::line(&format!("{count} of {count} runs passed"));
+    Ok(count > 0)
 }
 
-/// Plays a run, and prints its result. Returns whether it has passed.
+/// Plays a run, prints its result and returns whether it passed.
 fn play_one(runner: &Runner, name: &str, steps: &Steps, shrink_runs: usize) -> bool {
-    let began = Instant::now();
+    let started = Instant::now();
     let outcome = runner.play(name, steps);
-    let (seconds, logs) = (began.elapsed().as_secs(), runner.logs(name));
-    let text = outcome.as_ref().map_or_else(
-        |error| format!("could not be played: {error}"),
-        ToString::to_string,
+    let seconds = started.elapsed().as_secs();
+
+    let description = match &outcome {
+        Ok(outcome) => outcome.to_string(),
+        Err(error) => format!("failed to run: {error}"),
+    };
+    let summary = format!(
+        "{name}: {} steps, {seconds} s, {description}",
+        steps.0.len()
     );
-    let line = format!("{name}: {} steps, {seconds} s, {text}", steps.0.len());
-    let broken = outcome.map(|outcome| outcome.broken.into_keys().next());
-    if matches!(broken, Ok(None)) {
-        screen::line(&line);
+    if outcome
+        .as_ref()
+        .is_ok_and(|outcome| outcome.broken.is_empty())
+    {
+        screen::line(&summary);
         return true;
     }
-    let (logs, again) = (logs.display(), runner.command_line(steps));
-    screen::line(&format!("{line}\n  logs: {logs}\n  again: {again}"));
-    if let Ok(Some(kind)) = broken
-        && shrink_runs > 0
+
+    screen::line(&format!(
+        "{summary}\n  logs: {}\n  reproduce: {}",
+        runner.logs(name).display(),
+        runner.command_line(steps)
+    ));
+    if shrink_runs > 0
+        && let Ok(outcome) = &outcome
+        && let Some(violation) = outcome.broken.keys().next()
     {
-        // A run that passes would remove the logs of the last failure.
-        let mut number = 0..;
-        let shortest = steps.shrink(shrink_runs, |fewer| {
-            let name = format!("{name}-shorter-{}", number.next().unwrap_or(0));
-            let outcome = runner.play(&name, fewer);
-            outcome.is_ok_and(|outcome| outcome.broken.contains_key(&kind))
+        let mut attempt = 0_usize;
+        let shortest = steps.shrink(shrink_runs, |candidate| {
+            // Each attempt needs its own name, or one that passes would delete the failure's logs.
+            let outcome = runner.play(&format!("{name}-shorter-{attempt}"), candidate);
+            attempt = attempt.saturating_add(1);
+            outcome.is_ok_and(|outcome| outcome.broken.contains_key(violation))
         });
         screen::line(&format!(
-            "{name}, shorter: {}",
+            "{name}, minimized: {}",
             runner.command_line(&shortest)
         ));
     }

@@ -1,7 +1,8 @@
 //! Models an operator who bridges an outage with their old signer, and then forgets to stop it.
 //!
-//! The signer serves the key, but the baker sends it no requests. So the chain shows nothing, as for a small baker with
-//! no recent rights, and only the check of the local machine can find it.
+//! The signer serves the key, but the baker sends it no requests. The chain therefore shows
+//! nothing, as for a small baker with no recent rights, and only the check of the local machine can
+//! find it.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -52,7 +53,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Runs a command, and fails the run if it activates the key on a machine where the old signer is running.
+    /// Runs a command, and fails the run if it activates the key beside a running old signer.
     pub(super) fn watch_activation(
         &self,
         machine: &Machine,
@@ -68,22 +69,21 @@ impl Operator<'_> {
         let known_clusters = self.lab.judge.lock().created.clone();
 
         let output = command()?;
-        let Some(after) = self
-            .lab
-            .view(machine)
-            .filter(|_| view::first_level(machine).is_some())
-        else {
+        let Some(after) = self.lab.view(machine) else {
             return Ok(output);
         };
+        if view::first_level(machine).is_none() {
+            return Ok(output);
+        }
 
-        // Starting a node, or joining a cluster whose key is already enabled, doesn't activate anything.
+        // Starting a node, or joining a cluster whose key is already enabled, isn't an activation.
         let has_activated = match before.filter(|before| before.cluster == after.cluster) {
             Some(before) => before.has_quorum && !was_enabled,
             None => !known_clusters.contains_key(&after.cluster),
         };
         if has_activated {
             let mut judge = self.lab.judge.lock();
-            let case = format!("on m{}, during `{}`", machine.number, judge.step.0);
+            let case = format!("on m{}, during `{}`", machine.number, judge.step);
             judge
                 .outcome
                 .broken

@@ -1,4 +1,4 @@
-//! Draws the steps of a seed.
+//! Generates a run's steps from a seed.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -38,23 +38,27 @@ const WEIGHTS: [(u64, Verb); 23] = [
 
 type Machines = BTreeSet<u8>;
 
-/// The steps so far, and roughly what they have done to the machines, so that most steps have an effect.
+/// The steps so far, and a rough model of the machines that helps to pick steps with an effect.
 struct Plan {
     dice: Dice,
     steps: Vec<Step>,
     has_threshold_key: bool,
     all: Machines,
+    /// The machines on which a node has been set up.
     used: Machines,
     on: Machines,
     disconnected: Machines,
     earlier: Machines,
 }
 
-/// Returns the steps of a seed. Without an earlier program, only `earlier` and `upgrade` are left out.
+/// Returns a seed's steps. Without an earlier release, the `earlier` and `upgrade` steps are
+/// omitted and the rest stay the same.
 pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     let mut dice = Dice::new(seed, RngStream::Plan, 0);
-    let (has_threshold_key, begins_earlier) = (dice.chance(200), dice.chance(250));
-    // A shared key is recovered on three machines.
+    let has_threshold_key = dice.chance(200);
+    let begins_earlier = dice.chance(250);
+
+    // Recovering a threshold key takes three machines.
     let counts = if has_threshold_key {
         [4, 5, MACHINES_MAX]
     } else {
@@ -71,6 +75,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
         disconnected: Machines::new(),
         earlier: Machines::new(),
     };
+
     if begins_earlier {
         plan.add(Verb::Earlier, vec![1, 2, 3]);
     }
@@ -83,16 +88,21 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     if begins_alone {
         plan.add(Verb::Invite, vec![1, 2, 3]);
     }
+
     let length = plan.dice.between(8, 20);
     while plan.last_label() < length {
         plan.draw();
     }
+
     // Last, so that the steps before it are the same with or without it.
-    if plan.dice.chance(500) {
+    let ends_with_outage = plan.dice.chance(500);
+    if ends_with_outage {
         plan.bridge_outage();
     }
-    // With other dice and the label 0, so that the other steps of a seed do not depend on it.
-    if !has_threshold_key && !begins_earlier && Dice::new(seed, RngStream::Plan, 1).chance(300) {
+
+    // A separate random stream and label 0 keep the seed's other steps independent of this one.
+    let wants_devices = Dice::new(seed, RngStream::Plan, 1).chance(300);
+    if wants_devices && !has_threshold_key && !begins_earlier {
         plan.steps.insert(
             0,
             Step {
@@ -103,6 +113,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
             },
         );
     }
+
     let is_possible =
         |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
     Steps(plan.steps.into_iter().filter(is_possible).collect())
@@ -125,31 +136,39 @@ impl Plan {
     fn draw(&mut self) {
         let verb = self.dice.weighted(&WEIGHTS).copied().unwrap_or(Verb::Wait);
         let is_new_cluster = matches!(verb, Verb::Script | Verb::SetupBackup);
-        // People mostly do this after an outage.
-        if is_new_cluster && self.dice.chance(500) {
+
+        // Operators usually create a new cluster because of an outage.
+        let follows_outage = is_new_cluster && self.dice.chance(500);
+        if follows_outage {
             let gone = self.pick_machines(&(&self.used & &self.on), &[2, 3, 3]);
             self.add(Verb::Off, gone);
         }
+
         let (among, counts) = self.candidates(verb);
         let mut machines = self.pick_machines(&among, counts);
-        let joiners: &[usize] = match (verb, self.has_threshold_key) {
+        let Some(&first) = machines.first() else {
+            return;
+        };
+
+        let joiner_counts: &[usize] = match (verb, self.has_threshold_key) {
             (Verb::Script | Verb::SetupBackup, true) => &[2],
             (Verb::Script, false) => &[0, 2],
             (Verb::Invite, _) => &[1, 1, 2],
             (Verb::Replace, _) => &[1],
             _ => &[0],
         };
-        if let Some(first) = machines.first() {
-            let mut others = &self.all - &Machines::from([*first]);
-            if is_new_cluster && (&others - &self.used).len() >= 2 {
-                others = &others - &self.used;
-            }
-            machines.extend(self.pick_machines(&others, joiners));
-            self.add(verb, machines);
+        let mut others = &self.all - &Machines::from([first]);
+        let unused = &others - &self.used;
+        if is_new_cluster && unused.len() >= 2 {
+            others = unused;
         }
+        machines.extend(self.pick_machines(&others, joiner_counts));
+
+        self.add(verb, machines);
     }
 
-    /// Adds an outage that the operator bridges with their old signer, and a recovery on the same machine.
+    /// Adds an outage that the operator bridges with their old signer, and a recovery on the same
+    /// machine.
     fn bridge_outage(&mut self) {
         let machines = self.pick_machines(
             &self.all.clone(),
@@ -184,10 +203,12 @@ impl Plan {
         );
     }
 
-    /// Returns the machines that a verb makes sense for, and how many of them it may get.
+    /// Returns the machines that a verb makes sense for, and the choices for how many to pick.
     #[expect(clippy::wildcard_enum_match_arm, reason = "most verbs are commands")]
     fn candidates(&self, verb: Verb) -> (Machines, &'static [usize]) {
-        let (running, free) = (&self.used & &self.on, &self.on - &self.used);
+        let running = &self.used & &self.on;
+        let free = &self.on - &self.used;
+
         match verb {
             Verb::Off => (running, &[1, 2, 2, 3]),
             Verb::On => (&self.all - &self.on, &[1, 6, 6]),
@@ -208,6 +229,7 @@ impl Plan {
         if machines.is_empty() {
             return;
         }
+
         let chosen: Machines = machines.iter().copied().collect();
         match verb {
             Verb::Off => self.on = &self.on - &chosen,
@@ -225,19 +247,20 @@ impl Plan {
             Verb::Upgrade => self.earlier = &self.earlier - &chosen,
             _ => {}
         }
-        let (last, looks_back) = (
-            self.last_label(),
-            [Verb::Restore, Verb::SetupBackup, Verb::Recover],
-        );
-        let at = looks_back
-            .contains(&verb)
-            .then(|| self.dice.between(1, last));
+
+        let last = self.last_label();
+        let refers_to_past = matches!(verb, Verb::Restore | Verb::SetupBackup | Verb::Recover);
+        let at = if refers_to_past {
+            self.dice.between(1, last)
+        } else {
+            0
+        };
         let is_split = self.has_threshold_key && verb == Verb::Script;
         self.steps.push(Step {
             label: last.saturating_add(1),
             verb: if is_split { Verb::Split } else { verb },
             machines,
-            at: at.unwrap_or(0),
+            at,
         });
     }
 }
@@ -251,6 +274,7 @@ mod tests {
     #[test]
     fn first_hundred_seeds_cover_every_verb_and_are_reproducible() {
         let plans: Vec<_> = (1..=100).map(|seed| of_seed(seed, true)).collect();
+
         for verb in Verb::value_variants() {
             assert!(plans.iter().any(|steps| steps.has(*verb)), "{verb:?}");
         }

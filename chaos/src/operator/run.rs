@@ -1,4 +1,5 @@
-//! Plays one run in separate namespaces. All its processes and devices end with the first process there.
+//! Isolates each run in its own Linux namespaces, so that the kernel cleans up all of its processes
+//! and network devices when the first process exits.
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -25,7 +26,7 @@ const NEEDS: [Need; 5] = [
     Need::File(balancer::PROGRAM, "haproxy"),
 ];
 
-/// Creates the namespaces. They end with the thread that has started this command.
+/// The arguments of `setpriv`. The namespaces are destroyed when the spawning thread exits.
 const UNSHARE: &str =
     "--pdeathsig KILL unshare --net --pid --uts --fork --kill-child --mount-proc sh -c";
 
@@ -40,23 +41,27 @@ fn unshare(script: &str) -> Command {
         .args(UNSHARE.split(' '))
         .arg(script)
         .stdin(Stdio::null());
-    // Nothing of the caller, such as a proxy, reaches the nodes.
+    // Keep the caller's environment, such as proxy settings, away from the nodes.
     command
         .env_clear()
         .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
     command
 }
 
-/// Returns what this machine lacks.
+/// Returns why this machine can't run the test, if it can't.
 pub(super) fn missing_prerequisite() -> Option<String> {
-    NEEDS.into_iter().find_map(Need::missing).or_else(|| {
-        let tried = unshare("ip link add type bridge && ip link add type veth").status();
-        let works = tried.is_ok_and(|status| status.success());
-        (!works).then(|| "no network namespaces with a bridge".to_owned())
-    })
+    if let Some(reason) = NEEDS.into_iter().find_map(Need::missing) {
+        return Some(reason);
+    }
+
+    let probe = unshare("ip link add type bridge && ip link add type veth").status();
+    if probe.is_ok_and(|status| status.success()) {
+        return None;
+    }
+    Some("no network namespaces with a bridge".to_owned())
 }
 
-/// Starts runs.
+/// Plays each run in a child process and collects its outcome.
 #[derive(Debug)]
 pub(super) struct Runner {
     programs: Programs,
@@ -87,18 +92,13 @@ impl Runner {
 
     /// Returns the command that plays these steps.
     pub(super) fn command_line(&self, steps: &Steps) -> String {
-        let (own, tested) = (
-            env::current_exe().unwrap_or_default(),
-            self.programs.tested.display(),
-        );
-        let earlier = self
-            .programs
-            .earlier
-            .iter()
-            .filter(|_| steps.has(Verb::Earlier));
-        let earlier: String = earlier
-            .map(|path| format!(" --earlier '{}'", path.display()))
-            .collect();
+        let own = env::current_exe().unwrap_or_default();
+        let tested = self.programs.tested.display();
+        let earlier = match &self.programs.earlier {
+            Some(path) if steps.has(Verb::Earlier) => format!(" --earlier '{}'", path.display()),
+            _ => String::new(),
+        };
+
         format!(
             "'{}' operator --program '{tested}'{earlier} --steps '{steps}'",
             own.display()
@@ -113,17 +113,21 @@ impl Runner {
         let work = tempfile::tempdir_in(&self.scratch)?;
         symlink(&logs, work.path().join("logs"))?;
         let log = File::create(logs.join("commands.log"))?;
-        // The shell stays the first process, and collects the nodes that `quorate setup` leaves behind.
+
+        // The `exit` keeps the shell as PID 1, where it reaps the nodes that `quorate setup`
+        // orphans.
         let mut command = unshare(&format!("{} --inside; exit", self.command_line(steps)));
         command.current_dir(&work).env("HOME", work.path());
         let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        if !command::wait_or_kill(&mut child, RUN_TIMEOUT)? {
+        let succeeded = command::wait_or_kill(&mut child, RUN_TIMEOUT)?;
+        if !succeeded {
             let log = fs::read_to_string(logs.join("commands.log"))?;
             return Err(io::Error::other(format!(
                 "its log ends with {:?}",
                 log.lines().next_back().unwrap_or("")
             )));
         }
+
         let outcome: Outcome = serde_json::from_slice(&fs::read(work.path().join(OUTCOME_FILE))?)?;
         if outcome.broken.is_empty() && !self.keeps_logs {
             fs::remove_dir_all(logs)?;
@@ -132,21 +136,25 @@ impl Runner {
     }
 }
 
-/// Plays the steps, in the namespaces and the directory of the run.
+/// The child process's side of [`Runner::play`].
 pub(super) fn inside(steps: &Steps, programs: &Programs) -> io::Result<()> {
+    // In a new PID namespace, only the shell comes before this process.
     if std::process::id() != 2 {
         return Err(io::Error::other(
             "--inside is only for the namespaces of a run",
         ));
     }
-    // With this name, the nodes are called n1, n2 and so on.
+
+    // This host name makes the nodes default to the names n1, n2 and so on.
     rustix::system::sethostname(b"localhost")?;
     let lab = Lab::start(steps, programs)?;
     lab.log(&steps.to_string());
+
     let mut operator = Operator::new(&lab)?;
     let played = operator.play(steps).and_then(|()| operator.repair());
     lab.machines.iter().try_for_each(Machine::keep_log)?;
     played?;
+
     let outcome = lab.judge.lock().outcome.clone();
     lab.log(&outcome.to_string());
     disk::write_atomically(Path::new(OUTCOME_FILE), &[&serde_json::to_vec(&outcome)?])

@@ -1,25 +1,30 @@
-//! The steps of a run, as text such as `7 restore 1,2 @3`: a label, a verb, machines, and an earlier label.
+//! The steps of a run and their text format.
+//!
+//! A step such as `7 restore 1,2 @3` consists of a label, a verb, a list of machines and,
+//! optionally, the label of an earlier step.
 
 use std::fmt;
 use std::str::FromStr;
 
 use clap::ValueEnum;
 
-/// The highest number of a machine. They all fit into 10.0.0.0/29.
+/// All machines must fit into 10.0.0.0/29.
 pub(super) const MACHINES_MAX: u8 = 6;
 
-/// What the operator does. Unless it says otherwise, a verb switches its machines on, and runs on the first one.
+/// An operator action. Unless noted otherwise, it powers on its machines and runs on the first.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(super) enum Verb {
     /// Runs the script of `docs/install.md`. The other machines join.
     Script,
-    /// The same for `docs/shared-key.md`. A run with this verb has a shared key.
+    /// Like `Script`, but follows `docs/shared-key.md`. The entire run uses a threshold key.
     Split,
-    /// A run with this verb has its key in a device on each machine. These machines only vote when they join.
+    /// Makes the run use a hardware signer on each machine. The listed ones join as voting-only
+    /// nodes.
     Devices,
-    /// Runs `setup` in a terminal, and says yes to everything.
+    /// Runs `setup` in a terminal and confirms every prompt.
     Setup,
-    /// The same with the last backup at `@`. With a shared key, erases three machines and recovers on them.
+    /// Like `Setup`, with the latest backup as of `@`. With a threshold key, erases three machines
+    /// and recovers on them.
     SetupBackup,
     /// Runs `cluster recover` with the last backup at `@`.
     Recover,
@@ -27,7 +32,7 @@ pub(super) enum Verb {
     OldSigner,
     /// Runs `invite`. The other machines join.
     Invite,
-    /// Replaces a node by hand with the second machine.
+    /// Manually replaces a node with the second machine.
     Replace,
     Backup,
     /// Runs `cluster forget` for each old node.
@@ -42,7 +47,7 @@ pub(super) enum Verb {
     Advice,
     /// Erases the disks, and installs the program under test.
     Reinstall,
-    /// Brings back the disks as they were after the step `@`, with their programs.
+    /// Restores the disks, including the installed release, to their state after step `@`.
     Restore,
     /// Deletes `node.toml`.
     LoseConfig,
@@ -55,7 +60,7 @@ pub(super) enum Verb {
     Unplug,
     /// Lets only the baker through.
     Firewall,
-    /// Ends `unplug` and `firewall`.
+    /// Undoes `unplug` and `firewall`.
     Connect,
     /// Lets the chain reach the first level of each running cluster.
     Wait,
@@ -84,20 +89,26 @@ impl Steps {
         named.copied().fold(3, u8::max)
     }
 
-    /// Leaves out ever smaller pieces, from the end, while the rest still fails. The first step stays.
+    /// Minimizes a failing run in at most `runs` attempts, by removing ever smaller chunks of
+    /// steps, last to first. The first step is always kept.
     pub(super) fn shrink(&self, mut runs: usize, mut fails: impl FnMut(&Self) -> bool) -> Self {
-        let (mut shortest, mut size) = (self.clone(), (self.0.len() / 2).max(1));
-        while size > 0 {
+        let mut shortest = self.clone();
+        let mut chunk_size = (self.0.len() / 2).max(1);
+
+        while chunk_size > 0 {
             let mut end = shortest.0.len();
             while end > 1 && runs > 0 {
-                let (start, mut fewer) = (end.saturating_sub(size).max(1), shortest.clone());
-                fewer.0.drain(start..end);
-                if fails(&fewer) {
-                    shortest = fewer;
+                let start = end.saturating_sub(chunk_size).max(1);
+                let mut candidate = shortest.clone();
+                candidate.0.drain(start..end);
+                if fails(&candidate) {
+                    shortest = candidate;
                 }
-                (end, runs) = (start, runs.saturating_sub(1));
+
+                end = start;
+                runs = runs.saturating_sub(1);
             }
-            size /= 2;
+            chunk_size /= 2;
         }
         shortest
     }
@@ -111,10 +122,11 @@ impl Step {
             [label, verb, machines, at] => (label, verb, machines, at),
             _ => return None,
         };
+
         let machine = |text: &str| {
             text.parse()
                 .ok()
-                .filter(|it| (1..=MACHINES_MAX).contains(it))
+                .filter(|number| (1..=MACHINES_MAX).contains(number))
         };
         Some(Self {
             label: label.parse().ok()?,
@@ -129,11 +141,16 @@ impl FromStr for Steps {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            |text: &str| format!("{text:?} is not a step; write it like `7 restore 1,2 @3`");
-        let steps = text.split(';');
-        let steps = steps.map(|text| Step::parse(text).ok_or_else(|| wrong(text.trim())));
-        steps.collect::<Result<_, _>>().map(Self)
+        let mut steps = Vec::new();
+        for part in text.split(';').map(str::trim) {
+            let Some(step) = Step::parse(part) else {
+                return Err(format!(
+                    "{part:?} is not a step; write it like `7 restore 1,2 @3`"
+                ));
+            };
+            steps.push(step);
+        }
+        Ok(Self(steps))
     }
 }
 
@@ -148,6 +165,7 @@ impl fmt::Display for Step {
             verb.get_name(),
             machines.join(",")
         )?;
+
         match self.at {
             0 => Ok(()),
             at => write!(f, " @{at}"),
@@ -171,6 +189,7 @@ mod tests {
     #[test]
     fn steps_are_printed_as_they_were_written() {
         assert_eq!(TEXT.parse::<Steps>().unwrap().to_string(), TEXT);
+
         for wrong in [
             "",
             "1 dance 1",
@@ -187,7 +206,9 @@ mod tests {
     fn shrinking_keeps_only_the_steps_of_the_failure() {
         let steps: Steps = TEXT.parse().unwrap();
         let fails = |steps: &Steps| steps.has(Verb::Off) && steps.has(Verb::On);
+
         let shortest = steps.shrink(20, fails).to_string();
+
         assert_eq!(shortest, "1 script 1,2,3; 3 off 1; 6 on 1");
         assert_eq!(steps.shrink(0, fails), steps);
     }

@@ -1,4 +1,4 @@
-//! Does what `docs/shared-key.md` says. The whole key never reaches a node.
+//! Follows the threshold key procedures in `docs/shared-key.md`. No node receives the full key.
 
 use std::{fs, io};
 
@@ -12,7 +12,7 @@ use super::view::{list, text};
 use crate::real::test_keys::BAKER;
 
 impl Operator<'_> {
-    /// Creates a cluster, and gives it the key. With a backup, erases the machines first, and recovers.
+    /// Creates a cluster with the key. Given a backup, erases the machines and recovers from it.
     pub(super) fn install_threshold_key(
         &mut self,
         first: &Machine,
@@ -20,37 +20,38 @@ impl Operator<'_> {
         backup: Option<&str>,
     ) -> io::Result<()> {
         if backup.is_some() {
-            [first]
-                .iter()
-                .chain(others)
-                .try_for_each(|machine| self.erase(machine))?;
+            self.erase(first)?;
+            for machine in others {
+                self.erase(machine)?;
+            }
         }
+
         let output = self.run(first, &format!("{} --yes", self.setup_arguments()))?;
         if !output.is_ok {
             return Ok(());
         }
+
         self.join(first, &output, others, "")?;
         self.enroll_threshold_key(first, backup)
     }
 
-    /// Gives the key to a cluster, and writes the first backup.
+    /// Distributes the shares, enrolls or recovers the key, and exports the first backup.
     pub(super) fn enroll_threshold_key(
         &mut self,
         member: &Machine,
         backup: Option<&str>,
     ) -> io::Result<()> {
         self.distribute_shares(member)?;
+
         let arguments = match backup {
             Some(backup) => format!("cluster recover --watermarks {backup}"),
             None => format!("key enroll {}", self.lab.key.public_key().hash()),
         };
-        if self
-            .run(
-                member,
-                &format!("{arguments} --head http://{HOST}:8732 --yes"),
-            )?
-            .is_ok
-        {
+        let output = self.run(
+            member,
+            &format!("{arguments} --head http://{HOST}:8732 --yes"),
+        )?;
+        if output.is_ok {
             self.run(
                 member,
                 &format!("watermarks export --out m{}/backups", member.number),
@@ -59,20 +60,22 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Gives new shares to a cluster whose nodes have changed, and deletes the old ones.
+    /// Replaces the shares after a membership change, and deletes the old ones.
     pub(super) fn split_again(&mut self, member: &Machine) -> io::Result<()> {
         self.distribute_shares(member)?;
         self.run(member, "key check").map(drop)
     }
 
-    /// Splits the key for the nodes of a cluster. Each that runs gets the baker's key and its share.
+    /// Splits the key, then authorizes the baker and imports a share on each running member.
     fn distribute_shares(&mut self, member: &Machine) -> io::Result<()> {
-        let (lab, status) = (self.lab, member.status());
+        let lab = self.lab;
+        let status = member.status();
         let nodes = list(&status, "/nodes");
         let ids: Vec<_> = nodes
             .iter()
             .filter_map(|node| Some(node.get("id")?.to_string()))
             .collect();
+
         let out = tempfile::tempdir_in("safe")?;
         let split = "key split --key safe/secret --password-file safe/password --json";
         let output = self.run(
@@ -83,20 +86,27 @@ impl Operator<'_> {
                 out.path().display()
             ),
         )?;
-        let made = output
+        let report = output
             .text
             .lines()
-            .find_map(|line| serde_json::from_str::<Value>(line).ok());
-        for (node, share) in nodes.iter().zip(list(&made.unwrap_or_default(), "/shares")) {
+            .find_map(|line| serde_json::from_str::<Value>(line).ok())
+            .unwrap_or_default();
+
+        for (node, share) in nodes.iter().zip(list(&report, "/shares")) {
             let machine =
                 machines_named_in(text(node, "/address")).find_map(|number| lab.machine(number));
-            let is_member =
-                |it: &&Machine| text(&it.status(), "/member").ends_with(text(node, "/fingerprint"));
-            let Some(machine) = machine.filter(is_member) else {
+            let Some(machine) = machine else {
                 continue;
             };
+            let is_member =
+                text(&machine.status(), "/member").ends_with(text(node, "/fingerprint"));
+            if !is_member {
+                continue;
+            }
+
             authorize_baker(machine)?;
-            let (file, password) = (text(share, "/file"), out.path().join("password"));
+            let file = text(share, "/file");
+            let password = out.path().join("password");
             disk::write_atomically(&password, &[text(share, "/password").as_bytes()])?;
             self.run(
                 machine,
@@ -106,6 +116,7 @@ impl Operator<'_> {
                 ),
             )?;
         }
+
         lab.wait(5, || {
             member
                 .status()
@@ -116,12 +127,13 @@ impl Operator<'_> {
     }
 }
 
-/// Writes the key that signs the baker's requests into `node.toml`.
+/// Adds the baker's authorized key to `node.toml` and restarts the node, unless it's there already.
 fn authorize_baker(machine: &Machine) -> io::Result<()> {
     let config = fs::read_to_string(machine.config())?;
     if config.contains(BAKER) {
         return Ok(());
     }
+
     let config = config.replace(
         "\n[signer]\n",
         &format!("\n[signer]\nbakers = [\"{BAKER}\"]\n"),

@@ -1,23 +1,25 @@
-//! Decides whether a second signature for one level breaks a promise.
+//! Decides whether a double signature violates Quorate's guarantees.
 //!
-//! **Invariant:** each excuse is a limit that `docs/limits.md` names. None depends on a seed or a step.
+//! **Invariant:** every excuse is a limitation documented in `docs/limits.md`. None depends on a
+//! seed or a step.
 
 use std::time::Duration;
 
-/// How long two running clusters may need to notice each other.
+/// How long two running clusters can take to discover each other.
 pub(super) const DISCOVERY_GRACE: Duration = Duration::from_secs(3);
 
-/// What is known about two signatures. A side is the node that answered, and the members that it reached.
+/// The circumstances of two conflicting signatures. A signature's *side* is the node that returned
+/// it, along with the members that this node could reach.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Case {
-    /// The node that answered the second time has the first signature in its log.
+    /// The node that returned the second signature has the first one in its log.
     pub(super) is_in_own_log: bool,
     /// The chain had passed the level before the second cluster was created.
     pub(super) is_before_cluster: bool,
-    /// A node of the first side has run version 0.6.0. The program under test never counts as that.
+    /// A node of the first side ran version 0.6.0. The program under test never counts as that.
     pub(super) first_is_earlier: bool,
     pub(super) second_is_earlier: bool,
-    /// How long the oldest process of the second side has run, if all of them are known.
+    /// The uptime of the second side's oldest process, if all of its processes are known.
     pub(super) second_age: Option<Duration>,
     /// The nodes of the first side that still run with the same disk.
     pub(super) informed_nodes: Vec<InformedNode>,
@@ -28,10 +30,10 @@ pub(super) struct Case {
 pub(super) struct InformedNode {
     /// The second side has recovered the cluster of this node.
     pub(super) is_lost: bool,
-    /// It can order the node that answered the second time to stop.
+    /// This node can fence the one that returned the second signature.
     pub(super) can_fence: bool,
-    /// For how long it could meet the second side, or since one of them has regained its majority.
-    /// `None` if the network separates them, or neither knows the address of the other.
+    /// How long this node has been able to contact the second side. Regaining a quorum on either
+    /// side resets it. `None` if they are partitioned, or neither knows the other's address.
     pub(super) contact_time: Option<Duration>,
 }
 
@@ -42,41 +44,64 @@ pub(super) enum Verdict {
     Broken(&'static str),
 }
 
-const DISCOVERY_IMPOSSIBLE: Verdict = Verdict::Excused("they cannot meet");
-const NO_INFORMED_NODE: Verdict = Verdict::Excused("nobody who knows is running");
-const DISCOVERY_PENDING: Verdict = Verdict::Excused("they have only just met");
-const EARLIER: Verdict = Verdict::Excused("a side runs the earlier program");
+const DISCOVERY_IMPOSSIBLE: Verdict = Verdict::Excused("discovery was impossible");
+const NO_INFORMED_NODE: Verdict = Verdict::Excused("no running node knew the first signature");
+const DISCOVERY_PENDING: Verdict = Verdict::Excused("discovery was still in progress");
+const EARLIER: Verdict = Verdict::Excused("one side ran the earlier release");
 const IN_OWN_LOG: Verdict =
-    Verdict::Broken("signed twice, by a node that has the first signature in its log");
+    Verdict::Broken("double signed by a node that has the first signature in its log");
 const OLD_LEVEL: Verdict =
-    Verdict::Broken("signed twice, at a level from before the cluster existed");
-const AT_START: Verdict = Verdict::Broken("signed twice, right after a start");
-const DISCOVERABLE: Verdict = Verdict::Broken("signed twice, by nodes that could meet");
+    Verdict::Broken("double signed at a level from before the cluster existed");
+const AT_START: Verdict = Verdict::Broken("double signed right after startup");
+const DISCOVERABLE: Verdict =
+    Verdict::Broken("double signed by nodes that could discover each other");
 
 impl Case {
     pub(super) fn verdict(&self) -> Verdict {
-        let informed_nodes = self.informed_nodes.iter();
-        // A cluster must handle the lost nodes of version 0.6.0, but no others.
-        let counting = informed_nodes.filter(|informed| informed.is_lost || !self.first_is_earlier);
-        match counting.map(|informed| informed.contact_time).max() {
-            _ if self.is_in_own_log => IN_OWN_LOG,
-            _ if self
-                .informed_nodes
-                .iter()
-                .any(|it| it.can_fence && it.contact_time >= Some(DISCOVERY_GRACE)) =>
-            {
-                DISCOVERABLE
-            }
-            _ if self.second_is_earlier => EARLIER,
-            _ if self.is_before_cluster => OLD_LEVEL,
-            _ if self.informed_nodes.is_empty() => NO_INFORMED_NODE,
-            None => EARLIER,
-            Some(None) => DISCOVERY_IMPOSSIBLE,
-            // A cluster listens for longer than that before it signs.
-            Some(Some(_)) if self.second_age.is_some_and(|age| age < DISCOVERY_GRACE) => AT_START,
-            Some(Some(contact_time)) if contact_time < DISCOVERY_GRACE => DISCOVERY_PENDING,
-            Some(Some(_)) => DISCOVERABLE,
+        if self.is_in_own_log {
+            return IN_OWN_LOG;
         }
+
+        // Fencing must also work on version 0.6.0, so this comes before that release's excuse.
+        let should_have_fenced = self
+            .informed_nodes
+            .iter()
+            .any(|node| node.can_fence && node.contact_time >= Some(DISCOVERY_GRACE));
+        if should_have_fenced {
+            return DISCOVERABLE;
+        }
+        if self.second_is_earlier {
+            return EARLIER;
+        }
+        if self.is_before_cluster {
+            return OLD_LEVEL;
+        }
+        if self.informed_nodes.is_empty() {
+            return NO_INFORMED_NODE;
+        }
+
+        // A cluster only has to detect nodes of version 0.6.0 if it has recovered their cluster.
+        let detectable: Vec<_> = self
+            .informed_nodes
+            .iter()
+            .filter(|node| node.is_lost || !self.first_is_earlier)
+            .collect();
+        if detectable.is_empty() {
+            return EARLIER;
+        }
+        let Some(contact_time) = detectable.iter().filter_map(|node| node.contact_time).max()
+        else {
+            return DISCOVERY_IMPOSSIBLE;
+        };
+
+        // At startup, a cluster must listen for longer than the grace period before it signs.
+        if self.second_age.is_some_and(|age| age < DISCOVERY_GRACE) {
+            return AT_START;
+        }
+        if contact_time < DISCOVERY_GRACE {
+            return DISCOVERY_PENDING;
+        }
+        DISCOVERABLE
     }
 }
 
@@ -84,7 +109,7 @@ impl Case {
 mod tests {
     use super::*;
 
-    /// Returns the verdict if each knower could meet the second side for that many seconds.
+    /// Returns the verdict for informed nodes with these contact times, in seconds.
     fn verdict(contact_time: &[Option<u64>], change: impl FnOnce(&mut Case)) -> Verdict {
         let informed_nodes = contact_time.iter().map(|contact_time| InformedNode {
             is_lost: false,
@@ -122,8 +147,11 @@ mod tests {
             verdict(&[], |case| case.is_before_cluster = true),
             OLD_LEVEL
         );
-        let earlier_node =
-            |case: &mut Case| (case.is_in_own_log, case.second_is_earlier) = (true, true);
+
+        let earlier_node = |case: &mut Case| {
+            case.is_in_own_log = true;
+            case.second_is_earlier = true;
+        };
         assert_eq!(verdict(&[], earlier_node), IN_OWN_LOG);
     }
 
@@ -138,14 +166,18 @@ mod tests {
             verdict(&contact_time, |case| case.second_is_earlier = true),
             EARLIER
         );
+
         let lost = |case: &mut Case| {
-            (case.first_is_earlier, case.informed_nodes[0].is_lost) = (true, true)
+            case.first_is_earlier = true;
+            case.informed_nodes[0].is_lost = true;
         };
         assert_eq!(verdict(&contact_time, lost), DISCOVERABLE);
-        let ordered = |case: &mut Case| {
-            (case.second_is_earlier, case.informed_nodes[0].can_fence) = (true, true)
+
+        let fenced = |case: &mut Case| {
+            case.second_is_earlier = true;
+            case.informed_nodes[0].can_fence = true;
         };
-        assert_eq!(verdict(&contact_time, ordered), DISCOVERABLE);
-        assert_eq!(verdict(&[Some(2)], ordered), EARLIER);
+        assert_eq!(verdict(&contact_time, fenced), DISCOVERABLE);
+        assert_eq!(verdict(&[Some(2)], fenced), EARLIER);
     }
 }

@@ -1,4 +1,4 @@
-//! What a running node says about itself.
+//! Reads a running node's view of its cluster from the admin socket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::machine::{Machine, machines_named_in};
 
-/// One life of a disk. A restored node is another one, although it has the same key.
+/// One incarnation of a node. Restoring a disk creates a new one with the same fingerprint.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Node {
     pub(super) machine: u8,
@@ -25,14 +25,14 @@ pub(super) struct View {
     pub(super) cluster: String,
     /// The machine of each member, by its fingerprint.
     pub(super) members: BTreeMap<String, u8>,
-    /// The members that it reaches, with itself.
+    /// The fingerprints of the members that this node can reach, including its own.
     pub(super) reachable: BTreeSet<String>,
-    /// The nodes of lost clusters.
+    /// The machine of each node of a lost cluster, by its fingerprint.
     pub(super) lost: BTreeMap<String, u8>,
     pub(super) has_quorum: bool,
 }
 
-/// Returns a string in a JSON value, or an empty one.
+/// Returns the string at a JSON pointer, or an empty string if there is none.
 pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value
         .pointer(pointer)
@@ -40,7 +40,7 @@ pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Returns the items of a list in a JSON value.
+/// Returns the array at a JSON pointer, or an empty slice if there is none.
 pub(super) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
     value
         .pointer(pointer)
@@ -48,21 +48,20 @@ pub(super) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// Returns the machine of each of these nodes, by its fingerprint.
 pub(super) fn machines_by_fingerprint<'a>(
     nodes: impl IntoIterator<Item = &'a Value>,
 ) -> BTreeMap<String, u8> {
-    let place = |node| {
-        Some((
-            text(node, "/fingerprint").to_owned(),
-            machines_named_in(text(node, "/address")).next()?,
-        ))
-    };
-    nodes.into_iter().filter_map(place).collect()
+    nodes
+        .into_iter()
+        .filter_map(|node| {
+            let machine = machines_named_in(text(node, "/address")).next()?;
+            Some((text(node, "/fingerprint").to_owned(), machine))
+        })
+        .collect()
 }
 
-/// Returns the policy of the key, if it is enrolled. A run has only one key. The node first asks a
-/// majority, which may take seconds.
+/// Returns the policy of the run's only key, if it is enrolled. This can take seconds, because the
+/// node first contacts a quorum.
 pub(super) fn enrolled(machine: &Machine) -> Option<Value> {
     let (_, keys) = machine.admin_get("/keys")?;
     let mut policies = list(&keys, "/keys")
@@ -71,7 +70,7 @@ pub(super) fn enrolled(machine: &Machine) -> Option<Value> {
     policies.find(|policy| !policy.is_null()).cloned()
 }
 
-/// Returns the first level of the key, if that is enabled.
+/// Returns the key's first level, or `None` unless the key is enabled.
 pub(super) fn first_level(machine: &Machine) -> Option<u32> {
     let key = enrolled(machine).filter(|key| key.get("enabled") == Some(&Value::Bool(true)))?;
     let mut levels = key.pointer("/chains/listed")?.as_object()?.values();
@@ -82,11 +81,13 @@ impl View {
     pub(super) fn of(machine: &Machine) -> Option<Self> {
         let state = machine.state();
         let (pid, status) = machine.admin_get("/status")?;
+
         let nodes = list(&status, "/nodes");
-        let answers = |node: &&Value| text(node, "/role") != "unknown";
+        let is_reachable = |node: &&Value| text(node, "/role") != "unknown";
         let voters = nodes
             .iter()
             .filter(|node| node.get("votes") == Some(&Value::Bool(true)));
+
         let view = Self {
             node: Node {
                 machine: machine.number,
@@ -97,13 +98,18 @@ impl View {
             is_earlier: state.is_earlier,
             cluster: status.get("cluster_id")?.as_str()?.to_owned(),
             members: machines_by_fingerprint(nodes),
-            reachable: machines_by_fingerprint(nodes.iter().filter(answers))
+            reachable: machines_by_fingerprint(nodes.iter().filter(is_reachable))
                 .into_keys()
                 .collect(),
             lost: machines_by_fingerprint(list(&status, "/old_nodes")),
-            has_quorum: voters.clone().filter(answers).count() > voters.count() / 2,
+            has_quorum: voters.clone().filter(is_reachable).count() > voters.count() / 2,
         };
-        (machine.state().disk == state.disk).then_some(view)
+
+        // If the disk was swapped in the meantime, either incarnation could have responded.
+        if machine.state().disk != state.disk {
+            return None;
+        }
+        Some(view)
     }
 
     /// Returns whether the other node is a member that this one reaches.
@@ -111,11 +117,13 @@ impl View {
         self.cluster == other.cluster && self.reachable.contains(&other.node.fingerprint)
     }
 
-    /// Returns how long the process has run. The kernel knows that even if this test was stalled.
+    /// Returns the process's uptime according to the kernel, which is accurate even if the test
+    /// stalled.
     pub(super) fn age(&self) -> Option<Duration> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
         let ticks: u64 = stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()?;
         let uptime = fs::read_to_string("/proc/uptime").ok()?;
+
         // Both are in hundredths of a second.
         let now: u64 = uptime.split(' ').next()?.replace('.', "").parse().ok()?;
         Some(Duration::from_millis(
