@@ -1,5 +1,5 @@
-//! A client of octez's signer protocol. It uses little processor time, because the nodes run on the same
-//! machine.
+//! A minimal client for the Octez signer protocol. It shares the machine with the nodes, so it must
+//! use little CPU time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,13 +27,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Every request is for a new round.
 static ROUND: AtomicU32 = AtomicU32::new(0);
 
-/// Names the chains of this run, because another signer remembers the watermarks of earlier ones.
+/// Gives each run its own chain IDs, because an external signer keeps the watermarks of past runs.
 static RUN: LazyLock<[u8; 2]> = LazyLock::new(|| {
     let [.., high, low] = system_clock()().as_secs().to_be_bytes();
     [high, low]
 });
 
-/// Those of two bakers. The nodes with shares trust the first.
+/// The keys with which two bakers authenticate. Nodes with a threshold key trust the first.
 pub(super) static AUTHORIZED_KEYS: LazyLock<Vec<SecretKey>> = LazyLock::new(|| {
     [
         SecretKey::parse(BAKER_SECRET).ok(),
@@ -44,7 +44,7 @@ pub(super) static AUTHORIZED_KEYS: LazyLock<Vec<SecretKey>> = LazyLock::new(|| {
     .collect()
 });
 
-/// A key in a signer.
+/// A signer's endpoint, and the key to sign with.
 #[derive(Clone, Debug)]
 pub struct Signer {
     /// `host:port`.
@@ -59,25 +59,25 @@ pub struct Signer {
 pub(super) struct Connection<'a> {
     signer: &'a Signer,
     stream: Option<TcpStream>,
-    /// Each connection has its own chain, so that its high watermark does not refuse the messages of another.
-    /// No real chain begins with a zero.
+    /// Each connection has its own chain, so that concurrent requests don't trip each other's high
+    /// watermarks. No real chain ID begins with a zero.
     chain: ChainId,
 }
 
 impl Signer {
-    /// Returns a key in one node of a cluster.
+    /// Returns the endpoint of node `id`.
     pub(super) fn of(cluster: &Cluster, id: u64, key: PublicKeyHash) -> Result<Self, Error> {
         let node = cluster.nodes().iter().find(|node| node.id() == id);
         let url = node.ok_or("no such node")?.signer_url();
         Ok(format!("{url}/{key}").parse()?)
     }
 
-    /// Sets how many bakers sign their requests. They take turns.
+    /// Authenticates the requests, rotating among this many bakers.
     pub(super) fn with_bakers(self, bakers: usize) -> Self {
         Self { bakers, ..self }
     }
 
-    /// Checks that the signer makes valid signatures. The measurements have no time for that.
+    /// Verifies one signature up front, because verifying during a measurement would distort it.
     pub(super) async fn check(&self) -> Result<(), Error> {
         let Self {
             address,
@@ -86,21 +86,24 @@ impl Signer {
             ..
         } = self;
         let mut connection = self.connection(0);
+
         let request = format!("GET {prefix}/keys/{key} HTTP/1.1\r\nhost: {address}\r\n\r\n");
         let public_key: PublicKey = connection
             .fetch_field(&request, "public_key")
             .await?
             .parse()?;
+
         let request = connection.request()?;
         let signature: Signature = connection
             .fetch_field(&request, "signature")
             .await?
             .parse()?;
         let message = hex::decode(request.rsplit('"').nth(1).unwrap_or_default())?;
-        match public_key.hash() == *key && public_key.verify(&message, &signature).is_ok() {
-            true => Ok(()),
-            false => Err(format!("{self} returned a signature that is not valid for {key}").into()),
+
+        if public_key.hash() != *key || public_key.verify(&message, &signature).is_err() {
+            return Err(format!("{self} returned a signature that is not valid for {key}").into());
         }
+        Ok(())
     }
 
     /// Returns the connection with this number. It is opened for its first request.
@@ -118,7 +121,8 @@ impl FromStr for Signer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = "write http://HOST:PORT/ and the hash of a test key, such as tz1...; HTTPS is not supported";
+        let expected = "write http://HOST:PORT/ and the hash of a test key, such as tz1...; \
+                        HTTPS is not supported";
         let url = reqwest::Url::parse(text)
             .ok()
             .filter(|url| url.scheme() == "http")
@@ -132,6 +136,7 @@ impl FromStr for Signer {
             .trim_end_matches('/')
             .rsplit_once('/')
             .ok_or(expected)?;
+
         Ok(Self {
             address: format!("{host}:{port}"),
             prefix: prefix.trim_end_matches("/keys").to_owned(),
@@ -150,7 +155,7 @@ impl fmt::Display for Signer {
 }
 
 impl Connection<'_> {
-    /// Returns an HTTP request for a signature that nobody has asked for yet.
+    /// Builds an HTTP request to sign an attestation for a new round.
     pub(super) fn request(&self) -> Result<String, Error> {
         let Signer {
             address,
@@ -158,15 +163,23 @@ impl Connection<'_> {
             key,
             bakers,
         } = self.signer;
+
         let round = Round::new(ROUND.fetch_add(1, Ordering::Relaxed)).ok_or("no round is left")?;
         let level_round = LevelRound::new(Level::ZERO.next().unwrap_or_default(), round);
         let message = consensus(key.curve(), Kind::Attestation, self.chain, level_round, 0);
+
         let baker = usize::try_from(round.get())?
             .checked_rem(*bakers)
             .and_then(|turn| AUTHORIZED_KEYS.get(turn));
-        let signature = baker.map(|baker| baker.sign(&authentication_message(key, &message)));
-        let query = signature.map(|signature| format!("?authentication={signature}"));
-        let (message, query) = (hex::encode(message), query.unwrap_or_default());
+        let query = match baker {
+            Some(baker) => {
+                let signature = baker.sign(&authentication_message(key, &message));
+                format!("?authentication={signature}")
+            }
+            None => String::new(),
+        };
+
+        let message = hex::encode(message);
         Ok(format!(
             "POST {prefix}/keys/{key}{query} HTTP/1.1\r\nhost: {address}\r\ncontent-type: application/json\r\n\
              content-length: {}\r\n\r\n\"{message}\"",
@@ -179,18 +192,19 @@ impl Connection<'_> {
         self.fetch_field(request, "signature").await.map(drop)
     }
 
-    /// Sends a request, and returns a text in the JSON of its response.
+    /// Sends a request, and extracts a string field from the response without a full JSON parse.
     async fn fetch_field(&mut self, request: &str, field: &str) -> Result<String, Error> {
         let signer = self.signer;
         let response = timeout(TIMEOUT, self.exchange(request)).await;
         let response = response.unwrap_or_else(|_elapsed| Err("no response".into()));
         let response = response.map_err(|error| format!("{signer}: {error}"))?;
+
         let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         let status = head.split(' ').nth(1).unwrap_or("without a status");
         let mut texts = body.split('"').skip_while(|text| *text != field);
-        match texts.nth(2).filter(|_| status == "200") {
-            Some(value) => Ok(value.to_owned()),
-            None => Err(format!(
+        match texts.nth(2) {
+            Some(value) if status == "200" => Ok(value.to_owned()),
+            _ => Err(format!(
                 "{signer} returned no {field}: HTTP {status} {}",
                 body.trim()
             )
@@ -208,26 +222,33 @@ impl Connection<'_> {
             }
         };
         stream.write_all(request.as_bytes()).await?;
+
         let mut bytes = Vec::with_capacity(1024);
         loop {
             let is_closed = stream.read_buf(&mut bytes).await? == 0;
             let response = String::from_utf8_lossy(&bytes);
-            let head = response.split_once("\r\n\r\n");
-            let head = head.map(|(head, body)| (head.to_ascii_lowercase(), body));
-            match head {
-                Some((head, body)) if is_closed || is_complete(&head, body) => {
-                    let closes = head.starts_with("http/1.0") || head.contains("connection: close");
-                    self.stream = Some(stream).filter(|_| !is_closed && !closes);
-                    return Ok(response.into_owned());
+            let Some((head, body)) = response.split_once("\r\n\r\n") else {
+                if is_closed {
+                    return Err("the signer closed the connection".into());
                 }
-                None if is_closed => return Err("it closed the connection".into()),
-                Some(_) | None => {}
+                continue;
+            };
+
+            let head = head.to_ascii_lowercase();
+            if !is_closed && !is_complete(&head, body) {
+                continue;
             }
+
+            let will_close = head.starts_with("http/1.0") || head.contains("connection: close");
+            if !is_closed && !will_close {
+                self.stream = Some(stream);
+            }
+            return Ok(response.into_owned());
         }
     }
 }
 
-/// Returns whether all of a body has come. `head` is in lower case.
+/// Returns whether the entire body has arrived. `head` must be in lowercase.
 fn is_complete(head: &str, body: &str) -> bool {
     let length = head
         .lines()
@@ -246,7 +267,7 @@ mod tests {
 
     const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
-    /// Asks a server twice that always gives this response. Returns the first error.
+    /// Sends two requests to a server with a fixed response, which exercises connection reuse.
     async fn sign_two_messages(response: &'static str, closes: bool) -> Result<(), String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/signer/{KEY}", listener.local_addr().unwrap());
@@ -266,6 +287,7 @@ mod tests {
                 }
             }
         });
+
         let signer: Signer = url.parse().unwrap();
         let mut connection = signer.connection(0);
         for _ in 0..2 {
@@ -283,6 +305,7 @@ mod tests {
         let length = "HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"signature\":\"x\"}";
         let chunks = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n11\r\n{\"signature\":\"x\"}\r\n0\r\n\r\n";
         let closed = "HTTP/1.0 200 OK\r\n\r\n{\"signature\":\"x\"}";
+
         for (response, closes) in [(length, false), (chunks, false), (closed, true)] {
             assert_eq!(
                 sign_two_messages(response, closes).await,
@@ -290,6 +313,7 @@ mod tests {
                 "{response}"
             );
         }
+
         let refused =
             sign_two_messages("HTTP/1.1 403 No\r\ncontent-length: 5\r\n\r\nNever", false).await;
         assert!(refused.unwrap_err().ends_with("HTTP 403 Never"));

@@ -1,4 +1,4 @@
-//! Measures how long no message is signed when a node ends.
+//! Measures the signing gap when a node is stopped or restarted.
 
 use std::time::{Duration, Instant};
 
@@ -9,16 +9,16 @@ use rustix::process::Signal;
 use tezos::{Curve, PublicKeyHash};
 use tokio::time::sleep;
 
+use super::cluster::Build;
 use super::connection::{Connection, Signer};
 use super::lower_bound::{LowerBound, elapsed_ms};
-use super::{Build, Error, percentile};
+use super::{Error, percentile};
 
-/// How a node ends.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Disruption {
-    /// The leader gets this signal. A follower is asked.
+    /// The leader receives this signal while requests go to a follower.
     Signal(Signal),
-    /// A node is killed, and starts again after [`DOWNTIME`]. That node is asked.
+    /// The node that requests go to is killed, and restarted after [`DOWNTIME`].
     Restart { is_leader: bool },
 }
 
@@ -40,7 +40,7 @@ const DOWNTIME: Duration = Duration::from_millis(50);
 /// A longer failover is an error.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
-/// The times without a signature, in milliseconds.
+/// The signing gaps for one build and one kind of disruption, in milliseconds.
 pub(super) struct Failover {
     /// The other build, if this is not the program to measure.
     pub(super) other: Option<String>,
@@ -56,8 +56,8 @@ impl Failover {
         percentile(&self.times, percent)
     }
 
-    /// Returns the time that a failover takes at least: the next leader stores its vote and its first
-    /// entry, then it signs. For a restart, the time until the node starts is added.
+    /// Returns the shortest possible failover: the new leader syncs its vote and its first entry,
+    /// and then signs. A restart adds the downtime.
     pub(super) fn lower_bound(&self) -> f64 {
         let downtime = match self.disruption {
             Disruption::Signal(_) => 0.0,
@@ -67,7 +67,7 @@ impl Failover {
     }
 }
 
-/// Ends a node of each build in each way, in turns.
+/// Applies each disruption to each build `times` times, interleaving the builds.
 pub(super) async fn measure(builds: &mut [Build], times: usize) -> Result<Vec<Failover>, Error> {
     let mut failovers = Vec::new();
     for (name, disruption) in DISRUPTIONS {
@@ -81,32 +81,33 @@ pub(super) async fn measure(builds: &mut [Build], times: usize) -> Result<Vec<Fa
             });
         }
     }
+
     for _ in 0..times {
-        for of_builds in failovers.chunks_mut(builds.len()) {
-            for (failover, Build { cluster, disks, .. }) in of_builds.iter_mut().zip(&mut *builds) {
-                failover.lower_bound.measure(&disks.node_dir(1))?;
-                let key = cluster.keys().first().ok_or("there is no key")?.hash();
-                let leader = cluster.leader().await?;
-                let follower = if leader == 1 { 2 } else { 1 };
-                failover.times.push(match failover.disruption {
-                    Disruption::Signal(signal) => {
-                        signal_leader(cluster, key, [leader, follower], signal).await?
-                    }
-                    Disruption::Restart { is_leader: true } => {
-                        restart(cluster, key, leader).await?
-                    }
-                    Disruption::Restart { is_leader: false } => {
-                        restart(cluster, key, follower).await?
-                    }
-                });
-                wait_for_fault_tolerance(cluster).await?;
+        for per_build in failovers.chunks_mut(builds.len()) {
+            for (failover, build) in per_build.iter_mut().zip(&mut *builds) {
+                failover.lower_bound.measure(&build.disks.node_dir(1))?;
+                let gap_ms = disrupt(&mut build.cluster, failover.disruption).await?;
+                failover.times.push(gap_ms);
+                wait_for_fault_tolerance(&build.cluster).await?;
             }
         }
     }
     Ok(failovers)
 }
 
-/// Ends the leader and starts it again. Returns the longest time between two signatures.
+async fn disrupt(cluster: &mut Cluster, disruption: Disruption) -> Result<f64, Error> {
+    let key = cluster.keys().first().ok_or("there is no key")?.hash();
+    let leader = cluster.leader().await?;
+    let follower = if leader == 1 { 2 } else { 1 };
+
+    match disruption {
+        Disruption::Signal(signal) => signal_leader(cluster, key, [leader, follower], signal).await,
+        Disruption::Restart { is_leader: true } => restart(cluster, key, leader).await,
+        Disruption::Restart { is_leader: false } => restart(cluster, key, follower).await,
+    }
+}
+
+/// Stops the leader and starts it again. Returns the longest time between two signatures.
 async fn signal_leader(
     cluster: &mut Cluster,
     key: PublicKeyHash,
@@ -116,13 +117,17 @@ async fn signal_leader(
     let signer = Signer::of(cluster, follower, key)?;
     let mut connection = signer.connection(0);
     sign(&mut connection).await?;
-    let (mut last, mut longest) = (Instant::now(), 0.0_f64);
+
+    let mut last = Instant::now();
+    let mut longest = 0.0_f64;
     cluster.node(leader)?.signal(signal)?;
     loop {
+        // Check this first, so that the last signature is requested after the leader has exited.
         let has_ended = cluster.node(leader)?.ended()?.is_some();
         sign(&mut connection).await?;
         longest = longest.max(elapsed_ms(last));
         last = Instant::now();
+
         if has_ended {
             cluster.node(leader)?.start()?;
             return Ok(longest);
@@ -133,17 +138,20 @@ async fn signal_leader(
 /// Kills a node and starts it again. Returns the time from the kill to its first signature.
 async fn restart(cluster: &mut Cluster, key: PublicKeyHash, id: u64) -> Result<f64, Error> {
     let signer = Signer::of(cluster, id, key)?;
+
     let killed = Instant::now();
     cluster.node(id)?.kill()?;
     sleep(DOWNTIME.saturating_sub(killed.elapsed())).await;
     cluster.node(id)?.start()?;
+
     sign(&mut signer.connection(0)).await?;
     Ok(elapsed_ms(killed))
 }
 
 /// Sends one message until it is signed, as a baker does.
 async fn sign(connection: &mut Connection<'_>) -> Result<(), Error> {
-    let (request, since) = (connection.request()?, Instant::now());
+    let request = connection.request()?;
+    let since = Instant::now();
     loop {
         match connection.sign(&request).await {
             Err(_failed) if since.elapsed() < FAILOVER_MAX => sleep(Duration::from_millis(1)).await,
@@ -152,7 +160,7 @@ async fn sign(connection: &mut Connection<'_>) -> Result<(), Error> {
     }
 }
 
-/// Waits until every node says that one may fail, as an operator does.
+/// Waits until every node reports that the cluster can tolerate another failure.
 async fn wait_for_fault_tolerance(cluster: &Cluster) -> Result<(), Error> {
     let nodes = cluster.nodes().iter().map(NodeProcess::id);
     for id in nodes.collect::<Vec<_>>() {
@@ -160,10 +168,15 @@ async fn wait_for_fault_tolerance(cluster: &Cluster) -> Result<(), Error> {
             let status = cluster.status(id).await;
             match status.map_err(|error| error.to_string())?.may_fail {
                 Some(1) => Ok(()),
-                other => Err(format!("{other:?} nodes may fail")),
+                other => Err(format!("the fault tolerance is {other:?}")),
             }
         };
-        wait_for("one node may fail", FAILOVER_MAX, tolerates_failure).await?;
+        wait_for(
+            "a fault tolerance of one node",
+            FAILOVER_MAX,
+            tolerates_failure,
+        )
+        .await?;
     }
     Ok(())
 }

@@ -14,9 +14,10 @@ use serde::Serialize;
 use tezos::{Curve, PublicKeyHash};
 use tokio::time::{interval, sleep};
 
+use super::cluster::add_key;
 use super::counters::{self, WakeUps};
 use super::disks::Disks;
-use super::{Args, Error, Signer, add_key, run_tool};
+use super::{Args, Error, Signer, run_tool};
 use crate::real::network;
 use crate::real::test_keys::TestKey;
 use crate::screen;
@@ -64,15 +65,8 @@ pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>
 
     let mut footprints = measure_build(&args.program()?, None, args.ext4, levels).await?;
     for program in &args.compare {
-        footprints.extend(
-            measure_build(
-                program,
-                Some(program.display().to_string()),
-                args.ext4,
-                levels,
-            )
-            .await?,
-        );
+        let name = Some(program.display().to_string());
+        footprints.extend(measure_build(program, name, args.ext4, levels).await?);
     }
     Ok(footprints)
 }

@@ -1,4 +1,4 @@
-//! Sends requests and measures the replies.
+//! Puts a signer under load, and measures its latency, throughput and CPU time.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -9,66 +9,69 @@ use super::connection::{Connection, Signer};
 use super::lower_bound::elapsed_ms;
 use super::{Error, percentile};
 
-/// How long one measurement takes.
 const MEASUREMENT_TIME: Duration = Duration::from_millis(250);
 
-/// Linux counts the processor time of a process in hundredths of a second.
+/// Linux reports CPU time in hundredths of a second.
 const TICK_MS: f64 = 10.0;
 
-/// What the measurements of one kind have found.
+/// The accumulated measurements for one load pattern.
 #[derive(Default)]
 pub(super) struct Load {
-    /// The time of each reply in milliseconds.
     latencies_ms: Vec<f64>,
-    /// The time of all measurements, in milliseconds.
-    time: f64,
-    /// The processor time of the leader, and of both followers together.
-    cpu_times: [f64; 2],
+    duration_ms: f64,
+    cpu_time: CpuTime,
+}
+
+#[derive(Default)]
+struct CpuTime {
+    leader_ms: f64,
+    /// The sum for both followers.
+    followers_ms: f64,
 }
 
 impl Load {
-    /// Sends requests through this number of connections at the same time. `processes` are the leader and
-    /// its followers, if they are known.
+    /// Sends requests over concurrent connections. `processes` contains the nodes' process IDs,
+    /// leader first, or is empty if they are unknown.
     pub(super) async fn measure(
         &mut self,
         signer: &Signer,
         connections: u8,
         processes: &[u32],
     ) -> Result<(), Error> {
-        let before = cpu_times(processes)?;
+        let before = read_cpu_time(processes)?;
+
         let start = Instant::now();
-        let latencies_ms = (0..connections).map(|number| send(signer.connection(number), start));
+        let clients = (0..connections).map(|number| send(signer.connection(number), start));
         self.latencies_ms
-            .extend(try_join_all(latencies_ms).await?.concat());
-        self.time += elapsed_ms(start);
-        let after = cpu_times(processes)?;
-        for (sum, (before, after)) in self.cpu_times.iter_mut().zip(before.iter().zip(after)) {
-            *sum += after - before;
-        }
+            .extend(try_join_all(clients).await?.concat());
+        self.duration_ms += elapsed_ms(start);
+
+        let after = read_cpu_time(processes)?;
+        self.cpu_time.leader_ms += after.leader_ms - before.leader_ms;
+        self.cpu_time.followers_ms += after.followers_ms - before.followers_ms;
         Ok(())
     }
 
-    /// Returns a percentile of the time of a reply, in milliseconds.
     pub(super) fn latency_ms(&self, percent: usize) -> f64 {
         percentile(&self.latencies_ms, percent)
     }
 
     /// Returns the number of signatures per second.
     pub(super) fn per_second(&self) -> f64 {
-        self.count() / self.time * 1_000.0
+        self.count() / self.duration_ms * 1_000.0
     }
 
-    /// Returns the processor time for one signature in milliseconds, of the leader and of one follower.
+    /// Returns the CPU milliseconds per signature on the leader and on one follower, or NaN if
+    /// unknown.
     pub(super) fn cpu_times(&self) -> [f64; 2] {
-        let [leader, followers] = self.cpu_times;
-        let each = |time: f64| {
+        let per_signature = |time: f64| {
             if time > 0.0 {
                 time / self.count()
             } else {
                 f64::NAN
             }
         };
-        [leader, followers / 2.0].map(each)
+        [self.cpu_time.leader_ms, self.cpu_time.followers_ms / 2.0].map(per_signature)
     }
 
     fn count(&self) -> f64 {
@@ -76,7 +79,7 @@ impl Load {
     }
 }
 
-/// Sends one request after another.
+/// Sends sequential requests until the measurement ends, and returns their latencies.
 async fn send(mut connection: Connection<'_>, start: Instant) -> Result<Vec<f64>, Error> {
     let mut times = Vec::new();
     while start.elapsed() < MEASUREMENT_TIME {
@@ -88,18 +91,22 @@ async fn send(mut connection: Connection<'_>, start: Instant) -> Result<Vec<f64>
     Ok(times)
 }
 
-/// Returns the processor time that the leader and the followers have used, in milliseconds.
-fn cpu_times(processes: &[u32]) -> Result<[f64; 2], Error> {
-    let mut times = [0.0; 2];
-    for (place, pid) in processes.iter().enumerate() {
+fn read_cpu_time(processes: &[u32]) -> Result<CpuTime, Error> {
+    let mut time = CpuTime::default();
+    for (index, pid) in processes.iter().enumerate() {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // The name of the program, in parentheses, may contain spaces.
         let (_, fields) = stat.rsplit_once(')').ok_or("no process name")?;
+        // These are `utime` and `stime`.
         let ticks = fields.split_whitespace().skip(11).take(2);
         let ticks: u32 = ticks.map(str::parse::<u32>).sum::<Result<_, _>>()?;
-        let [of_leader, of_followers] = &mut times;
-        let sum = if place == 0 { of_leader } else { of_followers };
-        *sum += f64::from(ticks) * TICK_MS;
+
+        let used_ms = f64::from(ticks) * TICK_MS;
+        if index == 0 {
+            time.leader_ms += used_ms;
+        } else {
+            time.followers_ms += used_ms;
+        }
     }
-    Ok(times)
+    Ok(time)
 }

@@ -19,7 +19,7 @@ const SAMPLES: usize = 100;
 /// The size of a write and of a message: about one log entry.
 const BYTES: [u8; 256] = [0x51; 256];
 
-/// The steps without which there is no signature. All times are in milliseconds.
+/// Timings of the unavoidable steps, in milliseconds.
 pub(super) struct LowerBound {
     secret: SecretKey,
     fdatasync: Vec<f64>,
@@ -37,12 +37,12 @@ impl LowerBound {
         })
     }
 
-    /// Returns the median of an fdatasync.
+    /// Returns the median fdatasync time.
     pub(super) fn fdatasync(&self) -> f64 {
         percentile(&self.fdatasync, 50)
     }
 
-    /// Returns the time of all steps together.
+    /// Returns the sum of the steps' medians.
     pub(super) fn total(&self) -> f64 {
         percentile(&self.round_trip, 50) + self.fdatasync() + percentile(&self.sign, 50)
     }
@@ -85,17 +85,21 @@ fn round_trips() -> Result<Vec<f64>, Error> {
     let (mut server, _) = listener.accept()?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let echo = thread::spawn(move || {
         let mut bytes = BYTES;
         while server.read_exact(&mut bytes).is_ok() && server.write_all(&bytes).is_ok() {}
     });
-    let (mut bytes, mut times) = (BYTES, Vec::new());
+
+    let mut bytes = BYTES;
+    let mut times = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();
         client.write_all(&bytes)?;
         client.read_exact(&mut bytes)?;
         times.push(elapsed_ms(start));
     }
+
     drop(client);
     echo.join().ok();
     Ok(times)

@@ -6,21 +6,22 @@ use serde_json::json;
 
 use super::failover::Failover;
 use super::footprint::Footprint;
-use super::{OTHER, Row, percentile};
+use super::percentile;
+use super::signing::{OTHER, Row};
 use crate::real::distance::Times;
 use crate::screen;
 
 const HEADER: &str = "\
 Times in milliseconds.
 
-                            |       | one request after another     |                               | processor time
+                            |       | one request after another     |                               | CPU time
                             |       | to the leader | to a follower | 16 connections 64 connections | per signature
-keystore signatures    key  | limit |   p50     p99 |   p50     p99 |   per s    p50   per s    p50 | leader follower";
+keystore signatures    key  | bound |   p50     p99 |   p50     p99 |   per s    p50   per s    p50 | leader follower";
 
 pub(super) const DISTANCE_HEADER: &str = "\
 Times in milliseconds: median / longest.
 
-| round trip | `deterministic` | `recorded` | shared key | through a follower | failed | elections | after a pulled cable |
+| round trip | `deterministic` | `recorded` | threshold key | through a follower | failed | elections | after a pulled cable |
 |---|---|---|---|---|---|---|---|";
 
 /// Returns the row for one round trip. `other` names another build.
@@ -37,8 +38,11 @@ pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
         )
         .replace("NaN / NaN", "none")
     };
+
     let signatures = times.signatures.each_ref().map(spread).join(" | ");
-    let (failed, elections, pauses) = (times.failed, times.elections, spread(&times.pauses));
+    let failed = times.failed;
+    let elections = times.elections;
+    let pauses = spread(&times.pauses);
     format!("| {round_trip} | {signatures} | {failed} | {elections} | {pauses} | {other}")
 }
 
@@ -46,39 +50,18 @@ pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
 pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) {
     screen::line(HEADER);
     for row in rows {
-        let [leader, follower, few, many] = &row.loads;
-        let lower_bound = row.lower_bound.total();
-        let name = format!("tz{}", row.curve.code().saturating_add(1));
-        let sequential = [leader, follower].map(|load| {
-            let p50 = load.latency_ms(50);
-            format!(
-                "{p50:5.2} {:4.1} x {:5.2}",
-                p50 / lower_bound,
-                load.latency_ms(99)
-            )
-        });
-        let parallel = [few, many]
-            .map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.latency_ms(50)));
-        let [of_leader, of_follower] = leader.cpu_times();
-        screen::line(
-            &format!(
-                "{:8} {:13} {name:4} | {lower_bound:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2} {}",
-                row.keystore,
-                row.signatures,
-                sequential.join(" | "),
-                parallel.join(" "),
-                row.other.as_deref().unwrap_or_default(),
-            )
-            .replace("NaN x", "     ")
-            .replace("NaN", "   "),
-        );
+        screen::line(&format_row(row));
     }
-    rows.iter()
-        .flat_map(|row| ratios(row, rows))
-        .for_each(|line| screen::line(&line));
+
+    for own in rows.iter().filter(|row| row.other.is_none()) {
+        for line in rows.iter().filter_map(|baseline| ratios(own, baseline)) {
+            screen::line(&line);
+        }
+    }
+
     for failover in failovers {
         screen::line(&format!(
-            "no signature after {}: p50 {:.0} ms, longest {:.0} ms; limit {:.1} ms {}",
+            "no signature after {}: p50 {:.0} ms, longest {:.0} ms; lower bound {:.1} ms {}",
             failover.name,
             failover.time(50),
             failover.time(100),
@@ -86,6 +69,7 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
             failover.other.as_deref().unwrap_or_default()
         ));
     }
+
     for footprint in footprints {
         screen::line(&format!(
             "per day, {}: disk writes per node {}, cluster traffic {:.0} MB, wake-ups per node {:.1} million {}",
@@ -99,31 +83,66 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
             footprint.other.as_deref().unwrap_or_default()
         ));
     }
+
     screen::line(&json(rows, failovers, footprints).to_string());
 }
 
-/// Compares a row of the program to measure with those of others for the same kind of key.
-fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + 'a {
+fn format_row(row: &Row) -> String {
+    let [leader, follower, few, many] = &row.loads;
+    let lower_bound = row.lower_bound.total();
+    let name = format!("tz{}", row.curve.code().saturating_add(1));
+
+    let sequential = [leader, follower].map(|load| {
+        let p50 = load.latency_ms(50);
+        let p99 = load.latency_ms(99);
+        format!("{p50:5.2} {:4.1} x {p99:5.2}", p50 / lower_bound)
+    });
+    let parallel =
+        [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.latency_ms(50)));
+    let [leader_cpu, follower_cpu] = leader.cpu_times();
+
+    let line = format!(
+        "{:8} {:13} {name:4} | {lower_bound:5.2} | {} | {} | \
+         {leader_cpu:6.2} {follower_cpu:8.2} {}",
+        row.keystore,
+        row.signatures,
+        sequential.join(" | "),
+        parallel.join(" "),
+        row.other.as_deref().unwrap_or_default(),
+    );
+    // Blank out the figures that weren't measured.
+    line.replace("NaN x", "     ").replace("NaN", "   ")
+}
+
+/// Compares `own` with `baseline`, if that is another build or signer with the same kind of key.
+fn ratios(own: &Row, baseline: &Row) -> Option<String> {
+    let other = baseline.other.as_ref()?;
+    let has_same_setup = baseline.keystore == own.keystore && baseline.signatures == own.signatures;
+    let is_comparable =
+        baseline.curve == own.curve && (has_same_setup || baseline.keystore == OTHER);
+    if !is_comparable {
+        return None;
+    }
+
     let figures = |row: &Row| {
-        let [one, _, _, many] = &row.loads;
-        let [processor, _] = one.cpu_times();
-        [one.latency_ms(50), many.per_second(), processor]
+        let [sequential, _, _, parallel] = &row.loads;
+        let [leader_cpu, _] = sequential.cpu_times();
+        [sequential.latency_ms(50), parallel.per_second(), leader_cpu]
     };
-    rows.iter().filter_map(move |row| {
-        let other = row.other.as_ref().filter(|_| own.other.is_none() && row.curve == own.curve)?;
-        let is_alike = (row.keystore, row.signatures) == (own.keystore, own.signatures);
-        let ([p50, per_second, processor], [its_p50, its_per_second, its_processor]) = (figures(own), figures(row));
-        let line = format!(
-            "{} {} {}, divided by {other}: p50 {:.2}, per s with 64 connections {:.2}, processor time of the leader {:.2}",
-            own.keystore,
-            own.signatures,
-            own.curve,
-            p50 / its_p50,
-            per_second / its_per_second,
-            processor / its_processor
-        );
-        (is_alike || row.keystore == OTHER).then(|| line.replace("NaN", "-"))
-    })
+    let [p50, per_second, cpu] = figures(own);
+    let [baseline_p50, baseline_per_second, baseline_cpu] = figures(baseline);
+
+    let line = format!(
+        "{} {} {}, divided by {other}: p50 {:.2}, per s with 64 connections {:.2}, \
+         CPU time of the leader {:.2}",
+        own.keystore,
+        own.signatures,
+        own.curve,
+        p50 / baseline_p50,
+        per_second / baseline_per_second,
+        cpu / baseline_cpu
+    );
+    Some(line.replace("NaN", "-"))
 }
 
 fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde_json::Value {
@@ -150,6 +169,7 @@ fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde
             "loads": loads.collect::<serde_json::Map<_, _>>(),
         })
     });
+
     let failovers = failovers.iter().map(|failover| {
         json!({
             "other": failover.other,
@@ -160,5 +180,10 @@ fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde
             "limit_ms": failover.lower_bound(),
         })
     });
-    json!({ "keys": rows.collect::<Vec<_>>(), "failovers": failovers.collect::<Vec<_>>(), "per_day": footprints })
+
+    json!({
+        "keys": rows.collect::<Vec<_>>(),
+        "failovers": failovers.collect::<Vec<_>>(),
+        "per_day": footprints,
+    })
 }
