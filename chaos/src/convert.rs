@@ -3,7 +3,6 @@
 use checker::history::{Kind, SignatureMode};
 use rules::state;
 
-/// Converts a kind of message.
 #[must_use]
 pub const fn kind(kind: tezos::Kind) -> Kind {
     match kind {
@@ -13,7 +12,6 @@ pub const fn kind(kind: tezos::Kind) -> Kind {
     }
 }
 
-/// Converts a signature mode.
 #[must_use]
 pub const fn signature_mode(mode: state::SignatureMode) -> SignatureMode {
     match mode {

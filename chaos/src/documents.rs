@@ -1,4 +1,4 @@
-//! Checks that the tests and scenarios that the documentation names exist.
+//! Checks the documentation's references to tests, scenarios, source files and other pages.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,12 +21,13 @@ fn sources(directory: &Path, text: &mut String) {
     }
 }
 
-/// Returns the texts between two equal characters, for example backticks.
+/// Returns the spans of `line` that are enclosed in `quote`.
 fn between(line: &str, quote: char) -> impl Iterator<Item = &str> {
     line.split(quote).skip(1).step_by(2)
 }
 
-/// Returns whether a name in backticks is that of a test. Only tests have such long names here.
+/// Guesses whether a name refers to a test. Nothing else on the page has such a long snake_case
+/// name.
 fn is_test(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     name.chars().all(plain) && name.split('_').count() > 3
@@ -38,11 +39,13 @@ fn every_test_and_scenario_in_the_docs_exists() {
     sources(&root(), &mut source);
     let page = "docs/dev/requirements.md";
     let text = fs::read_to_string(root().join(page)).unwrap();
+
     let tests: BTreeSet<&str> = text.lines().flat_map(|line| between(line, '`')).collect();
     for test in tests.into_iter().filter(|name| is_test(name)) {
         let exists = source.contains(&format!("fn {test}("));
         assert!(exists, "{page} names the test {test}, which does not exist");
     }
+
     let rows = text.lines().filter(|line| line.starts_with("| R"));
     for scenario in rows.flat_map(|line| between(line, '"')) {
         let exists = source.contains(&format!("name: \"{scenario}\""));
@@ -53,10 +56,11 @@ fn every_test_and_scenario_in_the_docs_exists() {
     }
 }
 
-/// The table of requirements has a test for each of them, or "none" and a reason.
+/// A requirement without a test must say "none" and give a reason.
 #[test]
 fn every_requirement_has_a_test_or_a_reason() {
     let text = fs::read_to_string(root().join("docs/dev/requirements.md")).unwrap();
+
     let mut number = 0;
     for line in text.lines().filter(|line| line.starts_with("| R")) {
         number += 1;
@@ -64,6 +68,7 @@ fn every_requirement_has_a_test_or_a_reason() {
         let [_, name, requirement, covered, missing, _] = cells.as_slice() else {
             panic!("not four cells: {line}");
         };
+
         assert_eq!(*name, format!("R{number}"));
         assert!(!requirement.is_empty());
         let tested = between(covered, '`').any(is_test) || covered.contains("README");
@@ -72,6 +77,7 @@ fn every_requirement_has_a_test_or_a_reason() {
             "{line}"
         );
     }
+
     assert_eq!(number, 48);
 }
 
@@ -83,51 +89,57 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
     })
 }
 
+fn markdown_pages() -> impl Iterator<Item = PathBuf> {
+    ["", "docs", "docs/dev"]
+        .into_iter()
+        .flat_map(|dir| fs::read_dir(root().join(dir)).unwrap())
+        .map(|file| file.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+}
+
+fn assert_link_resolves(page: &Path, link: &str) {
+    let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.with_file_name(file)
+    };
+
+    let document = page.strip_prefix(root()).unwrap().display();
+    assert!(target.exists(), "{document} links to {link}: no such file");
+    assert!(
+        heading.is_empty() || has_heading(&target, heading),
+        "{document} links to {link}: no such heading"
+    );
+}
+
 #[test]
 fn every_file_that_the_docs_name_exists() {
-    let files = ["", "docs", "docs/dev"]
-        .map(|dir| fs::read_dir(root().join(dir)).unwrap())
-        .into_iter()
-        .flatten()
-        .map(|file| file.unwrap().path());
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    for path in files.filter(|path| path.extension().is_some_and(|end| end == "md")) {
+
+    for path in markdown_pages() {
         let document = path.strip_prefix(root()).unwrap().display().to_string();
         let is_listed = readme.contains(&format!("]({document}) |"));
         assert!(
             is_listed || !document.starts_with("docs"),
-            "the table in README.md lacks {document}"
+            "{document} is missing from the table in README.md"
         );
+
         let text = fs::read_to_string(&path).unwrap();
         for name in text.lines().flat_map(|line| between(line, '`')) {
             let is_source = name.contains('/') && name.ends_with(".rs") && !name.contains('*');
             assert!(
                 !is_source || root().join(name).exists(),
-                "{document} names {name}, which is not there"
+                "{document} mentions {name}, which does not exist"
             );
         }
-        for link in text
+
+        let links = text
             .split("](")
             .skip(1)
-            .filter_map(|rest| rest.split(')').next())
-        {
-            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
-            if link.starts_with("http") {
-                continue;
-            }
-            let target = if file.is_empty() {
-                path.clone()
-            } else {
-                path.with_file_name(file)
-            };
-            assert!(
-                target.exists(),
-                "{document} links to {link}, which is not there"
-            );
-            assert!(
-                heading.is_empty() || has_heading(&target, heading),
-                "{document} links to {link}: no such heading"
-            );
+            .filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.starts_with("http")) {
+            assert_link_resolves(&path, link);
         }
     }
 }

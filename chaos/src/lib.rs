@@ -1,5 +1,5 @@
-//! Fault tests for Quorate: a simulator, real nodes under load, and the report of results. Also a
-//! benchmark.
+//! Quorate's fault-injection tests and benchmark: a deterministic simulator, scenarios on real
+//! nodes, operator-error tests, and the report of their results.
 
 pub mod bench;
 pub mod cli;

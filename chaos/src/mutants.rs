@@ -1,7 +1,7 @@
-//! Checks that the simulation notices each mutant: a bug that is built into the signer on purpose.
+//! Checks that the simulator detects every mutant, which is a deliberate bug in the signer.
 //!
-//! A mutant is caught if the same schedule passes without it, and with it breaks a promise, ends a
-//! node for no known reason, or panics.
+//! A mutant is caught when a schedule that otherwise passes violates an invariant, makes a node
+//! exit unexpectedly, or panics.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -34,30 +34,30 @@ struct MutantSearch {
     seeds: u64,
 }
 
-/// The result of a search.
 #[derive(Clone, Debug, Default)]
 struct MutantSearchResult {
     tried: u64,
     /// The seeds that caught the mutant.
     caught: Vec<u64>,
-    /// How often each invariant noticed it.
+    /// How many seeds each invariant detected the mutant in.
     detected_by: BTreeMap<String, u64>,
     /// The first violation.
     text: String,
-    /// Seeds that also fail without the mutant, so they prove nothing.
+    /// These seeds prove nothing about the mutant.
     failing_without_mutant: Vec<u64>,
 }
 
-/// Up to this number of seeds, a search ends when the mutant is caught.
+/// A search of at most this many seeds stops at the first one that catches the mutant.
 const QUICK_SEARCH_SEEDS: u64 = 40;
-/// How long faults occur.
+/// How long each schedule injects faults, in virtual time.
 const SPAN: Duration = Duration::from_secs(10);
 
-/// Searches for all mutants, and writes the results file. Returns whether each of them was caught.
+/// Searches for the selected mutants, writes the results file, and returns whether all were caught.
 pub fn search(options: &Options) -> io::Result<bool> {
     let only = options.only.as_deref().unwrap_or_default();
     let is_wanted = |mutant: &Mutant| mutant.name().contains(only);
     let mutants: Vec<Mutant> = Mutant::ALL.into_iter().filter(is_wanted).collect();
+
     let mut results = Results::of(Origin::here());
     let mut tally = Tally::start();
     for chunk in mutants.chunks(options.threads.max(1)) {
@@ -68,6 +68,7 @@ pub fn search(options: &Options) -> io::Result<bool> {
             results.mutants.push(result);
         }
     }
+
     results
         .write(&results_dir().join("mutants.json"))
         .map_err(io::Error::other)?;
@@ -82,6 +83,7 @@ fn run_parallel(mutants: &[Mutant], seeds: u64) -> Vec<(MutantSearch, MutantSear
             let search = MutantSearch { mutant, seeds };
             running.push((search, scope.spawn(move || search.run())));
         }
+
         let results = running.into_iter().map(|(search, running)| {
             let found = running
                 .join()
@@ -106,6 +108,7 @@ fn print(result: &MutantResult, found: &MutantSearchResult) -> io::Result<()> {
         )?,
         None => writeln!(out, "{name}: NOT CAUGHT in {} seeds", result.seeds)?,
     }
+
     if !found.failing_without_mutant.is_empty() {
         let seeds = &found.failing_without_mutant;
         writeln!(out, "{name}: these seeds also fail without it: {seeds:?}")?;
@@ -126,10 +129,13 @@ impl MutantSearch {
             let Some((detected_by, text)) = run_with_mutant(self.mutant, schedule) else {
                 continue;
             };
-            if !schedule.run().is_ok() {
+
+            let without_mutant = schedule.run();
+            if !without_mutant.is_ok() {
                 found.failing_without_mutant.push(seed);
                 continue;
             }
+
             if found.caught.is_empty() {
                 found.text = text;
             }
@@ -138,6 +144,7 @@ impl MutantSearch {
                 let count = found.detected_by.entry(invariant).or_default();
                 *count = count.saturating_add(1);
             }
+
             if self.seeds <= QUICK_SEARCH_SEEDS {
                 break;
             }
@@ -148,6 +155,7 @@ impl MutantSearch {
     fn result(&self, found: &MutantSearchResult) -> MutantResult {
         let mut detected_by: Vec<_> = found.detected_by.iter().collect();
         detected_by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+
         MutantResult {
             name: self.mutant.name().to_owned(),
             text: found.text.clone(),
@@ -164,7 +172,7 @@ impl MutantSearch {
     }
 }
 
-/// Runs a schedule with a mutant. Returns what noticed it and a description, or `None`.
+/// Returns what detected the mutant and a description, or `None` if the schedule passed.
 fn run_with_mutant(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
     let running = thread::spawn(move || {
         let _active = activate(mutant);
@@ -177,13 +185,17 @@ fn run_with_mutant(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, S
     }
 }
 
-/// Names the broken promises first, because most mutants also end a node.
+/// Prefers violated invariants to unexplained exits, because most mutants cause both.
 fn describe(outcome: &Outcome) -> (Vec<String>, String) {
     let broken = outcome.result.broken();
-    let mut detected_by: Vec<String> = broken.iter().map(|one| format!("{one:?}")).collect();
+    let mut detected_by: Vec<String> = broken
+        .iter()
+        .map(|invariant| format!("{invariant:?}"))
+        .collect();
     if detected_by.is_empty() {
         detected_by.push("the simulator".to_owned());
     }
+
     let violation = outcome.result.violations.first();
     let text = violation
         .map(|violation| violation.text.clone())
@@ -197,9 +209,10 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("the run panicked").to_owned()
 }
 
-/// Returns the seeds to try. With a second cluster, these are the seeds of the story that concerns the mutant.
+/// Returns the seeds to try. In the competing-cluster theme the seed selects the scenario, so this
+/// only yields the seeds of the scenario that exposes the mutant.
 fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
-    let stories = [
+    let scenarios = [
         (Mutant::CardSignatureUnverified, rivals::COUNT),
         (Mutant::HeadNotClosed, 4),
         (Mutant::GivesWayForEver, 5),
@@ -211,12 +224,19 @@ fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
         (Mutant::HandoverEmpty, 11),
         (Mutant::NoWaitAtStart, 12),
     ];
-    let story = stories.into_iter().find(|(of, _)| *of == mutant);
-    let (first, step) = story.map_or((first_seed(mutant), 1), |(_, first)| (first, rivals::COUNT));
+
+    let scenario = scenarios
+        .into_iter()
+        .find(|(exposed, _)| *exposed == mutant);
+    let (first, step) = match scenario {
+        Some((_, first)) => (first, rivals::COUNT),
+        None => (first_seed(mutant), 1),
+    };
     std::iter::successors(Some(first), move |seed: &u64| seed.checked_add(step))
 }
 
-/// Returns the seed of the fixed case or drill that exposes a mutant, so that the search skips the unrelated ones.
+/// Returns the seed of the fixed case or drill that exposes a mutant, so that the search skips the
+/// unrelated ones.
 const fn first_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::ElectionIgnoresDisks => 2,
@@ -238,7 +258,7 @@ const fn first_seed(mutant: Mutant) -> u64 {
     }
 }
 
-/// Returns the theme whose faults concern a mutant most.
+/// Returns the theme that is most likely to expose a mutant.
 const fn theme(mutant: Mutant) -> Theme {
     match mutant {
         Mutant::AppendNotSynced | Mutant::RestartTrustsPageCache => Theme::Restarts,

@@ -1,4 +1,4 @@
-//! Writes the results as Markdown. `make chaos` copies that to `docs/dev/reliability.md`.
+//! Renders the results as Markdown, which `make chaos` copies to `docs/dev/reliability.md`.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,11 @@ conflicting requests. Refusals and failures are therefore expected.
 /// How many violations of one run are listed. `quorate-chaos check` lists all.
 const VIOLATIONS_MAX: usize = 5;
 
-/// Returns the report.
+/// Renders the report, omitting sections that have no results.
 pub fn of(results: &Results) -> String {
     let summary = Summary::of(results);
     let sentences = summary.sentences.iter().map(|text| format!("- {text}"));
+
     let sections = [
         ("Failures", failures(results)),
         ("Scenarios with real nodes", scenarios(&results.scenarios)),
@@ -38,6 +39,7 @@ pub fn of(results: &Results) -> String {
     let sections = sections
         .into_iter()
         .filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
+
     format!(
         "# Fault-injection results\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
         summary.headline,
@@ -47,42 +49,50 @@ pub fn of(results: &Results) -> String {
 }
 
 fn failures(results: &Results) -> Option<String> {
-    let violations = |all: &[Broken]| {
-        let first = all.iter().take(VIOLATIONS_MAX);
-        let texts = first.map(|it| format!("{} at {} ms: {}", it.invariant, it.at_ms, it.text));
-        texts.collect::<Vec<_>>().join("; ")
-    };
-    let real = results.scenarios.iter().filter_map(|scenario| {
-        let what = match &scenario.outcome {
-            ScenarioOutcome::Held | ScenarioOutcome::FoundAsExpected(_) => return None,
-            ScenarioOutcome::Broken => violations(&scenario.violations),
-            ScenarioOutcome::Failed(why) | ScenarioOutcome::Skipped(why) => why.clone(),
+    let mut rows = Vec::new();
+    for scenario in &results.scenarios {
+        let failure = match &scenario.outcome {
+            ScenarioOutcome::Held | ScenarioOutcome::FoundAsExpected(_) => continue,
+            ScenarioOutcome::Broken => list_violations(&scenario.violations),
+            ScenarioOutcome::Failed(reason) | ScenarioOutcome::Skipped(reason) => reason.clone(),
         };
-        Some([scenario.name.clone(), what, code(&scenario.reproduce)])
-    });
-    let seeds = results.simulations.iter().flat_map(|range| &range.failing);
-    let simulated = seeds.map(|it| {
-        [
-            format!("seed {}", it.seed),
-            violations(&it.violations),
-            code(&it.reproduce),
-        ]
-    });
-    let missed = results
-        .mutants
-        .iter()
-        .filter(|mutant| mutant.caught == 0)
-        .map(|it| {
-            [
-                it.name.clone(),
-                "the mutant was not caught".to_owned(),
-                code(&it.reproduce),
-            ]
-        });
+        rows.push([scenario.name.clone(), failure, code(&scenario.reproduce)]);
+    }
+
+    for failing in results.simulations.iter().flat_map(|range| &range.failing) {
+        rows.push([
+            format!("seed {}", failing.seed),
+            list_violations(&failing.violations),
+            code(&failing.reproduce),
+        ]);
+    }
+
+    for mutant in results.mutants.iter().filter(|mutant| mutant.caught == 0) {
+        rows.push([
+            mutant.name.clone(),
+            "the mutant was not caught".to_owned(),
+            code(&mutant.reproduce),
+        ]);
+    }
+
     table(
         ["Test", "Failure", "Command to reproduce"],
-        real.chain(simulated).chain(missed),
+        rows.into_iter(),
     )
+}
+
+fn list_violations(violations: &[Broken]) -> String {
+    let descriptions: Vec<_> = violations
+        .iter()
+        .take(VIOLATIONS_MAX)
+        .map(|violation| {
+            format!(
+                "{} at {} ms: {}",
+                violation.invariant, violation.at_ms, violation.text
+            )
+        })
+        .collect();
+    descriptions.join("; ")
 }
 
 fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
@@ -107,6 +117,7 @@ fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
             ms(figures.recovery_ms),
         ]
     });
+
     let headers = [
         "Scenario",
         "Faults",
@@ -126,9 +137,11 @@ fn gaps(scenarios: &[ScenarioResult]) -> Option<String> {
     for gap in scenarios.iter().flat_map(|scenario| &scenario.figures.gaps) {
         by_fault.entry(&gap.fault).or_default().push(gap.ms);
     }
+
     let rows = by_fault.into_iter().map(|(fault, mut times)| {
         times.sort_unstable();
-        let (median, longest) = (times.get(times.len() / 2), times.last());
+        let median = times.get(times.len() / 2);
+        let longest = times.last();
         [
             fault.to_owned(),
             times.len().to_string(),
@@ -157,12 +170,14 @@ fn simulations(results: &Results) -> Option<String> {
         ]
     });
     let ranges = table(["Command", "Schedules", "Failed", "History hash"], ranges)?;
+
     let mut counts = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
     for (what, times) in results.simulations.iter().flat_map(|range| &range.coverage) {
         let (group, name) = what.split_once(": ").unwrap_or(("other", what));
         let count = counts.entry(group).or_default().entry(name).or_default();
         *count = count.saturating_add(*times);
     }
+
     let counts = counts.into_iter().map(|(group, counts)| {
         let counts = counts
             .iter()
@@ -190,14 +205,17 @@ fn mutants(results: &Results) -> Option<String> {
 
 fn machine(results: &Results) -> Option<String> {
     let origin = results.origins.last()?;
-    let (versions, machine) = (&origin.versions, &origin.machine);
-    let rows = results.measured.iter().map(|it| {
+    let versions = &origin.versions;
+    let machine = &origin.machine;
+
+    let rows = results.measured.iter().map(|measured| {
         [
-            it.what.clone(),
-            format!("{} us", it.p50_us),
-            format!("{} us", it.p99_us),
+            measured.what.clone(),
+            format!("{} us", measured.p50_us),
+            format!("{} us", measured.p99_us),
         ]
     });
+
     let text = format!(
         "{}, Quorate {} at commit {},\nopenraft {}, rocksdb {}.\n{} on {}, {} cores.\n\n{}",
         origin.date(),
@@ -226,7 +244,13 @@ fn table<const N: usize>(
     let rows: String = rows
         .map(|row| format!("\n| {} |", row.map(cell).join(" | ")))
         .collect();
-    (!rows.is_empty()).then(|| format!("| {} |\n{}|{rows}", headers.join(" | "), "|---".repeat(N)))
+    if rows.is_empty() {
+        return None;
+    }
+
+    let header = headers.join(" | ");
+    let separator = "|---".repeat(N);
+    Some(format!("| {header} |\n{separator}|{rows}"))
 }
 
 fn code(text: &str) -> String {
@@ -269,6 +293,7 @@ mod tests {
             reproduce: "again".to_owned(),
             history: None,
         };
+
         of(&Results {
             scenarios: vec![scenario],
             ..Results::default()
@@ -306,6 +331,7 @@ mod tests {
     #[test]
     fn failure_is_reported_with_reason_figures_and_command() {
         let report = report(ScenarioOutcome::Broken, "I1");
+
         for row in [
             "| power cut | I1 at 7 ms: a \\| b c | `again` |",
             "| power cut | 0 | **violation** | 11 | 12 | 13 | 14 | 0 ms |  |",

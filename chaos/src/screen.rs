@@ -1,9 +1,9 @@
-//! Prints to the terminal.
+//! Terminal output that, unlike `println!`, doesn't panic on a closed pipe.
 
 use std::error::Error;
 use std::io::{self, Write as _};
 
-/// Prints a line to standard output. Ignores errors, because the reader may have gone.
+/// Prints a line to standard output.
 pub fn line(text: &str) {
     writeln!(io::stdout(), "{text}").ok();
 }

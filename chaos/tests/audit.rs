@@ -1,4 +1,4 @@
-//! The checker can read the audit file of a node (R46).
+//! Checks that the checker can parse the events in a node's audit file (R46).
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fmt::Debug;
@@ -16,7 +16,7 @@ const NODE: u64 = 3;
 const CHAIN: ChainId = ChainId([0x7a, 0x06, 0xa7, 0x70]);
 const MESSAGE: &[u8] = &[0x13, 0xab];
 
-/// An event of a node, and what the checker must read.
+/// An audit event, and what the checker must parse it as.
 struct Example<'a> {
     event: AuditEvent<'a>,
     expected: Event,
@@ -41,8 +41,10 @@ const CHECKER_ENTRY: Entry = Entry { term: 2, index: 9 };
 
 fn examples(fixture: &Fixture) -> Vec<Example<'_>> {
     let node = NODE;
-    let (key, bytes) = (fixture.key.to_string(), hex::encode(MESSAGE));
+    let key = fixture.key.to_string();
+    let bytes = hex::encode(MESSAGE);
     let text = fixture.signature.to_string();
+
     let watermark = |digest: String| HighWatermark {
         key: key.clone(),
         chain: CHAIN.to_string(),
@@ -65,6 +67,7 @@ fn examples(fixture: &Fixture) -> Vec<Example<'_>> {
         watermark: audited(digest),
         recorded: None,
     };
+
     let released = |entry: Option<EntryId>| AuditEvent::Released {
         entry,
         key: fixture.key,
@@ -81,7 +84,11 @@ fn examples(fixture: &Fixture) -> Vec<Example<'_>> {
         bytes: bytes.clone(),
         signature: text.clone(),
     };
-    let (term, candidate, counter, entry) = (4, 1, 12, CHECKER_ENTRY);
+
+    let term = 4;
+    let candidate = 1;
+    let counter = 12;
+    let entry = CHECKER_ENTRY;
     let rows = [
         (AuditEvent::Boot { counter }, Event::Boot { node, counter }),
         (
@@ -201,10 +208,12 @@ fn examples(fixture: &Fixture) -> Vec<Example<'_>> {
             },
         ),
     ];
+
     rows.map(|(event, expected)| Example { event, expected })
         .into()
 }
 
+/// Compares item by item, so that a failure shows only the one that differs.
 fn assert_same_items<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
     for (found, expected) in found.iter().zip(expected) {
         assert_eq!(found, expected);
@@ -218,15 +227,20 @@ fn the_checker_reads_every_line_of_an_audit_file_r46() {
     let path = directory.path().join("audit.jsonl");
     let fixture = fixture();
     let audit = AuditFile::open(&path).unwrap();
+
     for example in examples(&fixture) {
         audit.emit(NODE, example.event);
     }
     let lines = checker::read_file(&path).unwrap();
+
     let events: Vec<Event> = lines.iter().map(|line| line.event.clone()).collect();
     let expected: Vec<Event> = examples(&fixture)
         .into_iter()
         .map(|example| example.expected)
         .collect();
     assert_same_items(&events, &expected);
-    assert!(lines.is_sorted_by_key(|line| line.at_us), "in their order");
+    assert!(
+        lines.is_sorted_by_key(|line| line.at_us),
+        "timestamps are out of order"
+    );
 }

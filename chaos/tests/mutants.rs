@@ -1,4 +1,4 @@
-//! Builds bugs into Quorate, one at a time. The simulation must notice each of them.
+//! Activates deliberate bugs one at a time, and checks that the simulator detects each of them.
 
 use std::env;
 use std::thread;
@@ -19,7 +19,10 @@ fn the_simulation_catches_every_mutant() {
         only: env::var(ONLY).ok(),
         threads: 2,
     };
-    assert!(search(&options).unwrap(), "the output names the others");
+
+    let all_caught = search(&options).unwrap();
+
+    assert!(all_caught, "not every mutant was caught; see the output");
 }
 
 #[test]

@@ -1,6 +1,8 @@
-//! Registers the fault-injection scenarios as Cargo tests: simulated schedules, faults on real nodes and operator errors.
+//! Registers the fault-injection scenarios as Cargo tests: simulated schedules, faults on real
+//! nodes and operator errors.
 //!
-//! Each test runs `quorate-chaos` in a child process, because a scenario needs the main thread and its own signal handlers.
+//! Each test runs `quorate-chaos` in a child process, because a scenario needs the main thread and
+//! its own signal handlers.
 
 use std::process::{Command, ExitCode};
 

@@ -1,4 +1,4 @@
-//! Runs every theme and every saved seed, and checks that a seed repeats its history.
+//! Runs every theme and every saved seed, and checks that a seed reproduces its history.
 
 use std::env;
 use std::io::{self, Write as _};
@@ -16,7 +16,12 @@ const SPAN: Duration = Duration::from_secs(10);
 
 fn failures(outcome: &Outcome) -> String {
     let violations = outcome.result.violations.iter();
-    let violations = violations.map(|v| format!("{:?} at {} us: {}", v.invariant, v.at_us, v.text));
+    let violations = violations.map(|violation| {
+        format!(
+            "{:?} at {} us: {}",
+            violation.invariant, violation.at_us, violation.text
+        )
+    });
     let unexplained = outcome.unexplained.iter().cloned();
     violations.chain(unexplained).collect::<Vec<_>>().join("\n")
 }
@@ -31,6 +36,7 @@ fn every_theme_upholds_all_invariants() {
             span: SPAN,
             theme: Some(*theme),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "{theme:?}: {}", failures(&outcome));
         assert!(outcome.counts.of("answer: signed") > 0, "{theme:?}");
@@ -45,12 +51,13 @@ fn every_drill_reaches_its_expected_outcome() {
             span: SPAN,
             theme: Some(Theme::Drills),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
 }
 
-/// The second round has shared keys.
+/// The seeds above `COUNT` repeat the first scenarios with threshold keys.
 #[test]
 fn only_one_of_two_clusters_signs_r12() {
     for seed in 1..rivals::COUNT + 5 {
@@ -59,12 +66,13 @@ fn only_one_of_two_clusters_signs_r12() {
             span: SPAN,
             theme: Some(Theme::Rivals),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
 }
 
-/// A traitor whose attacks all fail for another reason would prove nothing.
+/// Also checks coverage, because attacks that all fail for unrelated reasons would prove nothing.
 #[test]
 fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
     let mut counts = Counts::default();
@@ -77,24 +85,30 @@ fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
         "byzantine node: denied a partial signature",
         "byzantine node: double signed with two bakers as expected",
     ];
-    let has_all = (1..=100).any(|seed| {
+
+    for seed in 1..=100 {
         let schedule = Schedule {
             seed,
             span: SPAN,
             theme: Some(Theme::Traitor),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
+
         counts.add(&outcome.counts);
-        attacks.iter().all(|attack| counts.of(attack) > 0)
-    });
-    assert!(has_all, "{counts}");
+        if attacks.iter().all(|attack| counts.of(attack) > 0) {
+            return;
+        }
+    }
+    panic!("some attack outcomes never occurred: {counts}");
 }
 
 #[test]
 fn every_saved_seed_upholds_all_invariants() {
     let all = SavedSeed::all(&saved_seed::directory()).unwrap();
     assert!(!all.is_empty());
+
     for (name, saved) in all {
         let outcome = saved.schedule().run();
         assert!(
@@ -116,11 +130,13 @@ fn a_seed_gives_the_same_history_in_every_process() {
         span: SPAN,
         theme: None,
     };
+
     if let Ok(seed) = env::var(CHILD_SEED) {
         let outcome = schedule(seed.parse().unwrap()).run();
         writeln!(io::stdout(), "trace:{}:", outcome.trace).unwrap();
         return;
     }
+
     for seed in [1, 2, 3] {
         let outcome = schedule(seed).run();
         let child = Command::new(env::current_exe().unwrap())
@@ -129,6 +145,7 @@ fn a_seed_gives_the_same_history_in_every_process() {
             .env(CHILD_SEED, seed.to_string())
             .output()
             .unwrap();
+
         let output = String::from_utf8(child.stdout).unwrap();
         let trace = output
             .split("trace:")

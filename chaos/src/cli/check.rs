@@ -1,4 +1,4 @@
-//! The command `quorate-chaos check`.
+//! `quorate-chaos check`: checks a recorded history against the invariants.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -25,6 +25,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let result = check(&lines);
     if args.json {
         match serde_json::to_string_pretty(&result) {
@@ -34,6 +35,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     } else {
         print(&result, &Figures::of(&lines), lines.len());
     }
+
     if result.is_ok() {
         ExitCode::SUCCESS
     } else {
@@ -45,8 +47,9 @@ fn print(result: &CheckResult, figures: &Figures, lines: usize) {
     for violation in &result.violations {
         screen::line(&violation.to_string());
         let promise = violation.invariant.promise();
-        screen::line(&format!("    promise: {promise}"));
+        screen::line(&format!("    invariant: {promise}"));
     }
+
     screen::line(&format!(
         "{lines} lines, {} ms: {} requests, {} signed, {} refused, {} failed, {} lost; longest gap {} ms",
         figures.duration_ms,
@@ -58,8 +61,8 @@ fn print(result: &CheckResult, figures: &Figures, lines: usize) {
         figures.worst_gap_ms(),
     ));
     screen::line(if result.is_ok() {
-        "all promises held"
+        "all invariants held"
     } else {
-        "a promise was broken, or the history proves nothing"
+        "an invariant was violated, or the history proves nothing"
     });
 }

@@ -43,7 +43,6 @@ enum Command {
 }
 
 impl Cli {
-    /// Runs the command.
     pub fn run(self) -> ExitCode {
         match self.command {
             Command::Run(args) => crate::real::run(&args),
@@ -59,7 +58,7 @@ impl Cli {
     }
 }
 
-/// **Invariant:** only one test contains mutants. No program does, not even this one.
+/// **Invariant:** mutants are only built for their test, so no shipped executable contains them.
 fn mutants() -> ExitCode {
     screen::note("this program contains no mutants; run `make chaos-mutants SEEDS=100`");
     ExitCode::FAILURE

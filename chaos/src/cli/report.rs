@@ -1,4 +1,4 @@
-//! The command `quorate-chaos report`.
+//! `quorate-chaos report`: combines results files into a Markdown report.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -43,11 +43,13 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
     if let Some(merged) = &args.merged {
         results.write(merged)?;
     }
+
     let out = args
         .out
         .clone()
         .unwrap_or_else(|| results_dir().join("reliability.md"));
-    replace(&out, &report::of(&results))?;
+    write_page(&out, &report::of(&results))?;
+
     let summary = Summary::of(&results);
     screen::line(&summary.headline);
     for sentence in &summary.sentences {
@@ -56,12 +58,13 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
     Ok((out, summary.grade))
 }
 
-fn replace(path: &Path, page: &str) -> Result<(), ResultsError> {
+fn write_page(path: &Path, page: &str) -> Result<(), ResultsError> {
     let write_error = |source| ResultsError::File {
         what: "cannot write",
         path: path.into(),
         source,
     };
+
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(write_error)?;
     }

@@ -1,3 +1,5 @@
+//! Locates the directory for results and logs.
+
 use std::env;
 use std::path::{Path, PathBuf};
 
@@ -8,6 +10,7 @@ pub fn results_dir() -> PathBuf {
     {
         return PathBuf::from(directory);
     }
+
     // target/debug/quorate-chaos, or target/debug/deps/simulation-0123456789abcdef
     let program = env::current_exe().unwrap_or_default();
     // Every profile's directory contains Cargo's lock file.

@@ -16,7 +16,6 @@ impl Results {
         }
     }
 
-    /// Reads a results file.
     pub fn read(path: &Path) -> Result<Self, ResultsError> {
         let text = fs::read(path).map_err(|source| ResultsError::File {
             what: "cannot read",
@@ -47,7 +46,6 @@ impl Results {
         self.measured.extend(other.measured);
     }
 
-    /// Writes a results file.
     pub fn write(&self, path: &Path) -> Result<(), ResultsError> {
         let write_error = |source| ResultsError::File {
             what: "cannot write",
@@ -57,6 +55,7 @@ impl Results {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory).map_err(write_error)?;
         }
+
         let mut text =
             serde_json::to_vec_pretty(self).map_err(|error| write_error(error.into()))?;
         text.push(b'\n');

@@ -46,7 +46,6 @@ pub struct Results {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Simulation {
-    /// The first seed.
     pub first_seed: u64,
     /// The number of seeds.
     pub seeds: u64,
@@ -54,11 +53,9 @@ pub struct Simulation {
     pub virtual_ms: u64,
     /// How long the whole range took, in milliseconds.
     pub wall_ms: u64,
-    /// Schedules per minute.
     pub schedules_per_minute: u64,
-    /// The hash of all histories. It is the same each time.
+    /// A hash of all histories, which shows whether two runs were identical.
     pub trace_hash: String,
-    /// The seeds that failed.
     pub failing: Vec<FailingSeed>,
     /// How often each situation occurred, for example a fault or a refusal.
     pub coverage: BTreeMap<String, u64>,
@@ -66,19 +63,16 @@ pub struct Simulation {
     pub reproduce: String,
 }
 
-/// A failed seed.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct FailingSeed {
-    /// The seed.
     pub seed: u64,
-    /// The violations.
     pub violations: Vec<Broken>,
     /// The command that runs the seed again.
     pub reproduce: String,
 }
 
-/// A violation.
+/// A violation of an invariant.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Broken {
@@ -90,13 +84,12 @@ pub struct Broken {
     pub text: String,
 }
 
-/// A mutant: a bug that was built into the signer on purpose.
+/// The result of searching for a mutant, which is a deliberate bug in the signer.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct MutantResult {
-    /// Its name.
     pub name: String,
-    /// How it was noticed first.
+    /// The first violation that the mutant caused.
     pub text: String,
     /// The number of seeds.
     pub seeds: u64,
@@ -104,21 +97,20 @@ pub struct MutantResult {
     pub caught: u64,
     /// The first seed that caught it.
     pub needed: Option<u64>,
-    /// The invariants that noticed it, most frequent first.
+    /// The invariants that detected it, most frequent first.
     pub invariants: Vec<String>,
     /// The command that repeats the search.
     pub reproduce: String,
 }
 
-/// The outcome of a scenario.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "outcome", content = "reason", rename_all = "snake_case")]
 pub enum ScenarioOutcome {
-    /// The faults had an effect, and all promises held.
+    /// The faults had an effect, and all invariants held.
     Held,
-    /// The scenario broke more than Quorate can survive, and the checker found the broken promises.
+    /// The scenario deliberately exceeded Quorate's fault model, and the checker detected it.
     FoundAsExpected(String),
-    /// A promise was broken.
+    /// An invariant was violated.
     Broken,
     /// The scenario proves nothing: a fault had no effect, or a step failed.
     Failed(String),
@@ -126,7 +118,6 @@ pub enum ScenarioOutcome {
     Skipped(String),
 }
 
-/// The result of a scenario.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScenarioResult {
@@ -134,14 +125,10 @@ pub struct ScenarioResult {
     pub name: String,
     /// What it tests.
     pub text: String,
-    /// Its seed.
     pub seed: u64,
-    /// Its outcome.
     #[serde(flatten)]
     pub outcome: ScenarioOutcome,
-    /// The violations.
     pub violations: Vec<Broken>,
-    /// Its figures.
     pub figures: Figures,
     /// How long it took, in milliseconds.
     pub wall_ms: u64,
@@ -151,23 +138,21 @@ pub struct ScenarioResult {
     pub history: Option<String>,
 }
 
-/// A fault on the time axis.
+/// The interval during which a fault was active.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct FaultBand {
-    /// Its name.
     pub name: String,
     /// The affected nodes.
     pub nodes: Vec<u64>,
     /// Its start, in milliseconds since the start of the history.
     pub from_ms: u64,
-    /// Its end.
     pub to_ms: u64,
     /// The proof that it had an effect.
     pub proof: String,
 }
 
-/// A time without a signature while a baker was waiting.
+/// A period without a signature while a baker was waiting.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Gap {
@@ -178,13 +163,12 @@ pub struct Gap {
 }
 
 impl Gap {
-    /// Returns its length in milliseconds.
     pub const fn ms(&self) -> u64 {
         self.to_ms.saturating_sub(self.from_ms)
     }
 }
 
-/// The gap after a fault that ended or changed the leader.
+/// The signing gap after the leader was killed or shut down.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct GapAfter {
@@ -198,10 +182,7 @@ pub struct GapAfter {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Measured {
-    /// What was measured.
     pub what: String,
-    /// The median.
     pub p50_us: u64,
-    /// The 99th percentile.
     pub p99_us: u64,
 }

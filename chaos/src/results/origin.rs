@@ -11,13 +11,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Origin {
-    /// The versions of the program.
     pub versions: Versions,
-    /// The git commit, if known. It ends with `+` if files were changed.
+    /// The Git commit, if known, followed by `+` if there were uncommitted changes.
     pub commit: Option<String>,
-    /// The machine.
     pub machine: Machine,
-    /// The time, in seconds since 1970.
+    /// A Unix timestamp in seconds.
     pub started: u64,
     /// The command, with its arguments.
     pub command: String,
@@ -27,51 +25,48 @@ pub struct Origin {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Versions {
-    /// Quorate.
     pub quorate: String,
-    /// The Raft library.
     pub openraft: String,
-    /// The database.
     pub rocksdb: String,
 }
 
-/// The machine.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Machine {
     /// The operating system and its version.
     pub kernel: String,
-    /// The architecture.
     pub architecture: String,
-    /// The number of processors; 0 if unknown.
+    /// The number of CPUs, or 0 if unknown.
     pub cores: u64,
 }
 
 impl Origin {
     /// Returns the origin of the current command.
     pub fn here() -> Self {
-        let mut text = env::args();
-        let program = text.next().unwrap_or_default();
+        let mut arguments = env::args();
+        let program = arguments.next().unwrap_or_default();
         let name = program.rsplit('/').next().unwrap_or_default().to_owned();
+
         Self {
             versions: Versions::here(),
             commit: commit(),
             machine: Machine::here(),
             started: now(),
             command: std::iter::once(name)
-                .chain(text)
+                .chain(arguments)
                 .collect::<Vec<_>>()
                 .join(" "),
         }
     }
 
-    /// Returns the time as a date.
+    /// Formats the start time for the report.
     pub fn date(&self) -> String {
-        let date = UNIX_EPOCH.checked_add(Duration::from_secs(self.started));
-        // The date format of HTTP ends with the year 9999.
+        // `httpdate` panics from the year 10000 on.
         if self.started >= 253_402_300_800 {
             return format!("{} s after 1970", self.started);
         }
+
+        let date = UNIX_EPOCH.checked_add(Duration::from_secs(self.started));
         date.map(httpdate::fmt_http_date).unwrap_or_default()
     }
 }
@@ -92,7 +87,6 @@ impl Versions {
 }
 
 impl Machine {
-    /// Returns this machine.
     pub fn here() -> Self {
         let system = rustix::system::uname();
         Self {
@@ -111,6 +105,7 @@ impl Machine {
 /// Returns the version of a package in `Cargo.lock`. There is only one of each: see `deny.toml`.
 fn locked_version(package: &str) -> String {
     const LOCK: &str = include_str!("../../../Cargo.lock");
+
     let name = format!("name = \"{package}\"");
     let mut lines = LOCK.lines().skip_while(|line| *line != name);
     let version = lines
@@ -123,9 +118,13 @@ fn locked_version(package: &str) -> String {
 fn commit() -> Option<String> {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;
+        if !output.status.success() {
+            return None;
+        }
         let text = String::from_utf8(output.stdout).ok()?;
-        output.status.success().then(|| text.trim().to_owned())
+        Some(text.trim().to_owned())
     };
+
     let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
     let changed = git(&["status", "--porcelain", "--untracked-files=no"])?;
     let suffix = if changed.is_empty() { "" } else { "+" };
@@ -162,6 +161,7 @@ mod tests {
         let mut origin = Origin::here();
         origin.started = 1_795_259_222;
         assert_eq!(origin.date(), "Sat, 21 Nov 2026 11:07:02 GMT");
+
         origin.started = u64::MAX;
         assert_eq!(origin.date(), "18446744073709551615 s after 1970");
     }

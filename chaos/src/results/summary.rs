@@ -2,35 +2,30 @@
 
 use super::{Results, ScenarioOutcome, ScenarioResult};
 
-/// The overall result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Grade {
-    /// All promises held, and all parts of the suite ran.
+    /// All invariants held, and all parts of the suite ran.
     Held,
-    /// All promises held, but some tests did not run.
+    /// All invariants held, but some tests did not run.
     Partly,
-    /// No promise was broken, but a test failed to run, or a mutant was not caught.
+    /// No invariant was violated, but a test failed to run, or a mutant was not caught.
     NotShown,
-    /// A promise is broken.
+    /// An invariant was violated.
     Broken,
 }
 
-/// A summary of all results.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Summary {
-    /// The overall result.
     pub grade: Grade,
-    /// The headline.
     pub headline: String,
-    /// The details.
     pub sentences: Vec<String>,
 }
 
 impl Summary {
-    /// Summarizes results.
     pub fn of(results: &Results) -> Self {
         let count = Counts::of(results);
         let grade = count.grade();
+
         let headline = match grade {
             Grade::Held => "Quorate did not double sign, and all invariants held.",
             Grade::Partly => "All invariants held, but not all tests ran.",
@@ -46,6 +41,7 @@ impl Summary {
             }
             Grade::Broken => "Quorate did not double sign, but another invariant was violated.",
         };
+
         let sentences = [
             count.real(results),
             count.simulated(results),
@@ -61,7 +57,6 @@ impl Summary {
     }
 }
 
-/// Counts the results of each kind.
 #[derive(Debug)]
 struct Counts {
     held: usize,
@@ -81,6 +76,7 @@ impl Counts {
             let outcomes = results.scenarios.iter().map(|scenario| &scenario.outcome);
             outcomes.filter(|outcome| pick(outcome)).count()
         };
+
         Self {
             held: scenarios(|outcome| matches!(outcome, ScenarioOutcome::Held)),
             expected: scenarios(|outcome| matches!(outcome, ScenarioOutcome::FoundAsExpected(_))),
@@ -106,7 +102,7 @@ impl Counts {
         self.ran() > 0 || self.expected > 0 || self.seeds > 0 || self.mutants > 0
     }
 
-    /// Returns how many scenarios tested what Quorate promises.
+    /// Returns how many scenarios ran to completion, excluding those that expect a violation.
     const fn ran(&self) -> usize {
         self.held.saturating_add(self.broken)
     }
@@ -116,7 +112,7 @@ impl Counts {
             Grade::Broken
         } else if !self.has_results() || self.failed > 0 || self.caught < self.mutants {
             Grade::NotShown
-        } else if self.skipped > 0 || !self.parts().is_empty() {
+        } else if self.skipped > 0 || !self.untested_parts().is_empty() {
             Grade::Partly
         } else {
             Grade::Held
@@ -124,7 +120,7 @@ impl Counts {
     }
 
     /// Returns the parts of the suite that did not run.
-    fn parts(&self) -> Vec<&'static str> {
+    fn untested_parts(&self) -> Vec<&'static str> {
         let parts = [
             (self.seeds > 0, "simulation"),
             (self.mutants > 0, "mutants"),
@@ -132,7 +128,7 @@ impl Counts {
         ];
         parts
             .into_iter()
-            .filter(|(is_there, _)| !is_there)
+            .filter(|(has_run, _)| !has_run)
             .map(|(_, part)| part)
             .collect()
     }
@@ -152,6 +148,7 @@ impl Counts {
             .iter()
             .map(|scenario| scenario.figures.faults.len())
             .sum();
+
         let mut sentences = Vec::new();
         if self.ran() > 0 {
             sentences.push(format!(
@@ -165,12 +162,14 @@ impl Counts {
             ));
             sentences.extend(worst(&ran));
         }
+
         if self.expected > 0 {
             sentences.push(format!(
                 "{} (not counted above) deliberately broke the guarantees, and the checker detected it.",
                 pluralize(self.expected, "scenario")
             ));
         }
+
         if self.failed > 0 {
             sentences.push(format!(
                 "{} failed to run and proved nothing.",
@@ -184,6 +183,7 @@ impl Counts {
         if self.seeds == 0 {
             return Vec::new();
         }
+
         let minutes = results
             .simulations
             .iter()
@@ -204,12 +204,14 @@ impl Counts {
         if self.mutants == 0 {
             return Vec::new();
         }
+
         let missed: Vec<&str> = results
             .mutants
             .iter()
             .filter(|mutant| mutant.caught == 0)
             .map(|mutant| mutant.name.as_str())
             .collect();
+
         let mut sentences = vec![format!(
             "{} of {} mutants (deliberate bugs) were caught.",
             self.caught, self.mutants
@@ -221,7 +223,7 @@ impl Counts {
     }
 
     fn missing(&self) -> Vec<String> {
-        let parts = self.parts();
+        let parts = self.untested_parts();
         if parts.is_empty() || !self.has_results() {
             return Vec::new();
         }
@@ -229,15 +231,12 @@ impl Counts {
     }
 
     fn skips(&self) -> Vec<String> {
-        (self.skipped > 0)
-            .then(|| {
-                format!(
-                    "{} could not run on this machine.",
-                    pluralize(self.skipped, "scenario")
-                )
-            })
-            .into_iter()
-            .collect()
+        if self.skipped == 0 {
+            return Vec::new();
+        }
+
+        let scenarios = pluralize(self.skipped, "scenario");
+        vec![format!("{scenarios} could not run on this machine.")]
     }
 }
 
@@ -251,6 +250,7 @@ fn has_double_signed(results: &Results) -> bool {
         .flat_map(|scenario| &scenario.violations);
     let failing = results.simulations.iter().flat_map(|range| &range.failing);
     let simulated = failing.flat_map(|seed| &seed.violations);
+
     real.chain(simulated)
         .any(|broken| broken.invariant == "I1" || broken.invariant == "I7")
 }
@@ -262,6 +262,7 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
         .max_by_key(|scenario| scenario.figures.worst_gap_ms())?;
     let lost: u64 = ran.iter().map(|scenario| scenario.figures.lost).sum();
     let requests: u64 = ran.iter().map(|scenario| scenario.figures.requests).sum();
+
     let missed = match lost {
         0 => "every message was signed or refused".into(),
         lost => {
@@ -278,7 +279,7 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
     ))
 }
 
-/// Formats for example `1 fault` or `2 faults`.
+/// Formats a count, such as `1 fault` or `2 faults`.
 fn pluralize(number: usize, noun: &str) -> String {
     let s = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{s}")

@@ -1,7 +1,8 @@
+//! Counts passed and failed tests, and formats the total like `cargo test`.
+
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// Counts tests, and prints the result like `cargo test`.
 #[derive(Clone, Copy, Debug)]
 pub struct Tally {
     started: Instant,
@@ -19,7 +20,6 @@ impl Tally {
         }
     }
 
-    /// Counts a test.
     pub const fn count(&mut self, passed: bool) {
         let counter = if passed {
             &mut self.passed
@@ -29,12 +29,10 @@ impl Tally {
         *counter = counter.saturating_add(1);
     }
 
-    /// Returns how many passed.
     pub const fn passed(&self) -> u64 {
         self.passed
     }
 
-    /// Returns how many failed.
     pub const fn failed(&self) -> u64 {
         self.failed
     }
@@ -44,7 +42,6 @@ impl Tally {
         self.failed == 0 && self.passed > 0
     }
 
-    /// Returns the time since the start.
     pub fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
@@ -72,12 +69,14 @@ mod tests {
     fn a_tally_without_a_passed_test_is_not_ok() {
         let mut tally = Tally::start();
         assert!(!tally.is_ok());
+
         tally.count(true);
         assert!(
             tally.to_string().starts_with(
                 "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in "
             )
         );
+
         tally.count(false);
         assert!(
             tally

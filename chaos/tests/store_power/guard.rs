@@ -62,6 +62,7 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
             let machine = Machine::start(options);
             let path = machine.path();
             DataDir::create(&path).unwrap();
+
             machine.control.cut_at_fsync(number, When::Before);
             let (status, acknowledged) = StoreProcess::start(&path, "start-and-stop").wait();
             let case = format!("fsync {number}, {survival}, {acknowledged:?}");
@@ -94,6 +95,7 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
                 port >= acknowledged.peer_port,
                 "{case}: the peer record went back to port {port}"
             );
+
             let log = opened
                 .open_store(&Auditor::default())
                 .unwrap_or_else(|error| panic!("{case}: {error}"));

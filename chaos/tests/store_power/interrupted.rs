@@ -15,6 +15,7 @@ use test_kit::releases::{releases, unpack};
 #[ignore = "needs FUSE"]
 async fn an_interrupted_init_is_refused_or_completed_r9() {
     let _serial = SERIAL.lock().await;
+
     for (when, survival) in [
         (When::Before, Survival::Drop),
         (When::After, Survival::Random),
@@ -23,21 +24,24 @@ async fn an_interrupted_init_is_refused_or_completed_r9() {
         for number in 1.. {
             let machine = Machine::start(Options::strict());
             machine.control.cut_at_fsync(number, when);
+
             let (status, acknowledged) = StoreProcess::start(&machine.path(), "create").wait();
             if machine.control.is_cut().is_none() {
                 assert!(status.success() && acknowledged.created, "{status}");
                 assert!(
                     number > 5,
-                    "{number}: identity, guard and store have fsyncs"
+                    "{number}: too few fsyncs for the identity, guard and store"
                 );
                 break;
             }
             assert!(
                 !acknowledged.created,
-                "{when:?} {number}: acknowledged in the dark"
+                "{when:?} {number}: reported success after the power cut"
             );
+
             machine.control.reboot(survival, number);
-            if reopen(&machine.path()).await.is_err() {
+            let recovered = reopen(&machine.path()).await;
+            if recovered.is_err() {
                 DataDir::create(&machine.path()).unwrap();
                 reopen(&machine.path()).await.unwrap();
             }
@@ -49,16 +53,15 @@ async fn an_interrupted_init_is_refused_or_completed_r9() {
 fn copy(from: &Path, to: &Path) {
     disk::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
-        let (from, to) = (
-            entry.as_ref().unwrap().path(),
-            to.join(entry.unwrap().file_name()),
-        );
-        match from.is_dir() {
-            true => copy(&from, &to),
-            false => {
-                fs::copy(&from, &to).unwrap();
-                disk::sync_file(&to).unwrap();
-            }
+        let entry = entry.unwrap();
+        let source = entry.path();
+        let target = to.join(entry.file_name());
+
+        if source.is_dir() {
+            copy(&source, &target);
+        } else {
+            fs::copy(&source, &target).unwrap();
+            disk::sync_file(&target).unwrap();
         }
     }
 }
@@ -69,14 +72,14 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
     let _serial = SERIAL.lock().await;
     let released = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let releases = releases();
-    let mut oldest = releases
-        .iter()
-        .filter(|release| release.ends_with("5d0fd31"));
-    unpack(oldest.next().unwrap(), released.path());
+    let oldest = releases.iter().find(|release| release.ends_with("5d0fd31"));
+    unpack(oldest.unwrap(), released.path());
+
     let old = released.path().join("node1/data");
     let converted = released.path().join("converted");
     copy(&old, &converted);
     let expected = state(&converted);
+
     for (when, survival) in [
         (When::Before, Survival::Drop),
         (When::After, Survival::Random),
@@ -86,11 +89,13 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
             let machine = Machine::start(Options::strict());
             copy(&old, &machine.path());
             machine.control.cut_at_fsync(number, when);
+
             let (status, _) = StoreProcess::start(&machine.path(), "open").wait();
             if machine.control.is_cut().is_none() {
                 assert!(status.success() && number > 30, "{number}: {status}");
                 break;
             }
+
             machine.control.reboot(survival, number);
             assert_eq!(
                 state(&machine.path()),

@@ -1,6 +1,6 @@
 //! Cuts the power while the store of a node writes to a `lossyfs` disk in strict mode. The store
 //! must not lose anything that it acknowledged (R5, R6, R8, R9). It runs in a second process of
-//! this test program, in [`child`].
+//! this test program, in [`subprocess_main`].
 #![allow(
     clippy::unwrap_used,
     clippy::arithmetic_side_effects,
@@ -61,16 +61,15 @@ fn log_id(term: u64, index: u64) -> LogId {
 
 /// Creates an entry whose content depends on its index.
 fn entry(term: u64, index: u64) -> Entry {
-    let act = Action::Command(StoredCommand::Format { format: 1 });
+    let action = Action::Command(StoredCommand::Format { format: 1 });
     let proposal = Proposal {
         at_s: index,
-        action: act,
+        action,
     };
     Entry::new(log_id(term, index), EntryPayload::Normal(proposal))
 }
 
-/// Runs a store until the power is cut. Does nothing unless another test has started it. Takes snapshots
-/// and purges like a node, and prints each acknowledged vote and entry.
+/// The entry point of the child process. Does nothing unless another test has started it.
 #[tokio::test]
 #[ignore = "only runs as a child of other tests"]
 async fn subprocess_main() {
@@ -79,21 +78,25 @@ async fn subprocess_main() {
     };
     let directory = Path::new(&directory);
     let job = env::var(JOB).unwrap();
-    if job == "create" {
-        DataDir::create(directory).unwrap_or_else(exit_with);
-        println!("created");
-        return;
+
+    match job.as_str() {
+        "create" => {
+            DataDir::create(directory).unwrap_or_else(exit_with);
+            println!("created");
+        }
+        "open" => {
+            DataDir::open(directory, None).unwrap_or_else(exit_with);
+        }
+        "use" => write_until_power_cut(directory).await,
+        "rotate" => rotation::rotate(directory).await,
+        "start-and-stop" => guard::start_and_stop(directory).await,
+        _ => panic!("unknown job {job:?}"),
     }
-    if job == "start-and-stop" {
-        return guard::start_and_stop(directory).await;
-    }
-    if job == "rotate" {
-        return rotation::rotate(directory).await;
-    }
+}
+
+/// Appends, snapshots and purges like a node, and prints each acknowledged vote and entry.
+async fn write_until_power_cut(directory: &Path) {
     let opened = DataDir::open(directory, None).unwrap_or_else(exit_with);
-    if job == "open" {
-        return;
-    }
     let mut log = opened
         .open_store(&Auditor::default())
         .unwrap_or_else(exit_with);
@@ -104,10 +107,12 @@ async fn subprocess_main() {
     let term = before.map_or(1, |vote| vote.leader_id.term + 1);
     log.save_vote(&Vote::new_committed(term, 1)).await.unwrap();
     println!("vote {term}");
+
     for index in start.. {
         log.blocking_append([entry(term, index)]).await.unwrap();
         println!("entry {index}");
         log.save_committed(Some(log_id(term, index))).await.unwrap();
+
         if index % 50 == 49 && index > start + 20 {
             let meta = SnapshotMeta {
                 last_log_id: Some(log_id(term, index)),
@@ -155,6 +160,7 @@ impl StoreProcess {
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
+
         let stdout = child.stdout.take().unwrap();
         let acknowledged = thread::spawn(move || {
             let mut acknowledged = Acknowledged::default();
@@ -175,16 +181,14 @@ impl StoreProcess {
         }
     }
 
-    /// Waits until it exits.
     fn wait(mut self) -> (ExitStatus, Acknowledged) {
         let status = self.child.wait().unwrap();
         (status, self.acknowledged.join().unwrap())
     }
 
-    /// Kills it.
     fn kill(mut self) -> Acknowledged {
         // It may have exited already, because all its requests fail.
-        let _ended = self.child.kill();
+        self.child.kill().ok();
         self.wait().1
     }
 }
@@ -218,7 +222,7 @@ impl Machine {
 struct RecoveredState {
     vote: u64,
     last: Option<u64>,
-    /// Whether the store has cut off an unreadable end of the log.
+    /// Whether the store truncated an unreadable tail of the log.
     torn: bool,
 }
 
@@ -228,10 +232,12 @@ async fn reopen(path: &Path) -> Result<RecoveredState, DataDirError> {
     let mut log = directory.open_store(&Auditor::default())?;
     let vote = log.read_vote().await.unwrap();
     let last = log.get_log_state().await.unwrap().last_log_id;
+
     for found in log.try_get_log_entries(0..).await.unwrap() {
         let term = found.log_id.leader_id.term;
         assert_eq!(found.payload, entry(term, found.log_id.index).payload);
     }
+
     Ok(RecoveredState {
         vote: vote.map_or(0, |vote| vote.leader_id.term),
         last: last.map(|last| last.index),
@@ -254,9 +260,11 @@ fn run_until_cut(
             .cut_at_fsync(random.random_range(1..150), When::After),
         _ => machine.control.cut_at_op(random.random_range(1..600)),
     }
+
     let running = StoreProcess::start(&machine.path(), "use");
     machine.control.wait_cut(TIMEOUT).unwrap();
     let acknowledged = running.kill();
+
     let survival = survivals[random.random_range(0..survivals.len())];
     machine.control.reboot(survival, random.random());
     (acknowledged, survival)
@@ -275,20 +283,25 @@ fn is_manifest_missing(error: &DataDirError) -> bool {
 /// Cuts the power repeatedly. After each cut, the node must have all that it acknowledged.
 async fn assert_survives_power_cuts(options: Options, survivals: &[Survival]) {
     let _serial = SERIAL.lock().await;
-    let (mut entries, mut dropped, mut torn, mut missing_manifests) = (0, 0, 0, 0);
+    let mut entries = 0;
+    let mut dropped = 0;
+    let mut torn = 0;
+    let mut missing_manifests = 0;
+
     let seeds = env::var(SEEDS).map_or(5, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let machine = Machine::start(options);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         DataDir::create(&machine.path()).unwrap();
+
         // All rounds use the same disk, so that the power is also cut during recovery.
         let mut required = Acknowledged::default();
         for round in 0..8 {
             let (acknowledged, survival) = run_until_cut(&machine, &mut random, survivals);
             required.vote = required.vote.max(acknowledged.vote);
             required.entry = required.entry.max(acknowledged.entry);
-            let found = reopen(&machine.path()).await;
-            let found = match found {
+
+            let found = match reopen(&machine.path()).await {
                 Ok(found) => found,
                 Err(error) if options.order == Order::Strict && is_manifest_missing(&error) => {
                     assert_eq!(survival, Survival::Random, "{error}");
@@ -304,12 +317,14 @@ async fn assert_survives_power_cuts(options: Options, survivals: &[Survival]) {
             );
             required.entry = found.last;
         }
+
         entries += required.entry.unwrap_or(0);
         dropped += machine.control.stats().dropped_ops;
     }
+
     println!(
         "{entries} entries over at most {} power cuts, none lost; {dropped} changes dropped; {torn} \
-         logs with an end that could not be read; {missing_manifests} databases without a manifest",
+         logs with a torn tail; {missing_manifests} databases without a manifest",
         seeds * 8
     );
     assert!(
@@ -341,9 +356,15 @@ async fn failed_fsync_exits_the_process_without_data_loss_r6() {
         let machine = Machine::start(Options::strict());
         DataDir::create(&machine.path()).unwrap();
         machine.control.eio_at_fsync(number);
+
         let (status, acknowledged) = StoreProcess::start(&machine.path(), "use").wait();
-        assert_eq!(machine.control.stats().eios, 1, "fsync {number} failed");
+        assert_eq!(
+            machine.control.stats().eios,
+            1,
+            "fsync {number} should have failed once"
+        );
         assert_eq!(status.code(), Some(74), "fsync {number}: {acknowledged:?}");
+
         machine.control.reboot(Survival::Keep, 0);
         let found = reopen(&machine.path()).await.unwrap();
         assert!(
@@ -362,11 +383,13 @@ async fn harness_detects_a_disk_that_ignores_fsync() {
     DataDir::create(&machine.path()).unwrap();
     machine.control.lie(true);
     machine.control.cut_at_fsync(60, When::After);
+
     let running = StoreProcess::start(&machine.path(), "use");
     machine.control.wait_cut(TIMEOUT).unwrap();
     let acknowledged = running.kill();
     assert!(machine.control.stats().lies > 50);
     assert!(acknowledged.entry > Some(10), "{acknowledged:?}");
+
     machine.control.reboot(Survival::Drop, 0);
     let found = reopen(&machine.path()).await.unwrap();
     assert_eq!((found.vote, found.last), (0, None), "{acknowledged:?}");

@@ -1,4 +1,4 @@
-//! Finds out when each fault occurred.
+//! Extracts the interval during which each fault was active.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,7 @@ pub(super) fn faults(lines: &[Line], clock: Clock) -> Vec<FaultBand> {
             band.to_ms = at;
         }
     }
+
     let mut bands: Vec<FaultBand> = bands.into_values().collect();
     bands.sort_by_key(|band| band.from_ms);
     bands

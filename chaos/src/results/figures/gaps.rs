@@ -1,4 +1,4 @@
-//! Finds the times without a signature while a baker was waiting.
+//! Finds signing gaps, which are periods without a signature while a baker was waiting.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use checker::history::{Event, Line};
 use super::requests::Outcome;
 use super::{Clock, FaultBand, Gap, GapAfter, KILL_LEADER, TRANSFER};
 
-/// A short fault counts as at least this long.
+/// Gaps within this time of a fault's start are attributed to it, even if the fault was shorter.
 const FAULT_WINDOW_MIN_MS: u64 = 1_000;
 
 /// Returns all gaps. A gap starts with a request, or with a signature while another baker is
@@ -20,7 +20,7 @@ pub(super) fn all(lines: &[Line], clock: Clock) -> Vec<Gap> {
     for line in lines {
         if let Event::Asked { request, .. } = &line.event {
             waiting.insert(*request);
-            since = since.or(Some(line.at_us));
+            since.get_or_insert(line.at_us);
         } else if let Event::Answered {
             request,
             status,
@@ -31,14 +31,22 @@ pub(super) fn all(lines: &[Line], clock: Clock) -> Vec<Gap> {
             waiting.remove(request);
             match Outcome::of(*status, signature.as_ref()) {
                 Outcome::Signed => {
-                    gaps.extend(since.map(|since| gap(clock, since, line.at_us)));
-                    since = (!waiting.is_empty()).then_some(line.at_us);
+                    if let Some(since) = since {
+                        gaps.push(gap(clock, since, line.at_us));
+                    }
+                    since = if waiting.is_empty() {
+                        None
+                    } else {
+                        Some(line.at_us)
+                    };
                 }
                 Outcome::Refused if waiting.is_empty() => since = None,
                 Outcome::Refused | Outcome::Failed => {}
             }
         }
     }
+
+    // A gap that is still open lasts until the last request or response.
     let last = lines.iter().rev().find(|line| is_about_a_request(line));
     if let (Some(since), Some(last)) = (since, last) {
         gaps.push(gap(clock, since, last.at_us));
@@ -46,7 +54,7 @@ pub(super) fn all(lines: &[Line], clock: Clock) -> Vec<Gap> {
     gaps
 }
 
-/// Returns the longest gap during each killed leader and each planned transfer.
+/// Returns the longest gap for each time that the leader was killed or shut down.
 pub(super) fn after(faults: &[FaultBand], gaps: &[Gap]) -> Vec<GapAfter> {
     faults
         .iter()
@@ -72,6 +80,8 @@ pub(super) fn recovery(lines: &[Line], clock: Clock) -> Option<u64> {
         .iter()
         .rposition(|line| matches!(line.event, Event::Healed { .. }))?;
     let (before, after) = lines.split_at_checked(healed)?;
+
+    // A retry could be answered with an existing signature, which wouldn't show a recovery.
     let old: BTreeSet<&str> = before
         .iter()
         .filter_map(asked)
@@ -83,6 +93,7 @@ pub(super) fn recovery(lines: &[Line], clock: Clock) -> Option<u64> {
         .filter(|(_, bytes)| !old.contains(bytes))
         .map(|(request, _)| request)
         .collect();
+
     let signed = after.iter().find(|line| {
         matches!(&line.event, Event::Answered { request, status, signature, .. }
             if fresh.contains(request) && Outcome::of(*status, signature.as_ref()) == Outcome::Signed)

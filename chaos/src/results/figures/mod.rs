@@ -10,21 +10,19 @@ use serde::{Deserialize, Serialize};
 use super::{FaultBand, Gap, GapAfter};
 use requests::Requests;
 
-/// The fault "the leader was killed". The report lists the gaps after it.
+/// The name of the fault that kills the leader. The report lists the gaps that follow it.
 pub const KILL_LEADER: &str = "leader killed (SIGKILL)";
 
-/// The fault "the leader was shut down". The report lists the gaps after it.
+/// The name of the fault that shuts the leader down. The report lists the gaps that follow it.
 pub const TRANSFER: &str = "planned transfer (SIGTERM)";
 
 /// The figures of a history. Times are milliseconds since its start.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Figures {
-    /// The duration of the history.
     pub duration_ms: u64,
-    /// All requests, with repetitions.
+    /// All requests, including retries.
     pub requests: u64,
-    /// Signed requests.
     pub signed: u64,
     /// Refused requests (status 4xx).
     pub refused: u64,
@@ -38,17 +36,16 @@ pub struct Figures {
     pub recovery_ms: Option<u64>,
     /// The gaps after each killed leader and each planned transfer.
     pub gaps: Vec<GapAfter>,
-    /// The faults.
     pub faults: Vec<FaultBand>,
 }
 
 impl Figures {
-    /// Computes the figures of a history.
     pub fn of(lines: &[Line]) -> Self {
         let clock = Clock::of(lines);
         let requests = Requests::of(lines);
         let faults = bands::faults(lines, clock);
         let gaps = gaps::all(lines, clock);
+
         Self {
             duration_ms: clock.duration_ms,
             requests: requests.sent(),

@@ -1,8 +1,9 @@
+//! Pairs the requests in a history with their responses, and counts the outcomes.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{Event, Line};
 
-/// The result of a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Outcome {
     Signed,
@@ -11,7 +12,6 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the result of an answer.
     pub(super) const fn of(status: u16, signature: Option<&String>) -> Self {
         match (status, signature) {
             (200, Some(_)) => Self::Signed,
@@ -21,9 +21,9 @@ impl Outcome {
     }
 }
 
-/// A request: the baker, key and message, and its result.
 #[derive(Debug)]
 struct Request<'a> {
+    /// The baker, key and bytes, which a request has in common with its retries.
     message: (u64, &'a str, &'a str),
     outcome: Outcome,
 }
@@ -46,6 +46,7 @@ impl<'a> Requests<'a> {
             {
                 let asked = Request {
                     message: (*client, key.as_str(), bytes.as_str()),
+                    // A request that never gets a response counts as failed.
                     outcome: Outcome::Failed,
                 };
                 requests.insert(*request, asked);

@@ -1,3 +1,5 @@
+//! Checks the figures against small histories with known results.
+
 use checker::history::{Event, Line};
 
 use super::*;
@@ -93,6 +95,7 @@ fn history() -> Vec<Line> {
 #[test]
 fn each_request_is_counted_once() {
     let figures = Figures::of(&history());
+
     assert_eq!(figures.requests, 8);
     assert_eq!(figures.signed, 4);
     assert_eq!(figures.refused, 1);
@@ -128,6 +131,7 @@ fn a_refusal_ends_a_gap() {
         asked(5_000, 2, 1, "bb"),
         answered(5_020, 2, 200),
     ];
+
     assert_eq!(Figures::of(&history).worst_gap_ms(), 20);
 }
 
@@ -139,6 +143,7 @@ fn a_failure_at_the_end_counts_as_a_gap() {
         asked(20, 2, 1, "bb"),
         answered(900, 2, 502),
     ];
+
     assert_eq!(Figures::of(&history).worst_gap_ms(), 880);
 }
 
@@ -148,6 +153,7 @@ fn gap_is_attributed_to_a_killed_leader() {
         .into_iter()
         .filter(|line| line.at_us < 7_715_000)
         .collect();
+
     // "bb" was requested at 90 ms and signed at 710 ms.
     let gaps = Figures::of(&history).gaps;
     assert_eq!(gaps.len(), 1);
@@ -157,6 +163,7 @@ fn gap_is_attributed_to_a_killed_leader() {
 #[test]
 fn recovery_ends_with_the_first_new_signature() {
     assert_eq!(Figures::of(&history()).recovery_ms, Some(130));
+
     let without: Vec<Line> = history()
         .into_iter()
         .filter(|line| !matches!(line.event, Event::Healed { .. }))
@@ -171,6 +178,7 @@ fn a_fault_lasts_until_its_end() {
         (figures.faults[0].from_ms, figures.faults[0].to_ms),
         (100, 1_900)
     );
+
     let open = Figures::of(&[fault(0, 1, "x"), healed(50)]);
     assert_eq!((open.faults[0].from_ms, open.faults[0].to_ms), (0, 50));
 }
