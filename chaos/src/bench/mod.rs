@@ -28,41 +28,45 @@ pub use connection::Signer;
 /// The options of `quorate-chaos bench`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// The program to measure [default: `quorate` beside this program]
+    /// Executable to benchmark [default: `quorate` in the same directory as this program]
     #[arg(long, value_name = "FILE")]
     pub quorate: Option<PathBuf>,
-    /// Another build of Quorate, to measure in turns with it. Repeat it for more builds
+    /// Compare with another build of Quorate, alternating between them. Can be repeated
     #[arg(long, value_name = "FILE")]
     pub compare: Vec<PathBuf>,
-    /// Another signer and a test key in it, as for octez: `http://HOST:PORT/tz1...`. It is measured in turns
-    /// with the same client, and must sign attestations for any chain. It keeps 64 watermarks of each run
+    /// Compare with another signer, given as `http://HOST:PORT/tz1...`
+    ///
+    /// Use a test key that can sign attestations for any chain. Each run leaves 64 new watermarks
+    /// in that signer.
     #[arg(long, value_name = "URL")]
     pub against: Option<Signer>,
     /// Measure only tz1 keys in files, and skip failover and the daily footprint
     #[arg(long)]
     pub quick: bool,
-    /// How often each figure is measured. Between two times, all others are measured
+    /// Number of rounds, each of which takes every measurement once
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub rounds: usize,
-    /// How often a node ends in each way [default: 20; 0 with --quick]
+    /// Number of times to measure each kind of failover [default: 20; 0 with --quick]
     #[arg(long, value_name = "N")]
     pub failovers: Option<usize>,
-    /// Measure the daily footprint over this many 6-second levels, idle and baking [default: 10; 0 with --quick]
+    /// Measure the daily footprint over this many 6-second levels, idle and baking [default: 10; 0
+    /// with --quick]
     #[arg(long, value_name = "N")]
     pub footprint_levels: Option<usize>,
     /// Give each node its own journaled ext4 file system on a loop device. Needs root
     #[arg(long)]
     pub ext4: bool,
-    /// Before that, enroll this number of other keys
+    /// Enroll this many additional keys before measuring
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub keys: usize,
-    /// Before that, sign until the log has had this number of entries
+    /// Sign until the Raft log reaches this index before measuring
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub entries: u64,
-    /// Instead, measure nodes in network namespaces that are this far apart, such as `0,40,120,200,300`. Needs root and HAProxy
+    /// Measure the effect of network latency instead, at round-trip times such as `0,40,120`. Needs
+    /// root and HAProxy
     #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "footprint_levels", "ext4", "keys", "entries"])]
     pub round_trip: Vec<u64>,
-    /// With a round trip above 0, lose this part of the packets in each direction
+    /// Packet loss in each direction, for round-trip times above 0
     #[arg(
         long,
         value_name = "PERCENT",

@@ -10,9 +10,9 @@ use crate::screen;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The history: a file with one JSON object per line
+    /// History file to check, with one JSON object per line
     history: PathBuf,
-    /// Print JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

@@ -9,10 +9,10 @@ use clap::{Parser, Subcommand};
 
 use crate::screen;
 
-/// Test Quorate by breaking it
+/// Fault-injection tests and benchmarks for Quorate
 ///
-/// Exit codes: 0 all promises held, 1 a promise was broken or nothing was tested, 2 wrong
-/// arguments.
+/// Exits with 0 if all invariants held, 1 if a test failed or nothing was tested, and 2 if the
+/// arguments are invalid.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-chaos", version)]
 pub struct Cli {
@@ -22,23 +22,23 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run three real nodes under load, cause faults, and check the history
+    /// Inject faults into three real nodes under load, and check the invariants
     Run(crate::real::Args),
-    /// Like `run`, again and again with new seeds
+    /// Repeat `run` with new seeds for a given duration
     Long(crate::real::LongArgs),
-    /// Do ordinary things to real machines in a random order, and look for a second signature
+    /// Run random operator actions on real nodes, and check for double signing
     Operator(crate::operator::Args),
-    /// Measure how fast three real nodes sign, beside the limit of this machine
+    /// Benchmark three real nodes against this machine's lower bound
     Bench(crate::bench::Args),
     /// Mount a file system that loses unsynced writes on command
     Lossyfs(lossyfs::cli::Args),
-    /// Explain how to test with bugs that are built into the signer
+    /// Show how to run the mutation tests, which add deliberate bugs to the signer
     Mutants,
-    /// Simulate whole clusters with virtual time
+    /// Simulate clusters and faults deterministically, in virtual time
     Sim(crate::sim::Args),
-    /// Check the history of a run
+    /// Check a recorded history against the invariants
     Check(check::Args),
-    /// Write the report in Markdown, from results files
+    /// Generate a Markdown report from results files
     Report(report::Args),
 }
 

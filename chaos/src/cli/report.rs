@@ -11,13 +11,13 @@ use crate::screen;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Results files of `sim`, `mutants`, `run` and `long`
+    /// Results files from `sim`, `run`, `long` or `make chaos-mutants`
     #[arg(required = true)]
     results: Vec<PathBuf>,
     /// Where to write the report [default: `reliability.md` in the results directory]
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Write all results to this file too
+    /// Also write the combined results to this JSON file
     #[arg(long)]
     merged: Option<PathBuf>,
 }

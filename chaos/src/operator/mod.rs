@@ -42,31 +42,31 @@ use step::{Steps, Verb};
 /// The options of `quorate-chaos operator`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// The first seed. A seed fixes the steps, not their timing
+    /// First seed to run. A seed determines the steps, but not their timing
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// The number of seeds
+    /// Number of seeds to run
     #[arg(long, value_name = "M", default_value_t = 1)]
     count: u64,
-    /// How many seeds to play at the same time
+    /// Number of seeds to run in parallel
     #[arg(long, value_name = "J", default_value = "1")]
     jobs: NonZeroUsize,
-    /// Play these steps instead of a seed, such as '1 script 1,2,3; 2 wait 1; 3 restore 2,3 @1'
+    /// Run these steps instead of a seed, such as '1 script 1,2,3; 2 wait 1; 3 restore 2,3 @1'
     #[arg(long, conflicts_with_all = ["seed", "count"])]
     steps: Option<Steps>,
-    /// Spend this many runs on shortening each failure
+    /// Spend up to this many runs minimizing the steps of each failure
     #[arg(long, value_name = "RUNS", default_value_t = 0)]
     shrink: usize,
-    /// The program to test [default: `quorate` beside this program]
+    /// Executable to test [default: `quorate` in the same directory as this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Version 0.6.0 [default: its line in `QUORATE_EARLIER_BUILDS`]
+    /// Executable of Quorate 0.6.0, for upgrade steps [default: from `QUORATE_EARLIER_BUILDS`]
     #[arg(long, value_name = "PATH")]
     earlier: Option<PathBuf>,
     /// Also keep the logs of runs that pass
     #[arg(long)]
     keep_logs: bool,
-    /// This process is in the namespaces of a run
+    /// Internal: marks the child process that runs inside the namespaces
     #[arg(long, hide = true, requires = "steps")]
     inside: bool,
 }

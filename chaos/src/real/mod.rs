@@ -47,10 +47,10 @@ use test_keys::TestKeys;
 /// The options of `quorate-chaos run`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// Run only scenarios whose name contains this. May be repeated
+    /// Run only the scenarios whose names contain this text. Can be repeated
     #[arg(long, value_name = "NAME")]
     pub only: Vec<String>,
-    /// Make the same random choices again: nodes, times, and what a disk loses
+    /// Seed for the random choice of nodes, timing and lost writes
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
     /// Where to write the results [default: `run.json` in the results directory]
@@ -64,7 +64,7 @@ pub struct Args {
 /// The options of `quorate-chaos long`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct LongArgs {
-    /// How long: 90s, 20m or 8h. Stops early if a scenario fails
+    /// How long to run, such as 90s, 20m or 8h. Stops early if a scenario fails
     #[arg(value_name = "DURATION", value_parser = parse_duration)]
     pub limit: Duration,
     #[command(flatten)]

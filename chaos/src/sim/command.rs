@@ -17,19 +17,19 @@ use crate::results::{Origin, Results, Tally};
 /// The options of `quorate-chaos sim`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// The first seed
+    /// First seed to run
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// How many seeds to run
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub count: u64,
-    /// How long faults occur, in seconds of virtual time
+    /// How long to inject faults, in seconds of virtual time
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
-    /// Use this theme instead of the one that each seed draws
+    /// Kind of faults to inject [default: each seed picks a theme from `mixed` to `members`]
     #[arg(long)]
     pub theme: Option<Theme>,
-    /// How many schedules to run at the same time
+    /// How many schedules to run in parallel
     #[arg(long, default_value_t = 1)]
     pub threads: u64,
     /// Write the history of the last schedule to this file
@@ -38,7 +38,7 @@ pub struct Args {
     /// Write the results to this file, for `quorate-chaos report`
     #[arg(long, value_name = "FILE")]
     pub results: Option<PathBuf>,
-    /// Save the first failing seed under this name, so that the tests run it again
+    /// Save the first failing seed as a regression test with this name
     #[arg(long, value_name = "NAME")]
     pub save: Option<String>,
     /// Print how often each situation occurred

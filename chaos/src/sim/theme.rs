@@ -11,45 +11,45 @@ pub const DRILL_COUNT: u64 = 14;
 /// The drill in which a key in `auto` mode moves between keystores.
 pub const KEYSTORE_CHANGES: u64 = 13;
 
-/// The theme of a schedule.
+/// The kind of faults that a schedule injects.
+///
+/// A seed picks one of the themes from `Mixed` to `Members`. The others must be requested.
 #[derive(
     Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, clap::ValueEnum,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Theme {
-    /// All faults.
+    /// A mix of all faults.
     Mixed,
     /// Network partitions, pauses, leadership transfers, and power cuts around votes.
     Elections,
     /// Killed processes and power cuts on one, two or all machines, with fast restarts.
     Restarts,
-    /// Signers that fail, hang or sign differently each time, and crashes around them.
+    /// Keystores that fail, hang or sign nondeterministically, combined with crashes.
     Signers,
-    /// Commands that change keys during crashes, and that arrive late or twice.
+    /// Key management commands that are delayed, duplicated or interrupted by crashes.
     Operators,
     /// Disks that are wiped, restored or copied.
     Disks,
     /// Short logs, many snapshots, and isolated nodes.
     Snapshots,
-    /// Nodes that are replaced during crashes and partitions, and removed ones that come back.
+    /// Node replacement during crashes and partitions, and removed nodes that return.
     Members,
-    /// All faults, with keys that no node has. No seed draws this theme.
+    /// All faults, with threshold keys.
     Shares,
-    /// The same keys, and one node that belongs to the test. No seed draws this theme.
+    /// A Byzantine node that attacks threshold keys.
     Traitor,
-    /// No random faults, but one story with a known end. No seed draws this theme.
+    /// Scripted scenarios with known outcomes, instead of random faults.
     Drills,
-    /// One story with a second cluster, or a stranger. No seed draws this theme.
+    /// Scripted scenarios with a competing cluster or an unknown node.
     Rivals,
-    /// Keys in devices: first one fault at a time, which must cost no level, then many. No seed
-    /// draws this theme.
+    /// Hardware signers: single faults, which must not cause a missed level, then many at once.
     Devices,
-    /// All faults, while two or three bakers keep their locks. No seed draws this theme.
+    /// All faults, with two or three bakers that follow Tenderbake's locking rules.
     Bakers,
-    /// One component is slow for a minute, which must cost no more than if it were dead. No seed
-    /// draws this theme.
+    /// One component is slow for a minute, which must be no worse than if it had failed.
     Slow,
-    /// All faults, with each feature drawn independently. No seed draws this theme.
+    /// All faults, with a random combination of features.
     Combined,
 }
 
