@@ -1,4 +1,8 @@
 //! Extracts the recommended actions from errors and from the output of `quorate check`.
+//!
+//! A finding's code is used where it determines the action. The rest has to match on wording:
+//! refused commands all exit with code 1, the `rival` code has several different fixes, and version
+//! 0.6.0 has no `check --json`.
 
 use serde_json::Value;
 
@@ -74,6 +78,11 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
         // This quotes the reply to a past request, whose advice may be outdated.
         "not_signed" => Vec::new(),
         "old_signer" => vec![Advice::StopOldSigner],
+        // An old node that isn't running has the same code, but comes with a command to forget it.
+        "old_node" if list(finding, "/commands").is_empty() => {
+            let machine = machines_named_in(text(finding, "/what")).next();
+            machine.map(Advice::SwitchOff).into_iter().collect()
+        }
         // On a single node, `setup` prints the same join command as `invite`.
         "one_node" if advice == [Advice::Setup] => vec![Advice::Invite(None)],
         _ => advice,
@@ -141,6 +150,19 @@ mod tests {
             ]
         );
         assert_eq!(advice_in_check("Run:\n  quorate node"), [Advice::Start]);
+    }
+
+    #[test]
+    fn running_old_node_is_recognized_by_its_code() {
+        let running = serde_json::json!({ "code": "old_node", "what": "10.0.0.3:7101" });
+        let absent = serde_json::json!({
+            "code": "old_node",
+            "what": "10.0.0.3:7101",
+            "commands": ["quorate cluster forget 10.0.0.3:7101"],
+        });
+
+        assert_eq!(advice_in_finding(&running), [Advice::SwitchOff(3)]);
+        assert_eq!(advice_in_finding(&absent), [Advice::Forget]);
     }
 
     #[test]
