@@ -33,7 +33,8 @@ const SCENARIO_SEED: &str = "11";
 
 const SLOW: &str = "slow, so only `make test-all` runs it";
 
-/// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
+/// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
+/// steps.
 const OPERATOR_RUNS: [(&str, &str); 7] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",

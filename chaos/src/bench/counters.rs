@@ -38,8 +38,8 @@ impl WakeUps {
     }
 }
 
-/// Returns the bytes written to the block device that holds `path`, or `None` if its file system has
-/// no such device, as with Btrfs or an overlay.
+/// Returns the bytes written to the block device that holds `path`, or `None` if its file system
+/// has no such device, as with Btrfs or an overlay.
 pub(super) fn disk_bytes(path: &Path) -> Option<f64> {
     let device = fs::metadata(path).ok()?.dev();
     let stat = fs::read_to_string(format!(

@@ -1,4 +1,5 @@
-//! The directory of a benchmarked cluster, optionally with a journaled ext4 file system for each node.
+//! The directory of a benchmarked cluster, optionally with a journaled ext4 file system for each
+//! node.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,8 @@ pub(super) struct Disks {
     mounts: Vec<PathBuf>,
 }
 
-/// Restarts this program in its own mount namespace, so that an interrupted run leaves nothing mounted.
+/// Restarts this program in its own mount namespace, so that an interrupted run leaves nothing
+/// mounted.
 pub(super) fn isolate_mounts() -> Result<(), Error> {
     if env::var_os(PRIVATE_MOUNTS).is_some() {
         return Ok(());

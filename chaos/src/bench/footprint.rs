@@ -51,7 +51,8 @@ struct Sample {
     wake_ups: Vec<WakeUps>,
 }
 
-/// Measures one build after another. Call this last, because it leaves the thread in a private network.
+/// Measures one build after another. Call this last, because it leaves the thread in a private
+/// network.
 pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>, Error> {
     match network::namespace() {
         Ok(namespace) => enter_network(&namespace)?,
@@ -166,7 +167,8 @@ async fn add_tz4_key(cluster: &Cluster, disks: &Disks) -> Result<PublicKeyHash, 
     Ok(add_key(cluster, key).await?.hash())
 }
 
-/// Requests three signatures, timed like a preattestation followed by an attestation with both keys.
+/// Requests three signatures, timed like a preattestation followed by an attestation with both
+/// keys.
 async fn bake_level(
     cluster: &Cluster,
     node: u64,

@@ -60,8 +60,8 @@ impl LowerBound {
     }
 }
 
-/// Measures a small write and its fdatasync. The file's blocks are written in advance, because growing
-/// a file also commits the file system's journal, which a signer can avoid.
+/// Measures a small write and its fdatasync. The file's blocks are written in advance, because
+/// growing a file also commits the file system's journal, which a signer can avoid.
 fn fdatasync(dir: &Path) -> Result<Vec<f64>, Error> {
     let mut file = File::create(dir.join("fdatasync"))?;
     file.write_all(&BYTES.repeat(SAMPLES))?;

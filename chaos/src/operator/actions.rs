@@ -300,7 +300,8 @@ impl<'a> Operator<'a> {
             needs_update |= self.join_all(member, joiners, &format!("{command} {options}"))?;
         }
 
-        // A single node can't sign with a threshold key, so the update waits for the others to join.
+        // A single node can't sign with a threshold key, so the update waits for the others to
+        // join.
         let is_alone = self.lab.has_threshold_key && list(&member.status(), "/nodes").len() == 1;
         if needs_update && !is_alone {
             self.update_balancer(member)?;

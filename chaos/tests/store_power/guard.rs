@@ -22,7 +22,8 @@ fn mirror(directory: &Path) -> PathBuf {
     directory.with_file_name("mirror")
 }
 
-/// Runs in the child process. Each term stores a vote, and a peer address with the term as its port.
+/// Runs in the child process. Each term stores a vote, and a peer address with the term as its
+/// port.
 pub(crate) async fn start_and_stop(directory: &Path) {
     let opened = DataDir::open(directory, Some(&mirror(directory))).unwrap_or_else(exit_with);
     let mut log = opened

@@ -40,7 +40,8 @@ use tempfile::TempDir;
 use tokio::sync::Mutex;
 
 const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
-/// What the child does: `create` or `open` a data directory, or `use`, `rotate` or `start-and-stop` its store.
+/// What the child does: `create` or `open` a data directory, or `use`, `rotate` or `start-and-stop`
+/// its store.
 const JOB: &str = "QUORATE_TEST_JOB";
 /// How many disks to test; the default is 5.
 const SEEDS: &str = "QUORATE_TEST_SEEDS";

@@ -1,4 +1,5 @@
-//! Cuts the power at each step of RocksDB's switch to a new write-ahead log, and of its preallocation.
+//! Cuts the power at each step of RocksDB's switch to a new write-ahead log, and of its
+//! preallocation.
 
 use std::fs;
 use std::path::Path;
