@@ -58,6 +58,6 @@ async fn settings_that_never_worked_are_reported() {
             .map_or(Ok(()), Err)
     };
     wait_for("the warnings", PATIENCE, reported).await.unwrap();
-    let (valid, said) = world.said(1, &["config", "check"]).await;
-    assert!(!valid && said.contains("is not a log level"), "{said}");
+    let (valid, output) = world.said(1, &["config", "check"]).await;
+    assert!(!valid && output.contains("is not a log level"), "{output}");
 }

@@ -40,7 +40,7 @@ pub(crate) fn issue(valid_for: Duration) -> Issued {
 }
 
 /// Replaces a symbolic link in one step, as certbot does.
-fn link(dir: &Path, name: &str, text: &str) {
+fn replace_symlink(dir: &Path, name: &str, text: &str) {
     let number = fs::read_dir(dir).unwrap().count();
     let target = dir.join(format!("{name}.{number}"));
     raft_store::disk::write_atomically(&target, &[text.as_bytes()]).unwrap();
@@ -51,7 +51,7 @@ fn link(dir: &Path, name: &str, text: &str) {
 }
 
 /// Sends a request like a client that trusts only `issued`.
-async fn accepts(node: &NodeProcess, issued: &Issued) -> Result<(), String> {
+async fn connect_trusting(node: &NodeProcess, issued: &Issued) -> Result<(), String> {
     let url = format!("https://localhost:{}", node.ports().signer).parse()?;
     let options = Options {
         trusted_certificates: Some(issued.pem.clone().into()),
@@ -71,11 +71,11 @@ async fn a_renewed_certificate_needs_no_restart() {
     let text = fs::read_to_string(node.config()).unwrap() + settings;
     raft_store::disk::write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
     let (old, new) = (issue(90 * DAY), issue(10 * DAY));
-    link(&node.dir, "fullchain.pem", &old.pem);
-    link(&node.dir, "privkey.pem", &old.key);
+    replace_symlink(&node.dir, "fullchain.pem", &old.pem);
+    replace_symlink(&node.dir, "privkey.pem", &old.key);
     let member = node.run(&["init"]).await.unwrap();
     node.start().unwrap();
-    let wait = async |what: &str, command: &[&str], text: &str| {
+    let wait_for_output = async |what: &str, command: &[&str], text: &str| {
         let run = async || {
             let output = node.run(command).await.map_err(|error| error.to_string())?;
             output.contains(text).then_some(()).ok_or(output)
@@ -83,29 +83,31 @@ async fn a_renewed_certificate_needs_no_restart() {
         wait_for(what, PATIENCE, run).await.unwrap();
     };
     let bootstrap = ["cluster", "bootstrap", "--single", &member];
-    wait("the node to start", &bootstrap, "").await;
-    let uses = async |issued: &Issued| {
-        let connects = wait_for("the certificate", PATIENCE, || accepts(&node, issued));
+    wait_for_output("the node to start", &bootstrap, "").await;
+    let wait_for_certificate = async |issued: &Issued| {
+        let connects = wait_for("the certificate", PATIENCE, || {
+            connect_trusting(&node, issued)
+        });
         connects.await.unwrap();
     };
-    uses(&old).await;
+    wait_for_certificate(&old).await;
 
     // Half of it is there.
-    link(&node.dir, "fullchain.pem", &new.pem);
+    replace_symlink(&node.dir, "fullchain.pem", &new.pem);
     node.signal(Signal::HUP).unwrap();
     let status = ["cluster", "status"];
-    wait(
+    wait_for_output(
         "a warning",
         &status,
         "the old HTTPS certificate stays in use",
     )
     .await;
-    uses(&old).await;
+    wait_for_certificate(&old).await;
 
     // Without a signal.
-    link(&node.dir, "privkey.pem", &new.key);
-    uses(&new).await;
-    wait("its end to be announced", &status, "expires in 10 days").await;
+    replace_symlink(&node.dir, "privkey.pem", &new.key);
+    wait_for_certificate(&new).await;
+    wait_for_output("its end to be announced", &status, "expires in 10 days").await;
     let metrics = raw::exchange(node.ports().ops, &raw::get("/metrics"))
         .await
         .body;
@@ -116,12 +118,12 @@ async fn a_renewed_certificate_needs_no_restart() {
 }
 
 /// A node that uses HTTPS, and has not started.
-struct Unchecked {
+struct StoppedHttpsNode {
     dir: TempDir,
     node: NodeProcess,
 }
 
-impl Unchecked {
+impl StoppedHttpsNode {
     fn new(certificate: &str) -> Self {
         let dir = directory();
         let node = configure(1, dir.path());
@@ -138,19 +140,19 @@ impl Unchecked {
         assert!(self.dir.path().exists());
         let path = self.node.dir.join("tls.key");
         raft_store::disk::write_atomically(&path, &[key]).unwrap();
-        let checked = std::process::Command::new(quorate())
+        let output = std::process::Command::new(quorate())
             .args(["config", "check", "--config"])
             .arg(self.node.config())
             .output()
             .unwrap();
-        let error = String::from_utf8(checked.stderr).unwrap();
-        (checked.status.code(), error)
+        let error = String::from_utf8(output.stderr).unwrap();
+        (output.status.code(), error)
     }
 }
 
 #[tokio::test]
-async fn an_encrypted_https_key_is_named() {
-    let node = Unchecked::new(&issue(90 * DAY).pem);
+async fn encrypted_https_key_is_rejected_with_advice() {
+    let node = StoppedHttpsNode::new(&issue(90 * DAY).pem);
     for start in [
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\n",
         "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,9F\n\n",
@@ -167,9 +169,9 @@ async fn an_encrypted_https_key_is_named() {
 
 /// R32. A key loses its line breaks in an environment variable, in YAML or in a console.
 #[tokio::test]
-async fn a_damaged_https_key_is_read_or_never_shown_r32() {
+async fn mangled_https_key_is_parsed_or_rejected_without_leaking_r32() {
     let issued = issue(90 * DAY);
-    let node = Unchecked::new(&issued.pem);
+    let node = StoppedHttpsNode::new(&issued.pem);
     let key = issued.key.trim();
     let utf16 = key.encode_utf16().flat_map(u16::to_le_bytes);
     for saved in [

@@ -20,46 +20,51 @@ async fn octez_signer_traffic_of_2020_gets_the_expected_bytes() {
         let key = world.key(curve);
         for id in 1..=3 {
             let port = world.port(id);
-            probe(port).await;
-            authorized_keys(port).await;
+            assert_health_check(port).await;
+            assert_no_authorized_keys(port).await;
             let level_round = world.next_level_round();
             let message = attestation(&key, level_round, 0);
-            let answer = raw::exchange(port, &chunked(port, &key, &message, &[1, 64])).await;
-            let signature = signature(&key, &message, &answer);
+            let response =
+                raw::exchange(port, &chunked_request(port, &key, &message, &[1, 64])).await;
+            let signature = verified_signature(&key, &message, &response);
             // The load balancer lost the answer and repeats the request on another node.
             let other = world.port(id % 3 + 1);
-            let again = raw::exchange(other, &chunked(other, &key, &message, &[7, 1, 1, 30])).await;
+            let again = raw::exchange(
+                other,
+                &chunked_request(other, &key, &message, &[7, 1, 1, 30]),
+            )
+            .await;
             assert_eq!(again.signature(), signature);
         }
     }
 }
 
 /// Sends a health check like HAProxy: HTTP/1.0, `Connection: close`, no host.
-async fn probe(port: u16) {
+async fn assert_health_check(port: u16) {
     let bytes = b"GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n";
-    let answer = raw::exchange(port, bytes).await;
-    assert_eq!(answer.status, 200, "{answer:?}");
+    let response = raw::exchange(port, bytes).await;
+    assert_eq!(response.status, 200, "{response:?}");
     assert!(
-        !answer.headers.contains_key("transfer-encoding"),
+        !response.headers.contains_key("transfer-encoding"),
         "HTTP/1.0 knows no chunks"
     );
-    assert_eq!(answer.body.trim(), "{}");
+    assert_eq!(response.body.trim(), "{}");
 }
 
-async fn authorized_keys(port: u16) {
+async fn assert_no_authorized_keys(port: u16) {
     let request = format!(
         "GET /authorized_keys HTTP/1.1\r\n{ACCEPT}host: 127.0.0.1:{port}\r\nuser-agent: ocaml-cohttp/5.3.1\r\nconnection: close\r\n\r\n"
     );
-    let answer = raw::exchange(port, request.as_bytes()).await;
-    assert_eq!((answer.status, answer.body.trim()), (200, "{}"));
+    let response = raw::exchange(port, request.as_bytes()).await;
+    assert_eq!((response.status, response.body.trim()), (200, "{}"));
     assert_eq!(
-        answer.headers.get("content-type").unwrap(),
+        response.headers.get("content-type").unwrap(),
         "application/json"
     );
 }
 
 /// Returns a POST request without a length, in chunks of these sizes and one with the rest.
-fn chunked(port: u16, key: &PublicKey, message: &[u8], sizes: &[usize]) -> Vec<u8> {
+fn chunked_request(port: u16, key: &PublicKey, message: &[u8], sizes: &[usize]) -> Vec<u8> {
     let body = quoted(message);
     let mut rest = body.as_str();
     let mut request = format!(
@@ -67,24 +72,24 @@ fn chunked(port: u16, key: &PublicKey, message: &[u8], sizes: &[usize]) -> Vec<u
         key.hash()
     );
     for size in sizes.iter().copied().chain([usize::MAX]) {
-        let (chunk, behind) = rest.split_at(size.min(rest.len()));
+        let (chunk, tail) = rest.split_at(size.min(rest.len()));
         request.push_str(&format!("{:x}\r\n{chunk}\r\n", chunk.len()));
-        rest = behind;
+        rest = tail;
     }
     request.push_str("0\r\n\r\n");
     request.into_bytes()
 }
 
-fn signature(key: &PublicKey, message: &[u8], answer: &Answer) -> String {
-    let text = answer.signature();
+fn verified_signature(key: &PublicKey, message: &[u8], response: &Answer) -> String {
+    let text = response.signature();
     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
     assert!(key.verify(message, &signature).is_ok());
     assert!(
-        answer.headers.contains_key("content-length"),
+        response.headers.contains_key("content-length"),
         "octez wants a fixed length"
     );
     assert_eq!(
-        answer.headers.get("content-type").unwrap(),
+        response.headers.get("content-type").unwrap(),
         "application/json"
     );
     text
@@ -92,7 +97,7 @@ fn signature(key: &PublicKey, message: &[u8], answer: &Answer) -> String {
 
 /// Other formats that clients are known to send.
 #[tokio::test]
-async fn every_shape_of_a_request_gets_the_same_signature() {
+async fn every_request_format_gets_the_same_signature() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let level_round = world.next_level_round();
@@ -100,7 +105,7 @@ async fn every_shape_of_a_request_gets_the_same_signature() {
     let (hash, body) = (key.hash(), quoted(&message));
     let length = body.len();
     let upper = body.to_uppercase();
-    let shapes = [
+    let requests = [
         format!("POST /keys/{hash} HTTP/1.0\r\ncontent-length: {length}\r\n\r\n{body}"),
         format!("POST /keys/{hash} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{body}"),
         format!(
@@ -118,18 +123,18 @@ async fn every_shape_of_a_request_gets_the_same_signature() {
     let first = raw::exchange(port, &raw::post(&format!("/keys/{hash}"), &body))
         .await
         .signature();
-    for shape in shapes {
+    for request in requests {
         assert_eq!(
-            raw::exchange(port, shape.as_bytes()).await.signature(),
+            raw::exchange(port, request.as_bytes()).await.signature(),
             first,
-            "{shape}"
+            "{request}"
         );
     }
 }
 
 /// curl sends larger bodies like this. Without the answer 100, it waits for a second.
 #[tokio::test]
-async fn a_client_that_waits_for_100_continue_is_told_to() {
+async fn expect_header_is_answered_with_100_continue() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let level_round = world.next_level_round();

@@ -14,11 +14,11 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::support::world::{PATIENCE, World, attestation, directory, quorate};
 
 /// What the default configuration needs. The default limit of systemd is 1,024.
-const FILES: u64 = 624;
+const REQUIRED_FILES: u64 = 624;
 
 /// R43.
 #[tokio::test]
-async fn silent_connections_leave_a_node_its_files_r43() {
+async fn idle_connections_cannot_exhaust_file_descriptors_r43() {
     // The connections of this test are open files of this process.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
@@ -31,7 +31,7 @@ async fn silent_connections_leave_a_node_its_files_r43() {
         &launcher,
         format!(
             "#!/bin/sh\nulimit -Sn {}\nexec {} \"$@\"\n",
-            FILES / 2,
+            REQUIRED_FILES / 2,
             shell(quorate())
         ),
     )
@@ -52,12 +52,12 @@ async fn silent_connections_leave_a_node_its_files_r43() {
         let numbers = line.strip_prefix("Max open files")?;
         numbers.split_whitespace().next()
     });
-    assert_eq!(soft, Some(FILES.to_string().as_str()), "{limits}");
+    assert_eq!(soft, Some(REQUIRED_FILES.to_string().as_str()), "{limits}");
 
-    let mut strangers = Vec::new();
+    let mut connections = Vec::new();
     for _ in 0..550 {
-        strangers.push(stranger(ports.signer).await);
-        strangers.push(stranger(ports.ops).await);
+        connections.push(idle_connection(ports.signer).await);
+        connections.push(idle_connection(ports.ops).await);
     }
     // A signature on another node adds log entries here, so this node writes its rollback guard.
     let before = fs::read(&guard).unwrap();
@@ -73,14 +73,14 @@ async fn silent_connections_leave_a_node_its_files_r43() {
     world.ready().await;
 }
 
-async fn sign(world: &mut World, on: u64, key: &PublicKey) {
+async fn sign(world: &mut World, id: u64, key: &PublicKey) {
     let level_round = world.next_level_round();
     let message = attestation(key, level_round, 0);
-    world.insist(&[on], key, &message).await.signature();
+    world.insist(&[id], key, &message).await.signature();
 }
 
 /// Connects from an address that no baker uses.
-async fn stranger(port: u16) -> TcpStream {
+async fn idle_connection(port: u16) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     let from = Ipv4Addr::new(127, 0, 0, 2);
     socket.bind(SocketAddr::from((from, 0))).unwrap();
@@ -97,12 +97,12 @@ fn a_node_with_too_few_files_exits_64_and_names_the_limit() {
         "data_dir = \"data\"\npeers.address = \"n1:7101\"\n",
     )
     .unwrap();
-    let limit = format!("ulimit -n {}; exec \"$0\" \"$@\"", FILES - 1);
+    let limit = format!("ulimit -n {}; exec \"$0\" \"$@\"", REQUIRED_FILES - 1);
     let mut command = Command::new("sh");
     command.args(["-c", &limit, quorate(), "node", "--config"]);
     let output = command.arg(config).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(64), "{said}");
-    let advice = format!("`LimitNOFILE={FILES}`");
-    assert!(said.contains(&advice), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{stderr}");
+    let advice = format!("`LimitNOFILE={REQUIRED_FILES}`");
+    assert!(stderr.contains(&advice), "{stderr}");
 }

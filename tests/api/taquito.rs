@@ -27,7 +27,7 @@ struct Signed {
 #[ignore = "needs Node.js and packages from npm"]
 async fn taquito_signs_and_verifies_with_the_cluster() {
     let curves = [Curve::Ed25519, Curve::Secp256k1, Curve::P256];
-    let directory = tokio::task::spawn_blocking(installed).await.unwrap();
+    let directory = tokio::task::spawn_blocking(install).await.unwrap();
     let mut world = World::of(&curves).await;
     let level_round = world.next_level_round();
     let mut keys = Vec::new();
@@ -52,27 +52,27 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
         .iter()
         .map(|node| node.signer_url())
         .collect();
-    let asked = serde_json::json!({
+    let input = serde_json::json!({
         "urls": urls, "keys": keys, "unknown": stranger.public_key().hash(),
     });
-    let said = tokio::task::spawn_blocking(move || {
+    let output = tokio::task::spawn_blocking(move || {
         run(
             directory.path(),
             "60",
             &["node", "sign.mjs"],
-            &asked.to_string(),
+            &input.to_string(),
         )
     })
     .await
     .unwrap();
 
-    let signed: Vec<Signed> = serde_json::from_str(&said).unwrap();
+    let signed: Vec<Signed> = serde_json::from_str(&output).unwrap();
     assert_eq!(signed.len(), 6);
     for (pair, curve) in signed.chunks(2).zip(curves) {
         let key = world.key(curve);
-        for one in pair {
-            let message = hex::decode(&one.message).unwrap();
-            let signature = Signature::parse(curve, &one.signature).unwrap();
+        for entry in pair {
+            let message = hex::decode(&entry.message).unwrap();
+            let signature = Signature::parse(curve, &entry.signature).unwrap();
             assert!(key.verify(&message, &signature).is_ok());
         }
         let [vote, _] = pair else {
@@ -87,24 +87,24 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
 #[test]
 #[ignore = "needs Node.js and packages from npm"]
 fn taquito_makes_the_committed_cases() {
-    let made = run(installed().path(), "120", &["node", "cases.mjs"], "");
+    let generated = run(install().path(), "120", &["node", "cases.mjs"], "");
     assert!(
-        made == include_str!("../taquito/cases.json"),
+        generated == include_str!("../taquito/cases.json"),
         "cases.mjs does not print cases.json; write it again, as tests/taquito/README.md says"
     );
 }
 
 /// Returns a new directory with the scripts. Node.js finds the npm packages in its parent, where
 /// they are installed once for each lock file.
-fn installed() -> TempDir {
-    let is_new = [
+fn install() -> TempDir {
+    let version_check = [
         "-e",
         "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)",
     ];
     test_kit::require(
         "Node.js 18 or later",
         test_kit::command("node")
-            .args(is_new)
+            .args(version_check)
             .status()
             .unwrap()
             .success(),

@@ -10,10 +10,10 @@ use tezos::Curve;
 use crate::support::world::{PATIENCE, World};
 
 /// How long the log is watched for more lines. Each node sends a peer about 20 messages in this time.
-const WATCHED: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// Returns the lines about `peer`, and about any connection or Raft message, that a node has logged.
-fn lines(world: &World, id: u64, peer: u64) -> Vec<String> {
+fn peer_log_lines(world: &World, id: u64, peer: u64) -> Vec<String> {
     let log = fs::read_to_string(world.node(id).log()).unwrap();
     let about = [
         &format!("peer={peer}"),
@@ -32,15 +32,15 @@ fn lines(world: &World, id: u64, peer: u64) -> Vec<String> {
 }
 
 /// How much the other nodes have logged before something happens to `peer`.
-struct Before {
+struct LogCheckpoint {
     peer: u64,
     counts: Vec<(u64, usize)>,
 }
 
-impl Before {
+impl LogCheckpoint {
     fn now(world: &World, peer: u64) -> Self {
         let others = (1..=3).filter(|id| *id != peer);
-        let counts = others.map(|id| (id, lines(world, id, peer).len()));
+        let counts = others.map(|id| (id, peer_log_lines(world, id, peer).len()));
         Self {
             peer,
             counts: counts.collect(),
@@ -49,13 +49,14 @@ impl Before {
 
     /// Returns what each of the other nodes has logged since.
     fn new_lines(&self, world: &World) -> Vec<Vec<String>> {
-        let new = |(id, count): &(u64, usize)| lines(world, *id, self.peer).split_off(*count);
+        let new =
+            |(id, count): &(u64, usize)| peer_log_lines(world, *id, self.peer).split_off(*count);
         self.counts.iter().map(new).collect()
     }
 
     /// Checks that no node logs more than this many lines.
-    async fn at_most(&self, world: &World, count: usize) {
-        let more = wait_for("more lines", WATCHED, || async {
+    async fn assert_at_most(&self, world: &World, count: usize) {
+        let more = wait_for("more lines", QUIET_PERIOD, || async {
             let new = self.new_lines(world);
             let has_more = new.iter().any(|lines| lines.len() > count);
             has_more.then_some(new).ok_or_else(String::new)
@@ -64,14 +65,14 @@ impl Before {
     }
 
     /// Checks that each of the other nodes logs this text about the peer, and nothing else.
-    async fn only(self, world: &World, text: &str) {
+    async fn assert_only(self, world: &World, text: &str) {
         let logged = || async {
             let new = self.new_lines(world);
             let all = new.iter().all(|lines| !lines.is_empty());
             all.then_some(()).ok_or_else(|| format!("{new:#?}"))
         };
         wait_for(text, PATIENCE, logged).await.unwrap();
-        self.at_most(world, 1).await;
+        self.assert_at_most(world, 1).await;
         for line in self.new_lines(world).iter().flatten() {
             assert!(line.contains(text), "{line}");
         }
@@ -80,15 +81,15 @@ impl Before {
 
 /// The leader goes each time, because the others then also elect the next one.
 #[tokio::test]
-async fn a_dead_peer_costs_one_line_and_its_return_another() {
+async fn peer_failure_and_recovery_are_each_logged_once() {
     let (gone, back) = ("the peer is unreachable", "the peer is reachable again");
     let settings = "log.level = \"info\"";
     let mut world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
 
     let peer = world.leader().await;
-    let before = Before::now(&world, peer);
+    let checkpoint = LogCheckpoint::now(&world, peer);
     world.kill(peer);
-    before.only(&world, gone).await;
+    checkpoint.assert_only(&world, gone).await;
     let log = fs::read_to_string(world.node(world.leader().await).log()).unwrap();
     assert!(log.contains("the previous leader exited"), "{log}");
 
@@ -97,22 +98,22 @@ async fn a_dead_peer_costs_one_line_and_its_return_another() {
     let kept = data.with_extension("kept");
     fs::rename(&data, &kept).unwrap();
     world.quorate(peer, &["init"]).await;
-    let before = Before::now(&world, peer);
+    let checkpoint = LogCheckpoint::now(&world, peer);
     world.start(peer);
-    before.at_most(&world, 0).await;
+    checkpoint.assert_at_most(&world, 0).await;
     world.kill(peer);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&kept, &data).unwrap();
 
-    let before = Before::now(&world, peer);
+    let checkpoint = LogCheckpoint::now(&world, peer);
     world.start(peer);
-    before.only(&world, back).await;
+    checkpoint.assert_only(&world, back).await;
 
     let peer = world.leader().await;
-    let before = Before::now(&world, peer);
+    let checkpoint = LogCheckpoint::now(&world, peer);
     world.node(peer).signal(Signal::STOP).unwrap();
-    before.only(&world, gone).await;
-    let before = Before::now(&world, peer);
+    checkpoint.assert_only(&world, gone).await;
+    let checkpoint = LogCheckpoint::now(&world, peer);
     world.node(peer).signal(Signal::CONT).unwrap();
-    before.only(&world, back).await;
+    checkpoint.assert_only(&world, back).await;
 }

@@ -22,14 +22,14 @@ fn dev(dir: &Path, options: &[&str]) -> Command {
     command
 }
 
-fn text(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
 }
 
 /// Runs the demo to its end.
-fn demo(dir: &Path, options: &[&str]) {
+fn run_demo(dir: &Path, options: &[&str]) {
     let output = dev(dir, &["--demo"]).args(options).output().unwrap();
-    let text = text(&output);
+    let text = combined_output(&output);
     assert!(output.status.success(), "{text}");
     assert!(
         text.contains("all nodes return the same signatures"),
@@ -39,14 +39,14 @@ fn demo(dir: &Path, options: &[&str]) {
 }
 
 /// A running `quorate dev`. Dropping it kills the process.
-struct Running {
+struct DevProcess {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
     /// The process ids of the nodes.
     nodes: Vec<Pid>,
 }
 
-impl Running {
+impl DevProcess {
     /// Starts the command and waits until it has started the nodes.
     fn start(dir: &Path) -> Self {
         let mut process = dev(dir, &[]).stdout(Stdio::piped()).spawn().unwrap();
@@ -57,21 +57,21 @@ impl Running {
             nodes: Vec::new(),
         };
         for _ in 1..=3 {
-            let line = running.line_with("process ");
+            let line = running.wait_for_line("process ");
             let pid = line.rsplit(' ').next().unwrap().parse().unwrap();
             running.nodes.push(Pid::from_raw(pid).unwrap());
         }
         running
     }
 
-    fn line_with(&mut self, part: &str) -> String {
+    fn wait_for_line(&mut self, part: &str) -> String {
         let mut lines = self.lines.by_ref().map(Result::unwrap);
         let found = lines.find(|line| line.contains(part));
         found.unwrap_or_else(|| panic!("it ended before it printed {part:?}"))
     }
 
     /// Waits until all nodes have ended, with all their threads.
-    async fn nodes_end(&self) {
+    async fn wait_for_nodes_to_exit(&self) {
         for node in &self.nodes {
             let threads = format!("/proc/{}/task", node.as_raw_nonzero());
             wait_for("the end of a node", PATIENCE, || async {
@@ -86,7 +86,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         // Both fail if the process has ended.
         self.process.kill().ok();
@@ -101,7 +101,7 @@ fn demos_with_and_without_hsm_run_in_one_directory() {
     softhsm();
     let hsm: &[&str] = &["--hsm"];
     for options in [hsm, &[], hsm] {
-        demo(dir.path(), options);
+        run_demo(dir.path(), options);
     }
 }
 
@@ -122,7 +122,7 @@ async fn the_demo_runs_after_an_interrupted_first_start() {
     kill_process_group(Pid::from_child(&process), Signal::INT).unwrap();
     let output = process.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    demo(dir.path(), options);
+    run_demo(dir.path(), options);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
     let mut command = Command::new(quorate());
     let command = command.args(["dev", "--signer-port", &first, "--dir"]);
     let output = command.arg(dir.path()).output().unwrap();
-    let text = text(&output);
+    let text = combined_output(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(
         text.contains(&format!("port {used} is not available")),
@@ -145,24 +145,27 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
 }
 
 #[tokio::test]
-async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
+async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
     test_kit::need("curl");
     let dir = directory();
     // The printed commands must work when copied.
     let dir = dir.path().join("it's a $HOME");
     std::fs::create_dir(&dir).unwrap(); // otherwise, this name is taken for a mistake
-    let mut running = Running::start(&dir);
+    let mut running = DevProcess::start(&dir);
     // The demo starts the first leader again, so that node has another process now.
-    let line = running.line_with("Kill the leader");
+    let line = running.wait_for_line("Kill the leader");
     let victim = if line.contains("node 2") { 3 } else { 2 };
-    running.line_with("What you can do next");
+    running.wait_for_line("What you can do next");
     for expected in [r#"{"signature":"edsig"#, "leader"] {
-        let line = running.line_with(": ");
+        let line = running.wait_for_line(": ");
         let (_, command) = line.split_once(": ").unwrap();
         let output = Command::new("sh").args(["-c", command]).output().unwrap();
-        assert!(text(&output).contains(expected), "{command}: {output:?}");
+        assert!(
+            combined_output(&output).contains(expected),
+            "{command}: {output:?}"
+        );
     }
-    let documents = running.line_with(".md");
+    let documents = running.wait_for_line(".md");
     for document in documents
         .split([' ', ','])
         .filter(|word| word.ends_with(".md"))
@@ -170,16 +173,16 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         assert!(root.join(document).exists(), "{document}");
     }
-    running.line_with("Press Ctrl-C");
+    running.wait_for_line("Press Ctrl-C");
 
     let in_use = dev(&dir, &["--demo"]).output().unwrap();
     assert!(
-        text(&in_use).contains("another `quorate dev`"),
+        combined_output(&in_use).contains("another `quorate dev`"),
         "{in_use:?}"
     );
 
     kill_process(running.nodes[victim - 1], Signal::KILL).unwrap();
-    running.line_with(&format!("Node {victim} exited"));
+    running.wait_for_line(&format!("Node {victim} exited"));
     let log = dir.join(format!("node{victim}/node.log"));
     let starts = || {
         std::fs::read_to_string(&log)
@@ -201,24 +204,28 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
         .arg(config)
         .output()
         .unwrap();
-    assert!(removed.status.success(), "{}", text(&removed));
-    running.line_with("won't be restarted");
+    assert!(removed.status.success(), "{}", combined_output(&removed));
+    running.wait_for_line("won't be restarted");
 
     kill_process(Pid::from_child(&running.process), Signal::INT).unwrap();
     assert!(running.process.wait().unwrap().success());
-    running.nodes_end().await;
+    running.wait_for_nodes_to_exit().await;
 
     let again = dev(&dir, &["--demo"]).output().unwrap();
     let delete = format!("new cluster, delete {}", dir.display());
-    assert!(text(&again).contains(&delete), "{}", text(&again));
+    assert!(
+        combined_output(&again).contains(&delete),
+        "{}",
+        combined_output(&again)
+    );
 }
 
 /// R40. The kernel ends the nodes, and the next run waits for that.
 #[tokio::test]
 async fn nodes_end_with_a_killed_dev_and_the_next_run_works() {
     let dir = directory();
-    let mut running = Running::start(dir.path());
+    let mut running = DevProcess::start(dir.path());
     running.process.kill().unwrap();
-    demo(dir.path(), &[]);
-    running.nodes_end().await;
+    run_demo(dir.path(), &[]);
+    running.wait_for_nodes_to_exit().await;
 }

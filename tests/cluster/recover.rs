@@ -21,8 +21,8 @@ fn only_file(dir: &Path) -> String {
 async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    let sign = |level| attestation(&key, level_round(level, 0), 0);
-    world.ask(&[1], &key, &sign(10)).await.signature();
+    let message = |level| attestation(&key, level_round(level, 0), 0);
+    world.ask(&[1], &key, &message(10)).await.signature();
     let (backup, disk) = (world.dir().join("backup"), world.dir().join("disk"));
     let out = backup.display().to_string();
     for _ in 0..2 {
@@ -31,7 +31,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     }
     let status = world.quorate(3, &["cluster", "status"]).await;
     assert!(status.contains("last backup: "), "{status}");
-    world.ask(&[1], &key, &sign(20)).await.signature();
+    world.ask(&[1], &key, &message(20)).await.signature();
     (1..=3).for_each(|id| world.kill(id));
 
     let keys = world.node(1).data_dir().join("keys");
@@ -55,11 +55,13 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     ];
 
     world.start(2);
-    let starts = || async {
+    let is_running = || async {
         let status = world.cluster.status(2).await;
         status.map(drop).map_err(|error| error.to_string())
     };
-    wait_for("node 2 to start", PATIENCE, starts).await.unwrap();
+    wait_for("node 2 to start", PATIENCE, is_running)
+        .await
+        .unwrap();
     let running = new.process.run(&recover).await.unwrap_err().to_string();
     assert!(
         running.contains("node 2 of the old cluster is still running"),
@@ -67,9 +69,9 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     );
     world.kill(2);
 
-    refuses_without_keys(&new, &recover, &disk).await;
+    assert_empty_export_is_refused(&new, &recover, &disk).await;
 
-    refuses_a_low_key(&new, &recover, &key).await;
+    assert_low_first_level_is_refused(&new, &recover, &key).await;
 
     let output = new.runs(&recover).await;
     println!("{output}");
@@ -80,9 +82,9 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     let again = new.runs(&recover).await;
     assert!(again.contains("is already enrolled"), "{again}");
     let client = new.client();
-    let below = insist(&client, &world.checker, &key, &sign(120)).await;
+    let below = insist(&client, &world.checker, &key, &message(120)).await;
     assert!(format!("{below:?}").contains("at level 121"), "{below:?}");
-    insist(&client, &world.checker, &key, &sign(121))
+    insist(&client, &world.checker, &key, &message(121))
         .await
         .signature();
 }
@@ -116,7 +118,7 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
 }
 
 /// A key that was enrolled too low must not sign again what the old cluster signed. It is disabled afterwards.
-async fn refuses_a_low_key(new: &NewNode, recover: &[&str], key: &PublicKey) {
+async fn assert_low_first_level_is_refused(new: &NewNode, recover: &[&str], key: &PublicKey) {
     let (public, hash) = (key.to_string(), key.hash().to_string());
     new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
         .await;
@@ -131,12 +133,12 @@ async fn refuses_a_low_key(new: &NewNode, recover: &[&str], key: &PublicKey) {
 }
 
 /// Versions up to 0.4.0 export no keys from the disk of a later one.
-async fn refuses_without_keys(new: &NewNode, recover: &[&str], disk: &str) {
-    let whole = std::fs::read(disk).unwrap();
-    let mut empty: WatermarkExport = serde_json::from_slice(&whole).unwrap();
+async fn assert_empty_export_is_refused(new: &NewNode, recover: &[&str], disk: &str) {
+    let original = std::fs::read(disk).unwrap();
+    let mut empty: WatermarkExport = serde_json::from_slice(&original).unwrap();
     empty.keys.clear();
     std::fs::write(disk, serde_json::to_vec(&empty).unwrap()).unwrap();
     let refused = new.process.run(recover).await.unwrap_err().to_string();
     assert!(refused.contains("export its disk again"), "{refused}");
-    std::fs::write(disk, whole).unwrap();
+    std::fs::write(disk, original).unwrap();
 }

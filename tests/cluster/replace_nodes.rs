@@ -66,9 +66,9 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let first = world.ask(&[1], &key, &signed).await.signature();
     world.kill(3);
     // The first replacement never starts, so it is replaced too.
-    let never = configure(4, world.dir()).run(&["init"]).await.unwrap();
+    let never_started = configure(4, world.dir()).run(&["init"]).await.unwrap();
     let change = OperatorCommand::ChangeNodes {
-        join: vec![never.parse::<MemberSpec>().unwrap().member()],
+        join: vec![never_started.parse::<MemberSpec>().unwrap().member()],
         leave: [3].into(),
     };
     let socket = world.node(1).data_dir().join("admin.sock");
@@ -179,18 +179,19 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     let world = World::of(&[Curve::Ed25519]).await; // for its keys and directory
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
-    let one = NewNode::start(11, world.dir(), &keys, &[]).await;
-    one.runs(&["cluster", "bootstrap", "--single", &one.member])
+    let first_node = NewNode::start(11, world.dir(), &keys, &[]).await;
+    first_node
+        .runs(&["cluster", "bootstrap", "--single", &first_node.member])
         .await;
     let public = key.to_string();
     let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
-    one.runs(&enroll).await;
+    first_node.runs(&enroll).await;
     let signed = attestation(&key, level_round(1, 0), 0);
-    let alone = client(&[one.process.signer_url()]);
+    let alone = client(&[first_node.process.signer_url()]);
     let first = insist(&alone, &world.checker, &key, &signed)
         .await
         .signature();
-    let refused = one
+    let refused = first_node
         .process
         .run(&["cluster", "remove", "1", "--yes"])
         .await
@@ -201,7 +202,7 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
         "{refused}"
     );
 
-    let join = [one.member.clone()];
+    let join = [first_node.member.clone()];
     let mut new = Vec::new();
     for (id, end) in [
         (12, "Fault tolerance: 1 node."),
@@ -211,9 +212,11 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
             new.push(NewNode::start(id, world.dir(), &keys, &join).await);
         }
         let [.., a, b] = &new[..] else { unreachable!() };
-        let output = one.runs(&["cluster", "add", &a.member, &b.member]).await;
+        let output = first_node
+            .runs(&["cluster", "add", &a.member, &b.member])
+            .await;
         assert!(output.ends_with(end), "{output}");
-        assert_eq!(voter_count(&one.process).await, new.len() + 1);
+        assert_eq!(voter_count(&first_node.process).await, new.len() + 1);
         let others = client(&[a.process.signer_url(), b.process.signer_url()]);
         let same = insist(&others, &world.checker, &key, &signed).await;
         assert_eq!(same.signature(), first);
@@ -226,12 +229,16 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     insist(&alone, &world.checker, &key, &next)
         .await
         .signature();
-    let output = one.runs(&["cluster", "remove", "2", "3", "--yes"]).await;
+    let output = first_node
+        .runs(&["cluster", "remove", "2", "3", "--yes"])
+        .await;
     assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
-    assert_eq!(voter_count(&one.process).await, 3);
-    let output = one.runs(&["cluster", "remove", "4", "5", "--yes"]).await;
+    assert_eq!(voter_count(&first_node.process).await, 3);
+    let output = first_node
+        .runs(&["cluster", "remove", "4", "5", "--yes"])
+        .await;
     assert!(output.contains("Fault tolerance: 0 nodes."), "{output}");
-    assert_eq!(voter_count(&one.process).await, 1);
+    assert_eq!(voter_count(&first_node.process).await, 1);
     let other = attestation(&key, level_round(2, 0), 1);
     insist(&alone, &world.checker, &key, &other)
         .await
@@ -311,7 +318,7 @@ impl Fleet {
 }
 
 /// Sends requests for one round after the other, which another baker conflicts with.
-async fn conflict(
+async fn bake_with_conflicts(
     baker: u64,
     (checker, key): (Arc<Checker>, PublicKey),
     urls: Arc<Mutex<Vec<String>>>,
@@ -341,7 +348,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
     let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
     let bakers = (1..=2).map(|baker| {
         let (urls, signed, stop) = (Arc::clone(&urls), Arc::clone(&signed), Arc::clone(&stop));
-        tokio::spawn(conflict(baker, seen.clone(), urls, signed, stop))
+        tokio::spawn(bake_with_conflicts(baker, seen.clone(), urls, signed, stop))
     });
     let bakers: Vec<_> = bakers.collect();
     let keys = world.node(1).data_dir().join("keys");
@@ -360,7 +367,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
                 .await;
             let leader = status.leader.unwrap_or(voters[0]);
             let followers: Vec<u64> = voters.iter().copied().filter(|id| *id != leader).collect();
-            let [old, watcher] = followers[..] else {
+            let [old, observer] = followers[..] else {
                 panic!("the leader {leader} is not one of {voters:?}")
             };
             let new = NewNode::start(id, fleet.world.dir(), &keys, &members(&status)).await;
@@ -370,14 +377,14 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             };
             fleet.urls.lock().unwrap().push(new.process.signer_url());
             fleet.new.push(new);
-            let sent = fleet.start_command(watcher, command.clone()).await;
+            let sent = fleet.start_command(observer, command.clone()).await;
             if step.is_some() {
                 sent.await.unwrap().unwrap();
-                fleet.wait_until(watcher, id, step).await;
+                fleet.wait_until(observer, id, step).await;
             }
             let killed = match victim {
                 "the leader" => leader,
-                "a follower" => watcher,
+                "a follower" => observer,
                 "the new node" => id,
                 _ => old,
             };
@@ -385,7 +392,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             fleet.node(killed).kill().unwrap();
             more(&signed, 5).await;
             fleet.node(killed).start().unwrap();
-            let survivor = if killed == watcher { leader } else { watcher };
+            let survivor = if killed == observer { leader } else { observer };
             fleet.repeat_command(survivor, &command).await;
             fleet
                 .wait_until(survivor, id, Some(NodeStatus::Voter))
@@ -395,7 +402,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             assert_eq!(ended.code(), Some(66), "node {old}");
             let url = fleet.node(old).signer_url();
             fleet.urls.lock().unwrap().retain(|other| *other != url);
-            voters = vec![leader, watcher, id];
+            voters = vec![leader, observer, id];
         }
     }
     more(&signed, 20).await;

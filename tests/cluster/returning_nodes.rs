@@ -21,10 +21,10 @@ use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{Outcome, PATIENCE, World, attestation, insist, level_round, plan};
 
 /// The last level that the lost cluster signs. No backup contains it.
-const LAST: u32 = 150;
+const LAST_SIGNED_LEVEL: u32 = 150;
 
-/// Signs something, makes a backup, signs [`LAST`], and cuts the power of all nodes. Returns the backup.
-async fn lose(world: &mut World) -> String {
+/// Signs something, makes a backup, signs [`LAST_SIGNED_LEVEL`], and cuts the power of all nodes. Returns the backup.
+async fn lose_cluster(world: &mut World) -> String {
     let key = world.key(Curve::Ed25519);
     let first = attestation(&key, level_round(10, 0), 0);
     world.insist(&[1, 2, 3], &key, &first).await.signature();
@@ -33,7 +33,7 @@ async fn lose(world: &mut World) -> String {
     world
         .quorate(2, &["watermarks", "export", "--out", &to])
         .await;
-    let last = attestation(&key, level_round(LAST, 0), 0);
+    let last = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 0);
     world.insist(&[1, 2, 3], &key, &last).await.signature();
     (1..=3).for_each(|id| world.kill(id));
     let mut files = fs::read_dir(out).unwrap();
@@ -56,24 +56,24 @@ async fn status(new: &NewNode) -> Status {
 }
 
 /// Waits until this many nodes of the lost cluster may still sign.
-async fn missing(new: &NewNode, count: usize) -> Status {
-    let look = || async {
+async fn wait_for_old_nodes(new: &NewNode, count: usize) -> Status {
+    let check = || async {
         let status = status(new).await;
         let found = status.old_nodes.len();
         let fits = found == count;
         fits.then_some(status)
             .ok_or_else(|| format!("{found} are missing"))
     };
-    wait_for("the nodes of the lost cluster", PATIENCE, look)
+    wait_for("the nodes of the lost cluster", PATIENCE, check)
         .await
         .unwrap()
 }
 
 /// Asks the old nodes for a message that the new cluster may have signed otherwise, until each of
 /// them has stopped permanently.
-async fn stop_without_a_signature(world: &mut World, mut running: Vec<u64>) {
+async fn assert_stop_without_signing(world: &mut World, mut running: Vec<u64>) {
     let key = world.key(Curve::Ed25519);
-    let message = attestation(&key, level_round(LAST + 1, 0), 2);
+    let message = attestation(&key, level_round(LAST_SIGNED_LEVEL + 1, 0), 2);
     let deadline = Instant::now() + 2 * PATIENCE;
     while !running.is_empty() {
         assert!(Instant::now() < deadline, "{running:?} still run");
@@ -94,30 +94,30 @@ async fn stop_without_a_signature(world: &mut World, mut running: Vec<u64>) {
 
 #[tokio::test]
 async fn returning_nodes_of_a_lost_cluster_stop_r39() {
-    stop_and_hand_over(World::of(&[Curve::Ed25519]).await).await;
+    assert_old_nodes_are_fenced(World::of(&[Curve::Ed25519]).await).await;
 }
 
-async fn stop_and_hand_over(mut world: World) {
-    let backup = lose(&mut world).await;
+async fn assert_old_nodes_are_fenced(mut world: World) {
+    let backup = lose_cluster(&mut world).await;
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
     recover(&new, &backup).await;
-    let before = missing(&new, 3).await;
+    let before = wait_for_old_nodes(&new, 3).await;
     assert!(before.old_nodes.iter().all(|node| node.runs.is_none()));
     let text = before.warnings.join("\n");
     let forget = format!("quorate cluster forget {}", before.old_nodes[0].address);
     assert!(text.contains(&forget), "{text}");
 
     (1..=3).for_each(|id| world.start(id));
-    stop_without_a_signature(&mut world, vec![1, 2, 3]).await;
-    missing(&new, 0).await;
+    assert_stop_without_signing(&mut world, vec![1, 2, 3]).await;
+    wait_for_old_nodes(&new, 0).await;
     // They told it what they had signed.
     let key = world.key(Curve::Ed25519);
     let client = new.client();
-    let again = attestation(&key, level_round(LAST, 0), 1);
+    let again = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 1);
     let refused = insist(&client, &world.checker, &key, &again).await;
     assert!(matches!(refused, Outcome::Refused(..)), "{refused:?}");
-    let next = attestation(&key, level_round(LAST + 1, 0), 1);
+    let next = attestation(&key, level_round(LAST_SIGNED_LEVEL + 1, 0), 1);
     let signed = insist(&client, &world.checker, &key, &next).await;
     signed.signature();
 
@@ -129,9 +129,9 @@ async fn stop_and_hand_over(mut world: World) {
 }
 
 #[tokio::test]
-async fn an_old_node_asks_the_new_node_at_a_peers_address_r39() {
+async fn old_node_learns_of_recovery_at_a_former_peer_address_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
-    let backup = lose(&mut world).await;
+    let backup = lose_cluster(&mut world).await;
     let keys = world.node(1).data_dir().join("keys");
     // The new machine gets the address of the first one, and the others come back at new ones.
     let process = configure(11, world.dir());
@@ -147,20 +147,22 @@ async fn an_old_node_asks_the_new_node_at_a_peers_address_r39() {
     recover(&new, &backup).await;
     world.start(2);
     world.start(3);
-    stop_without_a_signature(&mut world, vec![2, 3]).await;
+    assert_stop_without_signing(&mut world, vec![2, 3]).await;
 
     // The disk of the first machine is gone.
-    let address = missing(&new, 1).await.old_nodes[0].address.clone();
+    let address = wait_for_old_nodes(&new, 1).await.old_nodes[0]
+        .address
+        .clone();
     assert_eq!(*address, format!("127.0.0.1:{first}"));
-    let wrong = new
+    let error = new
         .process
         .run(&["cluster", "forget", "n9:7101", "--yes"])
         .await
         .unwrap_err()
         .to_string();
-    assert!(wrong.contains(&*address), "{wrong}");
+    assert!(error.contains(&*address), "{error}");
     new.runs(&["cluster", "forget", &address, "--yes"]).await;
-    missing(&new, 0).await;
+    wait_for_old_nodes(&new, 0).await;
 }
 
 #[tokio::test]
@@ -169,7 +171,7 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
     // Without the key, the new node cannot prove that it has recovered the cluster.
     let keys = world.dir().join("no-keys");
     fs::create_dir(&keys).unwrap();
-    is_shown(&mut world, &keys).await;
+    assert_running_old_node_is_reported(&mut world, &keys).await;
 }
 
 /// An earlier version does not understand the order.
@@ -183,7 +185,7 @@ async fn an_old_node_of_an_earlier_version_is_shown_r39() {
     };
     let mut world = World::create(plan, |_node| {}).await;
     let keys = world.node(1).data_dir().join("keys");
-    is_shown(&mut world, &keys).await;
+    assert_running_old_node_is_reported(&mut world, &keys).await;
 }
 
 /// Version 0.6.0 predates cluster announcements, so it needs a different message than 0.7.0.
@@ -195,12 +197,12 @@ async fn an_old_node_of_an_earlier_version_stops_r39() {
             program: release_build(commit),
             ..plan(&[Curve::Ed25519])
         };
-        stop_and_hand_over(World::create(plan, |_node| {}).await).await;
+        assert_old_nodes_are_fenced(World::create(plan, |_node| {}).await).await;
     }
 }
 
 #[tokio::test]
-async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
+async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let sign = async |level| {
@@ -211,12 +213,13 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
     // This waits until node 1 has applied the signature. Before that, the key is new there.
     world.quorate(1, &["key", "list"]).await;
     let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
-    let mut card = card_at(&address.parse().unwrap()).await.unwrap().1.unwrap();
-    card.address = "forged.example:7".parse().unwrap();
-    (card.cluster, card.majority) = (Some([0; 16]), [Fingerprint::default()].into());
-    let body = codec::encode(&card).unwrap();
-    let lines = || fs::read_to_string(world.node(1).log()).unwrap();
-    let before = lines().len();
+    let mut announcement = card_at(&address.parse().unwrap()).await.unwrap().1.unwrap();
+    announcement.address = "forged.example:7".parse().unwrap();
+    (announcement.cluster, announcement.majority) =
+        (Some([0; 16]), [Fingerprint::default()].into());
+    let body = codec::encode(&announcement).unwrap();
+    let read_log = || fs::read_to_string(world.node(1).log()).unwrap();
+    let before = read_log().len();
     let claims = async {
         loop {
             let answer = call_as_nobody(&address, RequestKind::Card, body.clone());
@@ -240,7 +243,7 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
         () = claims => {}
         () = baker => {}
     }
-    let log = lines().split_off(before);
+    let log = read_log().split_off(before);
     assert_eq!(log.matches("also claims").count(), 1, "{log}");
     assert!(
         !log.contains("peer connection") && !log.contains("peer port"),
@@ -248,17 +251,17 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
     );
 }
 
-async fn is_shown(world: &mut World, keys: &Path) {
-    let backup = lose(world).await;
+async fn assert_running_old_node_is_reported(world: &mut World, keys: &Path) {
+    let backup = lose_cluster(world).await;
     let new = NewNode::start(11, world.dir(), keys, &[]).await;
     recover(&new, &backup).await;
     world.start(1);
-    let look = || async {
+    let check = || async {
         let warnings = status(&new).await.warnings.join("\n");
         let fits = warnings.contains("switch it off now");
         fits.then_some(()).ok_or(warnings)
     };
-    wait_for("a warning", PATIENCE, look).await.unwrap();
+    wait_for("a warning", PATIENCE, check).await.unwrap();
     let first = world.cluster.node(1).unwrap();
     assert!(first.ended().unwrap().is_none());
 }

@@ -20,7 +20,7 @@ fn write_password(dir: &Path) {
 }
 
 /// Creates a node with a key, which does not run.
-async fn created(dir: &Path) -> NewNode {
+async fn init_node(dir: &Path) -> NewNode {
     let process = configure(1, dir);
     let member = process.run(&["init"]).await.unwrap();
     process.run(&["key", "generate", "p256"]).await.unwrap();
@@ -35,15 +35,15 @@ fn run(node: &NodeProcess, command: &[&str]) -> (Option<i32>, String) {
         .arg(node.config())
         .stdin(Stdio::null())
         .output();
-    said(quorate.unwrap())
+    code_and_output(quorate.unwrap())
 }
 
-fn said(output: Output) -> (Option<i32>, String) {
+fn code_and_output(output: Output) -> (Option<i32>, String) {
     let text = [output.stdout, output.stderr].concat();
     (output.status.code(), String::from_utf8(text).unwrap())
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+fn walk(dir: &Path) -> Vec<PathBuf> {
     let mut files = vec![dir.to_owned()];
     let mut next = 0;
     while let Some(path) = files.get(next).cloned() {
@@ -60,10 +60,10 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_machine_gets_a_new_node_and_keeps_the_old_data() {
+async fn init_again_creates_a_new_node_and_keeps_the_old_data() {
     let dir = directory();
     write_password(dir.path());
-    let mut node = created(dir.path()).await;
+    let mut node = init_node(dir.path()).await;
     let data = node.process.data_dir();
     let (code, text) = run(&node.process, &["init"]);
     assert!(
@@ -109,7 +109,7 @@ async fn a_machine_gets_a_new_node_and_keeps_the_old_data() {
 /// One of the three machines gets a wrong line, so it waits for a cluster that never starts. The first
 /// machine is the one that starts the cluster.
 #[tokio::test]
-async fn a_wrong_line_at_the_first_bootstrap_can_be_corrected() {
+async fn wrong_member_at_first_bootstrap_can_be_corrected() {
     for machine in [0, 2] {
         let dir = directory();
         write_password(dir.path());
@@ -126,8 +126,8 @@ async fn a_wrong_line_at_the_first_bootstrap_can_be_corrected() {
         wrong[1] = format!("{address}#sha256:{}", "0".repeat(64));
 
         let node = &mut nodes[machine];
-        node.runs(&bootstrap(&wrong)).await;
-        let (code, text) = run(&node.process, &bootstrap(&members));
+        node.runs(&bootstrap_args(&wrong)).await;
+        let (code, text) = run(&node.process, &bootstrap_args(&members));
         let fits = code == Some(1) && text.contains("`quorate init --again`");
         assert!(fits, "{text}");
         node.process.kill().unwrap();
@@ -139,10 +139,10 @@ async fn a_wrong_line_at_the_first_bootstrap_can_be_corrected() {
         member.clone_into(&mut members[machine]);
         node.process.start().unwrap();
         for node in &nodes {
-            node.runs(&bootstrap(&members)).await;
+            node.runs(&bootstrap_args(&members)).await;
         }
         let ready = async || loop {
-            let text = nodes[machine].runs(&bootstrap(&members)).await;
+            let text = nodes[machine].runs(&bootstrap_args(&members)).await;
             if text.contains("the cluster is ready") {
                 return;
             }
@@ -153,7 +153,7 @@ async fn a_wrong_line_at_the_first_bootstrap_can_be_corrected() {
     }
 }
 
-fn bootstrap(members: &[String]) -> Vec<&str> {
+fn bootstrap_args(members: &[String]) -> Vec<&str> {
     let members = members.iter().map(String::as_str);
     ["cluster", "bootstrap"]
         .into_iter()
@@ -170,7 +170,7 @@ fn public_directory() -> TempDir {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn commands_of_root_leave_no_files_of_root() {
+async fn running_as_root_leaves_no_root_owned_files() {
     test_kit::require_root();
     let dir = public_directory();
     write_password(dir.path());
@@ -189,12 +189,12 @@ async fn commands_of_root_leave_no_files_of_root() {
     let program = dir.path().join("quorate");
     fs::copy(quorate(), &program).unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
-    let mut node = created(dir.path()).await;
+    let mut node = init_node(dir.path()).await;
     node.process.start().unwrap();
     node.runs(&["cluster", "bootstrap", "--single", &node.member])
         .await;
     node.runs(&["key", "generate", "ed25519"]).await;
-    for file in files(&data) {
+    for file in walk(&data) {
         // A file of the database may be gone.
         let owner = file
             .symlink_metadata()
@@ -218,7 +218,7 @@ async fn commands_of_root_leave_no_files_of_root() {
             .env("QUORATE_PARENT_PID", std::process::id().to_string())
             .stdin(File::open(&program).unwrap())
             .output();
-        let (code, text) = said(run.unwrap());
+        let (code, text) = code_and_output(run.unwrap());
         assert_ne!(code, Some(0), "{command}: {text}");
         assert!(
             text.contains("belongs to another user; run this command with `sudo`"),

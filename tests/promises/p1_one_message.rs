@@ -15,12 +15,12 @@ use crate::support::world::{
 const TASKS: u64 = 100;
 
 /// Enough for all tasks, so that no request is refused as overload.
-const ROOMY: &str = "signer.limits.in_flight_per_key_max = 256";
+const HIGH_CONCURRENCY: &str = "signer.limits.in_flight_per_key_max = 256";
 
 /// R3. For each level and round, 100 tasks send different messages to all nodes simultaneously.
 #[tokio::test]
 async fn one_of_100_conflicting_messages_is_signed_r3() {
-    let mut world = World::with(&[Curve::Ed25519], "deterministic", ROOMY).await;
+    let mut world = World::with(&[Curve::Ed25519], "deterministic", HIGH_CONCURRENCY).await;
     let key = world.key(Curve::Ed25519);
     for _ in 0..20 {
         let level_round = world.next_level_round();
@@ -56,7 +56,7 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
 /// R3. Each task signs for all levels, in a different order. Some are below the watermark.
 #[tokio::test]
 async fn simultaneous_conflicting_messages_get_one_signature_r3() {
-    let world = World::with(&[Curve::Ed25519], "deterministic", ROOMY).await;
+    let world = World::with(&[Curve::Ed25519], "deterministic", HIGH_CONCURRENCY).await;
     let key = world.key(Curve::Ed25519);
     let mut tasks = JoinSet::new();
     for task in 0..TASKS {
@@ -86,7 +86,7 @@ async fn simultaneous_conflicting_messages_get_one_signature_r3() {
 async fn one_message_is_signed_wherever_the_leader_dies() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    deaths_at_every_step(&mut world, &key).await;
+    kill_leader_at_every_step(&mut world, &key).await;
 }
 
 /// R14. The same with signatures that are recorded before they are released.
@@ -94,10 +94,10 @@ async fn one_message_is_signed_wherever_the_leader_dies() {
 async fn one_recorded_signature_is_released_wherever_the_leader_dies() {
     let mut world = World::with(&[Curve::P256], "recorded", "").await;
     let key = world.key(Curve::P256);
-    deaths_at_every_step(&mut world, &key).await;
+    kill_leader_at_every_step(&mut world, &key).await;
 }
 
-async fn deaths_at_every_step(world: &mut World, key: &PublicKey) {
+async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
     // The 12 steps together take one and a half times as long as a request.
     let leader = world.leader().await;
     let client = world.client(&[leader]);
@@ -109,28 +109,28 @@ async fn deaths_at_every_step(world: &mut World, key: &PublicKey) {
             .signature();
     }
     let step_length = start.elapsed() / 10 / 8;
-    let mut answered = 0;
+    let mut responded = 0;
     for step in 0..12_u32 {
         let level_round = world.next_level_round();
-        let (mine, rival) = (
+        let (message, conflicting) = (
             attestation(key, level_round, 0),
             attestation(key, level_round, 1),
         );
         let leader = world.leader().await;
-        let sent = crate::support::raw::send(world.port(leader), &post(key, &mine)).await;
+        let sent = crate::support::raw::send(world.port(leader), &post(key, &message)).await;
         // This does not wait for anything. Each round kills the leader one step later.
         std::thread::sleep(step_length * step);
         world.kill(leader);
-        let early = sent.answer().await.map(|answer| answer.signature());
+        let early = sent.answer().await.map(|response| response.signature());
 
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
         let (first, second) = tokio::join!(
-            world.insist(&others, key, &mine),
-            world.insist(&others, key, &rival),
+            world.insist(&others, key, &message),
+            world.insist(&others, key, &conflicting),
         );
         match (first, second, early) {
             (Outcome::Signed(now), Outcome::Refused(409, _), early) => {
-                answered += usize::from(early.is_some());
+                responded += usize::from(early.is_some());
                 assert!(
                     early.is_none_or(|early| early == now.to_string()),
                     "at step {step}"
@@ -142,7 +142,7 @@ async fn deaths_at_every_step(world: &mut World, key: &PublicKey) {
         world.start(leader);
         world.ready().await;
     }
-    println!("the leader had answered before it died in {answered} of 12 deaths");
+    println!("the leader had answered before it died in {responded} of 12 deaths");
 }
 
 /// R1. Kills nodes ten times, once all of them, while bakers send conflicting blocks.
@@ -150,28 +150,28 @@ async fn deaths_at_every_step(world: &mut World, key: &PublicKey) {
 async fn killed_leaders_under_load_never_sign_two_messages() {
     let mut world = World::of(&CURVES).await;
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let won = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let signed = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let mut bakers = JoinSet::new();
     for curve in CURVES {
         let clients = [world.client(&[1, 2, 3]), world.client(&[3, 2, 1])];
         let (key, checker) = (world.key(curve), Arc::clone(&world.checker));
-        let (stop, won) = (Arc::clone(&stop), Arc::clone(&won));
+        let (stop, signed) = (Arc::clone(&stop), Arc::clone(&signed));
         bakers.spawn(async move {
             for level_round in rounds(1) {
                 if stop.load(std::sync::atomic::Ordering::Relaxed) {
                     break;
                 }
-                rivals(&clients, &checker, &key, level_round).await;
-                won.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                race_conflicting_blocks(&clients, &checker, &key, level_round).await;
+                signed.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             }
         });
     }
-    for death in 0..10_u64 {
-        more(&won, 7).await;
-        let victims = if death == 5 {
+    for iteration in 0..10_u64 {
+        more(&signed, 7).await;
+        let victims = if iteration == 5 {
             vec![1, 2, 3]
         } else {
-            vec![death % 3 + 1]
+            vec![iteration % 3 + 1]
         };
         victims.iter().for_each(|id| world.kill(*id));
         victims.iter().for_each(|id| world.start(*id));
@@ -181,29 +181,29 @@ async fn killed_leaders_under_load_never_sign_two_messages() {
     bakers.join_all().await;
     assert_eq!(
         world.checker.places(),
-        won.load(std::sync::atomic::Ordering::Relaxed)
+        signed.load(std::sync::atomic::Ordering::Relaxed)
     );
 }
 
-async fn rivals(
+async fn race_conflicting_blocks(
     clients: &[client::Client; 2],
     checker: &Checker,
     key: &PublicKey,
     level_round: LevelRound,
 ) {
-    let messages = [0, 1].map(|flavour| {
+    let messages = [0, 1].map(|variant| {
         cli::dev::message::consensus(
             key.curve(),
             Kind::Block,
             crate::support::world::CHAIN,
             level_round,
-            flavour,
+            variant,
         )
     });
     let [one, other] = clients;
-    let [mine, theirs] = &messages;
+    let [message, theirs] = &messages;
     let outcomes = tokio::join!(
-        insist(one, checker, key, mine),
+        insist(one, checker, key, message),
         insist(other, checker, key, theirs)
     );
     let exactly_one = matches!(

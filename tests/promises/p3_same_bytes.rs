@@ -52,11 +52,11 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
         .await
         .signature();
     for id in 1..=3 {
-        let words = world
+        let error = world
             .insist(&[id], &key, &attestation(&key, earlier, 0))
             .await
             .conflict();
-        assert!(words.contains("below high watermark"), "{words}");
+        assert!(error.contains("below high watermark"), "{error}");
     }
 }
 
@@ -72,13 +72,13 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
     world
         .quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"])
         .await;
-    for round in ["before", "after"] {
+    for phase in ["before", "after"] {
         for id in 1..=3 {
-            let words = world
+            let error = world
                 .insist(&[id], &key, &attestation(&key, next, 0))
                 .await
                 .conflict();
-            assert!(words.contains("disabled"), "{round} the restart: {words}");
+            assert!(error.contains("disabled"), "{phase} the restart: {error}");
             // This signature was released before, so it may be released again.
             assert_eq!(
                 world.insist(&[id], &key, &message).await.signature(),
@@ -108,11 +108,11 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
 async fn a_request_continues_after_the_baker_disconnects() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    let mut begun = 0;
+    let mut started = 0;
     for step in 0..9_u64 {
         let id = step % 3 + 1;
         let level_round = world.next_level_round();
-        let (message, rival) = (
+        let (message, conflicting) = (
             attestation(&key, level_round, 0),
             attestation(&key, level_round, 1),
         );
@@ -120,15 +120,15 @@ async fn a_request_continues_after_the_baker_disconnects() {
         // This does not wait for anything. Each round disconnects later.
         std::thread::sleep(Duration::from_millis(step * step));
         drop(sent);
-        match world.insist(&[id], &key, &rival).await {
+        match world.insist(&[id], &key, &conflicting).await {
             Outcome::Refused(409, _) => {
-                begun += 1;
+                started += 1;
                 world.insist(&[id], &key, &message).await.signature();
             }
             Outcome::Signed(_) => drop(world.insist(&[id], &key, &message).await.conflict()),
             other => panic!("at step {step}: {other:?}"),
         }
     }
-    println!("{begun} of 9 requests had begun when their baker hung up");
-    assert!(begun > 0, "the last one had 64 ms to begin");
+    println!("{started} of 9 requests had begun when their baker hung up");
+    assert!(started > 0, "the last one had 64 ms to begin");
 }

@@ -12,20 +12,20 @@ use crate::support::world::{
 };
 
 /// The deadline of a request is 2 s, but this machine may be busy.
-const DECIDED_WITHIN: Duration = Duration::from_secs(8);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// A request that must be refused, and the expected response.
-struct Row {
-    why: &'static str,
+struct Case {
+    name: &'static str,
     request: Vec<u8>,
     status: u16,
     /// A part of the expected error message.
     words: &'static str,
 }
 
-fn row(why: &'static str, request: Vec<u8>, status: u16, words: &'static str) -> Row {
-    Row {
-        why,
+fn case(name: &'static str, request: Vec<u8>, status: u16, words: &'static str) -> Case {
+    Case {
+        name,
         request,
         status,
         words,
@@ -38,131 +38,136 @@ async fn every_kind_of_bad_request_has_its_status_and_text() {
     let world = World::of(&CURVES).await;
     let tz1 = world.key(Curve::Ed25519);
     let tz4 = world.key(Curve::Bls12_381);
-    let good = attestation(&tz1, level_round(7, 0), 0);
+    let valid = attestation(&tz1, level_round(7, 0), 0);
     let table = [
-        malformed(&tz1, &good),
-        layouts(&tz1, &tz4, &good),
-        strangers(&good),
-        routes(&tz1),
+        malformed_requests(&tz1, &valid),
+        invalid_messages(&tz1, &tz4, &valid),
+        unknown_keys(&valid),
+        invalid_routes(&tz1),
     ];
-    for row in table.iter().flatten() {
+    for case in table.iter().flatten() {
         for id in 1..=3 {
-            let answer = raw::exchange(world.port(id), &row.request).await;
+            let response = raw::exchange(world.port(id), &case.request).await;
             assert_eq!(
-                answer.status, row.status,
-                "{} at node {id}: {answer:?}",
-                row.why
+                response.status, case.status,
+                "{} at node {id}: {response:?}",
+                case.name
             );
-            let words = answer.message();
+            let words = response.message();
             assert!(
-                words.contains(row.words),
+                words.contains(case.words),
                 "{} at node {id}: {words}",
-                row.why
+                case.name
             );
         }
     }
     // None of this has raised the watermark.
-    world.insist(&[1], &tz1, &good).await.signature();
+    world.insist(&[1], &tz1, &valid).await.signature();
 }
 
-fn malformed(key: &PublicKey, good: &[u8]) -> Vec<Row> {
+fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
     let path = format!("/keys/{}", key.hash());
     let body = |text: &str| raw::post(&path, text);
-    let digits = hex::encode(good);
+    let digits = hex::encode(valid);
     let chunk_without_length =
         format!("POST {path} HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\nxyz\r\n");
     vec![
-        row("no body", body(""), 400, "empty body"),
-        row("empty string", body("\"\""), 400, "can't sign empty data"),
-        row("not a string", body("17"), 400, "JSON"),
-        row("an object", body("{\"bytes\":\"11\"}"), 400, "JSON"),
-        row("bare digits", body(&format!("x{digits}")), 400, "JSON"),
-        row("no end quote", body(&format!("\"{digits}")), 400, "JSON"),
-        row(
+        case("no body", body(""), 400, "empty body"),
+        case("empty string", body("\"\""), 400, "can't sign empty data"),
+        case("not a string", body("17"), 400, "JSON"),
+        case("an object", body("{\"bytes\":\"11\"}"), 400, "JSON"),
+        case("bare digits", body(&format!("x{digits}")), 400, "JSON"),
+        case("no end quote", body(&format!("\"{digits}")), 400, "JSON"),
+        case(
             "behind the string",
             body(&format!("\"{digits}\" 1")),
             400,
             "JSON",
         ),
-        row(
+        case(
             "half a byte",
             body(&format!("\"{digits}0\"")),
             400,
             "whole number of bytes",
         ),
-        row(
+        case(
             "no digit",
             body(&format!("\"{digits}0g\"")),
             400,
             "invalid hexadecimal digit",
         ),
-        row("0x", body(&format!("\"0x{digits}\"")), 400, "0x prefix"),
-        row(
+        case("0x", body(&format!("\"0x{digits}\"")), 400, "0x prefix"),
+        case(
             "too large",
             body(&format!("\"{}\"", "00".repeat(70_000))),
             413,
             "longer than",
         ),
-        row(
+        case(
             "broken chunk",
             chunk_without_length.into_bytes(),
             400,
             "request body",
         ),
-        row(
+        case(
             "a version that is no number",
-            raw::post(&format!("{path}?version=new"), &quoted(good)),
+            raw::post(&format!("{path}?version=new"), &quoted(valid)),
             400,
             "version",
         ),
-        row(
+        case(
             "a parameter that nobody knows",
-            raw::post(&format!("{path}?vresion=3"), &quoted(good)),
+            raw::post(&format!("{path}?vresion=3"), &quoted(valid)),
             400,
             "vresion",
         ),
     ]
 }
 
-fn layouts(tz1: &PublicKey, tz4: &PublicKey, good: &[u8]) -> Vec<Row> {
-    let cut = good.get(..good.len() - 1).unwrap().to_vec();
-    let longer = [good, &[0]].concat();
-    let with_magic = |magic: u8| [&[magic], good.get(1..).unwrap()].concat();
-    let mut beyond = good.to_vec();
-    beyond.splice(40..44, [0x80, 0, 0, 0]);
+fn invalid_messages(tz1: &PublicKey, tz4: &PublicKey, valid: &[u8]) -> Vec<Case> {
+    let truncated = valid.get(..valid.len() - 1).unwrap().to_vec();
+    let longer = [valid, &[0]].concat();
+    let with_magic = |magic: u8| [&[magic], valid.get(1..).unwrap()].concat();
+    let mut level_overflow = valid.to_vec();
+    level_overflow.splice(40..44, [0x80, 0, 0, 0]);
     let bls_vote = attestation(tz4, level_round(7, 0), 0);
     vec![
-        row("one byte short", post(tz1, &cut), 400, ""),
-        row("one byte long", post(tz1, &longer), 400, ""),
-        row(
+        case("one byte short", post(tz1, &truncated), 400, ""),
+        case("one byte long", post(tz1, &longer), 400, ""),
+        case(
             "unknown magic byte",
             post(tz1, &with_magic(0x14)),
             400,
             "0x14",
         ),
-        row(
+        case(
             "Emmy's magic byte",
             post(tz1, &with_magic(0x02)),
             400,
             "0x02",
         ),
-        row(
+        case(
             "an authentication request",
             post(tz1, &with_magic(0x04)),
             400,
             "0x04",
         ),
-        row("Michelson data", post(tz1, &with_magic(0x05)), 400, "0x05"),
-        row(
+        case("Michelson data", post(tz1, &with_magic(0x05)), 400, "0x05"),
+        case(
             "a vote with the wrong magic byte",
             post(tz1, &with_magic(0x12)),
             400,
             "",
         ),
-        row("a level beyond i32", post(tz1, &beyond), 400, "level"),
-        row("a tz1 vote for a tz4 key", post(tz4, good), 400, ""),
-        row("a tz4 vote for a tz1 key", post(tz1, &bls_vote), 400, ""),
-        row(
+        case(
+            "a level beyond i32",
+            post(tz1, &level_overflow),
+            400,
+            "level",
+        ),
+        case("a tz1 vote for a tz4 key", post(tz4, valid), 400, ""),
+        case("a tz4 vote for a tz1 key", post(tz1, &bls_vote), 400, ""),
+        case(
             "BLS in the old scheme",
             raw::post(
                 &format!("/keys/{}?version=1", tz4.hash()),
@@ -171,7 +176,7 @@ fn layouts(tz1: &PublicKey, tz4: &PublicKey, good: &[u8]) -> Vec<Row> {
             400,
             "version",
         ),
-        row(
+        case(
             "an operation that the key may not sign",
             post(tz1, &reveal(tz1)),
             403,
@@ -193,48 +198,48 @@ fn reveal(key: &PublicKey) -> Vec<u8> {
     bytes
 }
 
-fn strangers(good: &[u8]) -> Vec<Row> {
-    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
-    let stranger = stranger.public_key();
+fn unknown_keys(valid: &[u8]) -> Vec<Case> {
+    let unknown = SecretKey::generate(Curve::Ed25519).unwrap();
+    let unknown = unknown.public_key();
     vec![
-        row(
+        case(
             "a key that is not enrolled",
-            post(stranger, good),
+            post(unknown, valid),
             404,
             "no keys for the source contract",
         ),
-        row(
+        case(
             "its public key",
-            raw::get(&format!("/keys/{}", stranger.hash())),
+            raw::get(&format!("/keys/{}", unknown.hash())),
             404,
             "no keys for the source contract",
         ),
-        row(
+        case(
             "no address",
-            raw::post("/keys/tz9nonsense", &quoted(good)),
+            raw::post("/keys/tz9nonsense", &quoted(valid)),
             400,
             "tz9nonsense",
         ),
     ]
 }
 
-fn routes(key: &PublicKey) -> Vec<Row> {
+fn invalid_routes(key: &PublicKey) -> Vec<Case> {
     let hash = key.hash();
     let method = |method: &str, path: &str| {
         format!("{method} {path} HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n").into_bytes()
     };
     vec![
-        row("no such path", raw::get("/mode/rpc"), 404, "no such path"),
-        row("a list that is off", raw::get("/known_keys"), 403, "List known keys request not allowed."),
-        row(
+        case("no such path", raw::get("/mode/rpc"), 404, "no such path"),
+        case("a list that is off", raw::get("/known_keys"), 403, "List known keys request not allowed."),
+        case(
             "a proof that is off",
             raw::get(&format!("/bls_prove_possession/{hash}")),
             403,
             "Request to prove possession is not allowed.",
         ),
-        row("another method", method("DELETE", &format!("/keys/{hash}")), 405, "use GET or POST"),
-        row("a POST to a list", method("POST", "/authorized_keys"), 405, "use GET"),
-        row(
+        case("another method", method("DELETE", &format!("/keys/{hash}")), 405, "use GET or POST"),
+        case("a POST to a list", method("POST", "/authorized_keys"), 405, "use GET"),
+        case(
             "another content type",
             format!("POST /keys/{hash} HTTP/1.1\r\nhost: a\r\ncontent-type: text/xml\r\ncontent-length: 2\r\n\r\n\"\"")
                 .into_bytes(),
@@ -252,7 +257,7 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let hash = key.hash().to_string();
     let signed = attestation(&key, level_round(5_000, 2), 0);
     world.insist(&[1], &key, &signed).await.signature();
-    for (why, message, words) in [
+    for (name, message, words) in [
         (
             "conflict",
             attestation(&key, level_round(5_000, 2), 1),
@@ -275,27 +280,27 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
         ),
     ] {
         for id in 1..=3 {
-            let said = world.insist(&[id], &key, &message).await.conflict();
-            assert!(said.contains(words), "{why} at node {id}: {said}");
+            let error = world.insist(&[id], &key, &message).await.conflict();
+            assert!(error.contains(words), "{name} at node {id}: {error}");
         }
     }
     // Allow only another chain than that of these messages.
     let other = ChainId([1, 2, 3, 4]);
     let none = format!("{other}=0");
     let words = ["key", "edit", &hash, "--chain", &none, "--yes"];
-    let (done, said) = world.said(1, &words).await;
+    let (done, error) = world.said(1, &words).await;
     let option = format!("--chain {other}=LEVEL");
-    assert!(!done && said.contains(&option), "no first level: {said}");
+    assert!(!done && error.contains(&option), "no first level: {error}");
     let listed = format!("{other}=1");
     world
         .quorate(1, &["key", "edit", &hash, "--chain", &listed, "--yes"])
         .await;
     let next = attestation(&key, level_round(5_001, 0), 0);
     for id in 1..=3 {
-        let Outcome::Refused(403, said) = world.insist(&[id], &key, &next).await else {
+        let Outcome::Refused(403, error) = world.insist(&[id], &key, &next).await else {
             panic!("chain {CHAIN} is no longer allowed");
         };
-        assert!(said.contains(&CHAIN.to_string()), "{said}");
+        assert!(error.contains(&CHAIN.to_string()), "{error}");
     }
 }
 
@@ -304,7 +309,7 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
 async fn a_key_with_authorized_keys_refuses_other_clients() {
     let mut world = World::of(&[Curve::Ed25519, Curve::P256]).await;
     let (key, open) = (world.key(Curve::Ed25519), world.key(Curve::P256));
-    let (baker, stranger) = (generated(), generated());
+    let (baker, unknown) = (generate_secret(), generate_secret());
     let words = [
         "key",
         "edit",
@@ -326,18 +331,18 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
             matches!(&outcome, Outcome::Refused(401, words) if words.contains("missing authentication")),
             "{outcome:?}"
         );
-        let answer = raw::exchange(world.port(id), &raw::get("/authorized_keys")).await;
-        assert_eq!(answer.body.trim(), listed);
+        let response = raw::exchange(world.port(id), &raw::get("/authorized_keys")).await;
+        assert_eq!(response.body.trim(), listed);
     }
-    let fault = authenticated(&world, stranger)
+    let error = authenticated_client(&world, unknown)
         .sign(&key, &message)
         .await
         .unwrap_err();
     assert!(
-        matches!(fault, ClientError::ErrorResponse { status: 403, .. }),
-        "{fault}"
+        matches!(error, ClientError::ErrorResponse { status: 403, .. }),
+        "{error}"
     );
-    authenticated(&world, baker)
+    authenticated_client(&world, baker)
         .sign(&key, &message)
         .await
         .unwrap();
@@ -347,11 +352,11 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
         .signature();
 }
 
-fn generated() -> SecretKey {
+fn generate_secret() -> SecretKey {
     SecretKey::generate(Curve::Secp256k1).unwrap()
 }
 
-fn authenticated(world: &World, secret: SecretKey) -> Client {
+fn authenticated_client(world: &World, secret: SecretKey) -> Client {
     let urls = world.cluster.nodes().iter().map(|node| node.signer_url());
     let nodes: Vec<Endpoint> = urls.map(|url| url.parse().unwrap()).collect();
     let options = Options {
@@ -372,7 +377,7 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
         .insist(&[1], &key, &attestation(&key, decided, 0))
         .await
         .signature();
-    let asked = world.next_level_round();
+    let requested = world.next_level_round();
     for survivor in 1..=3 {
         world
             .marked(survivor, &key, Kind::Attestation, decided)
@@ -380,13 +385,13 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
         (1..=3)
             .filter(|id| *id != survivor)
             .for_each(|id| world.kill(id));
-        for flavour in 0..4 {
+        for variant in 0..4 {
             let start = Instant::now();
-            let request = post(&key, &attestation(&key, asked, flavour));
-            let answer = raw::exchange(world.port(survivor), &request).await;
-            assert_eq!(answer.status, 502, "{answer:?}");
-            assert!(!answer.message().is_empty());
-            assert!(start.elapsed() < DECIDED_WITHIN, "{:?}", start.elapsed());
+            let request = post(&key, &attestation(&key, requested, variant));
+            let response = raw::exchange(world.port(survivor), &request).await;
+            assert_eq!(response.status, 502, "{response:?}");
+            assert!(!response.message().is_empty());
+            assert!(start.elapsed() < RESPONSE_TIME_MAX, "{:?}", start.elapsed());
         }
         let read = raw::exchange(
             world.port(survivor),
@@ -401,9 +406,9 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
     }
     // The old entries may have been committed later. At most one message can be signed.
     let mut signed = 0;
-    for flavour in 0..4 {
+    for variant in 0..4 {
         match world
-            .insist(&[1, 2, 3], &key, &attestation(&key, asked, flavour))
+            .insist(&[1, 2, 3], &key, &attestation(&key, requested, variant))
             .await
         {
             Outcome::Signed(_) => signed += 1,

@@ -12,7 +12,7 @@ use tezos::{Curve, Kind, LevelRound, PublicKey};
 use crate::support::world::{Outcome, PATIENCE, World, attestation};
 
 /// Runs a node that must exit, and waits for it.
-fn run(world: &World, id: u64) -> Output {
+fn run_until_exit(world: &World, id: u64) -> Output {
     let mut command = Command::new(crate::support::world::quorate());
     let command = command.args(["node", "--config"]);
     command.arg(world.node(id).config()).output().unwrap()
@@ -23,22 +23,29 @@ fn data_dir(world: &World, id: u64) -> PathBuf {
 }
 
 /// Expects a node to refuse to run, with this exit code and a message that names the directory.
-fn refuses(world: &World, id: u64, code: i32) -> String {
-    let output = run(world, id);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{said}");
+fn assert_start_fails(world: &World, id: u64, code: i32) -> String {
+    let output = run_until_exit(world, id);
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{stderr}");
     let directory = data_dir(world, id);
-    assert!(said.contains(&directory.display().to_string()), "{said}");
-    said
+    assert!(
+        stderr.contains(&directory.display().to_string()),
+        "{stderr}"
+    );
+    stderr
 }
 
 /// Signs a message, and waits until these nodes have its watermark.
 /// Returns the level and round, and the message.
-async fn decided(world: &mut World, key: &PublicKey, on: &[u64]) -> (LevelRound, Vec<u8>) {
+async fn sign_and_replicate(
+    world: &mut World,
+    key: &PublicKey,
+    ids: &[u64],
+) -> (LevelRound, Vec<u8>) {
     let level_round = world.next_level_round();
     let message = attestation(key, level_round, 0);
-    world.insist(on, key, &message).await.signature();
-    for id in on {
+    world.insist(ids, key, &message).await.signature();
+    for id in ids {
         world.marked(*id, key, Kind::Attestation, level_round).await;
     }
     (level_round, message)
@@ -49,20 +56,20 @@ async fn decided(world: &mut World, key: &PublicKey, on: &[u64]) -> (LevelRound,
 async fn a_node_needs_its_own_data_directory() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let directory = data_dir(&world, 3);
-    beside_a_running_node(&world, 3);
+    assert_second_process_fails(&world, 3);
 
     world.kill(3);
-    let away = world.dir().join("away");
-    fs::rename(&directory, &away).unwrap();
-    let said = refuses(&world, 3, 66);
+    let moved = world.dir().join("away");
+    fs::rename(&directory, &moved).unwrap();
+    let stderr = assert_start_fails(&world, 3, 66);
     assert!(
-        said.contains("quorate init"),
-        "the next command is not named: {said}"
+        stderr.contains("quorate init"),
+        "the next command is not named: {stderr}"
     );
     assert!(!directory.exists(), "a refusal makes no directory");
 
     fs::create_dir(&directory).unwrap();
-    refuses(&world, 3, 66);
+    assert_start_fails(&world, 3, 66);
     assert_eq!(
         fs::read_dir(&directory).unwrap().count(),
         0,
@@ -70,13 +77,13 @@ async fn a_node_needs_its_own_data_directory() {
     );
 
     fs::remove_dir(&directory).unwrap();
-    fs::rename(&away, &directory).unwrap();
+    fs::rename(&moved, &directory).unwrap();
     world.start(3);
     world.ready().await;
 }
 
 /// Starts a second process on the data directory of a running node, with other ports.
-fn beside_a_running_node(world: &World, id: u64) {
+fn assert_second_process_fails(world: &World, id: u64) {
     let node = world.node(id);
     let ports = node.ports();
     let free = *Ports::plan(0, 1).unwrap().first().unwrap();
@@ -97,12 +104,12 @@ fn beside_a_running_node(world: &World, id: u64) {
         .arg(&file)
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     // Not 66: the directory is valid, and another process may release it soon.
-    assert_eq!(output.status.code(), Some(74), "{said}");
+    assert_eq!(output.status.code(), Some(74), "{stderr}");
     assert!(
-        said.contains(&node.data_dir().display().to_string()),
-        "{said}"
+        stderr.contains(&node.data_dir().display().to_string()),
+        "{stderr}"
     );
 }
 
@@ -112,7 +119,7 @@ async fn a_node_with_a_damaged_log_exits_65_and_names_the_file() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     for _ in 0..20 {
-        decided(&mut world, &key, &[1, 2, 3]).await;
+        sign_and_replicate(&mut world, &key, &[1, 2, 3]).await;
     }
     world.kill(2);
     let directory = data_dir(&world, 2);
@@ -122,8 +129,8 @@ async fn a_node_with_a_damaged_log_exits_65_and_names_the_file() {
     let early = test_kit::wal::records(&log).len() / 16;
     *bytes.get_mut(early).unwrap() ^= 0x10;
     fs::write(&log, &bytes).unwrap();
-    let said = refuses(&world, 2, 65);
-    assert!(said.contains(&log.display().to_string()), "{said}");
+    let stderr = assert_start_fails(&world, 2, 65);
+    assert!(stderr.contains(&log.display().to_string()), "{stderr}");
     *bytes.get_mut(early).unwrap() ^= 0x10;
     fs::write(&log, &bytes).unwrap();
     world.start(2);
@@ -162,7 +169,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
     let stopped = 6 - lagging - wiped;
 
     world.kill(lagging);
-    let (level_round, message) = decided(&mut world, &key, &[stopped, wiped]).await;
+    let (level_round, message) = sign_and_replicate(&mut world, &key, &[stopped, wiped]).await;
     world.kill(stopped);
     world.kill(wiped);
     let keys = data_dir(&world, wiped).join("keys");
@@ -175,9 +182,9 @@ async fn a_wiped_node_cannot_change_a_decision() {
 
     world.start(wiped);
     world.start(lagging);
-    let rival = attestation(&key, level_round, 1);
+    let conflicting = attestation(&key, level_round, 1);
     for id in [lagging, wiped, lagging, wiped] {
-        let outcome = world.ask(&[id], &key, &rival).await;
+        let outcome = world.ask(&[id], &key, &conflicting).await;
         assert!(
             !matches!(outcome, Outcome::Signed(_)),
             "node {id}: {outcome:?}"
@@ -188,7 +195,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
     world.start(stopped);
     let both = [stopped, lagging];
     assert!(matches!(
-        world.insist(&both, &key, &rival).await,
+        world.insist(&both, &key, &conflicting).await,
         Outcome::Refused(409, _)
     ));
     world.insist(&both, &key, &message).await.signature();
@@ -204,20 +211,20 @@ async fn peers_reject_a_restored_data_directory() {
         panic!("two followers")
     };
     let leader = 6 - restored - other;
-    decided(&mut world, &key, &[1, 2, 3]).await;
+    sign_and_replicate(&mut world, &key, &[1, 2, 3]).await;
     world.kill(restored);
     let copy = world.dir().join("copy");
     test_kit::copy(&data_dir(&world, restored), &copy);
     world.start(restored);
     world.ready().await;
     // Peers can only notice the loss of a start that they have seen and trusted.
-    for by in [leader, other] {
-        seen(&world, by, restored, |report| {
+    for observer in [leader, other] {
+        wait_for_report(&world, observer, restored, |report| {
             report.boot == Some(2) && report.untrusted_because.is_none()
         })
         .await;
     }
-    let (level_round, _) = decided(&mut world, &key, &[1, 2, 3]).await;
+    let (level_round, _) = sign_and_replicate(&mut world, &key, &[1, 2, 3]).await;
 
     world.kill(restored);
     fs::remove_dir_all(data_dir(&world, restored)).unwrap();
@@ -225,20 +232,20 @@ async fn peers_reject_a_restored_data_directory() {
     world.start(restored);
     // The first peer that notices it makes the node stop, so the other peer may never notice.
     let refused = |report: &NodeReport| {
-        let why = report.untrusted_because.as_deref().unwrap_or_default();
-        why.contains("two processes have boot counter") || why.contains("was restored")
+        let reason = report.untrusted_because.as_deref().unwrap_or_default();
+        reason.contains("two processes have boot counter") || reason.contains("was restored")
     };
     tokio::select! {
-        () = seen(&world, leader, restored, refused) => {}
-        () = seen(&world, other, restored, refused) => {}
+        () = wait_for_report(&world, leader, restored, refused) => {}
+        () = wait_for_report(&world, other, restored, refused) => {}
     }
 
     // Two nodes remain, but one of them is not trusted, so they must not sign.
     world.kill(other);
     let next = world.next_level_round();
-    for (level_round, flavour) in [(level_round, 1), (next, 0)] {
+    for (level_round, variant) in [(level_round, 1), (next, 0)] {
         let outcome = world
-            .ask(&[leader], &key, &attestation(&key, level_round, flavour))
+            .ask(&[leader], &key, &attestation(&key, level_round, variant))
             .await;
         assert!(
             !matches!(outcome, Outcome::Signed(_)),
@@ -253,26 +260,31 @@ async fn peers_reject_a_restored_data_directory() {
 }
 
 /// Waits until the report of one node about another one meets a condition.
-async fn seen(world: &World, by: u64, of: u64, so: impl Fn(&NodeReport) -> bool) {
-    let look = || async {
+async fn wait_for_report(
+    world: &World,
+    observer: u64,
+    of: u64,
+    condition: impl Fn(&NodeReport) -> bool,
+) {
+    let check = || async {
         let status = world
             .cluster
-            .status(by)
+            .status(observer)
             .await
-            .map_err(|fault| fault.to_string())?;
+            .map_err(|error| error.to_string())?;
         let report = status
             .facts
             .nodes
             .into_iter()
             .find(|node| node.id == of)
             .unwrap();
-        if so(&report) {
+        if condition(&report) {
             Ok(())
         } else {
-            Err(format!("node {by} sees {report:?}"))
+            Err(format!("node {observer} sees {report:?}"))
         }
     };
-    wait_for("a node to be seen so", PATIENCE, look)
+    wait_for("a node to be seen so", PATIENCE, check)
         .await
         .unwrap();
 }

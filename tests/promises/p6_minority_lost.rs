@@ -14,7 +14,7 @@ use crate::support::world::{Outcome, PATIENCE, World, attestation, more, post, r
 
 /// The maximum for the median of the measured times. It should be about a second on a quiet
 /// network, but this machine may be busy.
-const REPLACED_WITHIN: Duration = Duration::from_secs(5);
+const FAILOVER_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[tokio::test]
 async fn a_request_is_signed_after_the_leader_is_killed() {
@@ -37,7 +37,7 @@ async fn a_request_is_signed_after_the_leader_is_killed() {
     }
     println!("from kill -9 of the leader to the next signature: {gaps:?}");
     gaps.sort();
-    assert!(gaps[1] < REPLACED_WITHIN, "{gaps:?}");
+    assert!(gaps[1] < FAILOVER_TIME_MAX, "{gaps:?}");
 }
 
 /// R30. The dead leader could sign with more keys than the new one, which still considers it alive.
@@ -79,8 +79,8 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
 async fn a_killed_follower_delays_no_request() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    for turn in 0..2 {
-        let follower = world.followers().await[turn];
+    for index in 0..2 {
+        let follower = world.followers().await[index];
         let leader = world.leader().await;
         let other = 6 - leader - follower;
         world.kill(follower);
@@ -110,13 +110,13 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
     let key = world.key(Curve::Ed25519);
     for step in 0..6_u64 {
         let level_round = world.next_level_round();
-        let (mine, rival) = (
+        let (message, conflicting) = (
             attestation(&key, level_round, 0),
             attestation(&key, level_round, 1),
         );
         let leader = world.leader().await;
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-        let on_its_way = raw::send(world.port(leader), &post(&key, &mine)).await;
+        let in_flight = raw::send(world.port(leader), &post(&key, &message)).await;
         std::thread::sleep(Duration::from_micros(step * 500));
         world
             .cluster
@@ -124,9 +124,9 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
             .unwrap()
             .signal(Signal::STOP)
             .unwrap();
-        let waiting = raw::send(world.port(leader), &post(&key, &rival)).await;
+        let queued = raw::send(world.port(leader), &post(&key, &conflicting)).await;
 
-        let without_it = world.insist(&others, &key, &rival).await;
+        let outcome = world.insist(&others, &key, &conflicting).await;
         let next = world.next_level_round();
         world
             .insist(&others, &key, &attestation(&key, next, 0))
@@ -139,25 +139,25 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
             .signal(Signal::CONT)
             .unwrap();
 
-        let late = on_its_way.answer().await;
-        let later = waiting.answer().await;
-        for (message, answer) in [(&mine, late), (&rival, later)] {
-            match answer {
-                Some(answer) if answer.status == 200 => {
-                    let text = answer.signature();
+        let late = in_flight.answer().await;
+        let later = queued.answer().await;
+        for (message, response) in [(&message, late), (&conflicting, later)] {
+            match response {
+                Some(response) if response.status == 200 => {
+                    let text = response.signature();
                     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
                     world.checker.saw(key.hash(), message, &signature);
                 }
-                Some(answer) => assert!(matches!(answer.status, 409 | 502), "{answer:?}"),
+                Some(response) => assert!(matches!(response.status, 409 | 502), "{response:?}"),
                 None => {}
             }
         }
         assert!(
-            matches!(without_it, Outcome::Signed(_) | Outcome::Refused(409, _)),
-            "at step {step}: {without_it:?}"
+            matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)),
+            "at step {step}: {outcome:?}"
         );
         world.ready().await;
-        world.insist(&[leader], &key, &rival).await.conflict();
+        world.insist(&[leader], &key, &conflicting).await.conflict();
     }
 }
 
@@ -194,7 +194,7 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
 /// R33. Restarts one node after the other while a baker sends requests. The client uses another
 /// node only after a broken connection or a 502.
 #[tokio::test]
-async fn restarting_one_node_after_the_other_loses_no_request() {
+async fn rolling_restart_loses_no_request() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let (stop, signed) = (
@@ -225,14 +225,14 @@ async fn restarting_one_node_after_the_other_loses_no_request() {
             .unwrap()
             .signal(Signal::TERM)
             .unwrap();
-        let ended = world
+        let exit_status = world
             .cluster
             .node(id)
             .unwrap()
             .wait_ended(PATIENCE)
             .await
             .unwrap();
-        assert_eq!(ended.code(), Some(0), "node {id} drains and exits 0");
+        assert_eq!(exit_status.code(), Some(0), "node {id} drains and exits 0");
         more(&signed, 20).await;
         world.start(id);
         world.ready().await;

@@ -6,15 +6,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use test_kit::wait_for_blocking;
 
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 use crate::support::world::PATIENCE;
 
 const CONNECT: &str = "connect 10.0.0.1 --base-dir wallet --listen 10.0.0.10:6732";
 
 /// Stops the follower and the load balancers of machine 5.
-struct Balancer<'a>(&'a Site);
+struct BalancerGuard<'a>(&'a Site);
 
-impl Drop for Balancer<'_> {
+impl Drop for BalancerGuard<'_> {
     fn drop(&mut self) {
         for file in ["follow.pid", "haproxy.pid", "haproxy-2.pid"] {
             let pid = fs::read_to_string(self.0.path(5, file))
@@ -48,21 +48,22 @@ fn write_wallet(site: &Site, dir: &str, key: &str, port: u16) {
     );
 }
 
-fn connected(site: &Site) -> Balancer<'_> {
+fn start_balancer(site: &Site) -> BalancerGuard<'_> {
     test_kit::need("haproxy");
-    let balancer = Balancer(site);
+    let balancer = BalancerGuard(site);
     write_wallet(site, "wallet", "$BAKER", 6732);
-    site.run(5, CONNECT).ends(0, "... Not connected yet: ...");
+    site.run(5, CONNECT)
+        .exits_with(0, "... Not connected yet: ...");
     balancer
 }
 
 fn start_other_cluster(site: &Site, machine: u8) {
-    site.chain(
+    site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     site.write(machine, "key", "$OTHER_SECRET");
-    site.script(machine, &SCRIPT.replace("$BAKER", "$OTHER"))
+    site.script(machine, &UNATTENDED_SETUP.replace("$BAKER", "$OTHER"))
         .unwrap();
 }
 
@@ -75,10 +76,10 @@ fn wait_until(site: &Site, condition: &str) {
 
 #[test]
 #[ignore = "needs HAProxy"]
-fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
+fn connect_tests_every_node_and_adds_a_replacement() {
     test_kit::need("haproxy");
     let site = Site::of_three();
-    let _balancer = Balancer(&site);
+    let _balancer = BalancerGuard(&site);
     write_wallet(&site, ".tezos-client", "$BAKER", 6732);
     let connect = |address: &str| {
         site.run(
@@ -86,16 +87,16 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
             &format!("connect {address} --base-dir .tezos-client --listen 10.0.0.10:6732"),
         )
     };
-    connect("10.0.0.9").ends(
+    connect("10.0.0.9").exits_with(
         1,
         "... cannot reach 10.0.0.9 on port 7201. ... to any port 6732,7201",
     );
-    connect("10.0.0.10:8732").ends(
+    connect("10.0.0.10:8732").exits_with(
         1,
         "... 10.0.0.10:8732 is not a compatible Quorate node. ...",
     );
     assert!(!site.path(5, "haproxy.cfg").exists());
-    connect("10.0.0.2:7101").ends(
+    connect("10.0.0.2:7101").exits_with(
         0,
         "... reachable node responds through the load balancer ... drill",
     );
@@ -120,7 +121,7 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
     )
     .unwrap();
     site.wait_for_problem(5, "check", "balancer_outdated", "n4");
-    connect("").ends(0, "...");
+    connect("").exits_with(0, "...");
     site.kill(1);
     assert!(site.signs(10, 8_012_372));
     assert_eq!(
@@ -137,7 +138,7 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
 #[ignore = "needs HAProxy"]
 fn the_load_balancer_follows_the_replacement_of_every_node() {
     let site = Site::of_three();
-    let _balancer = connected(&site);
+    let _balancer = start_balancer(&site);
     site.script(5, "connect --follow >follow.log 2>&1 &")
         .unwrap();
 
@@ -161,7 +162,7 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
         }
     });
     assert!(site.signs(10, 8_012_372));
-    site.until(
+    site.wait_for_output(
         5,
         "check --all",
         "ok: a majority of the trusted nodes confirm the node list",
@@ -173,7 +174,7 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
         &site,
         "grep 'keeping the current nodes: .*n4 is unreachable and n6 is unreachable' follow.log",
     );
-    site.refuses(5, "check --json", "node_list_unconfirmed");
+    site.fails_with(5, "check --json", "node_list_unconfirmed");
     assert_eq!(
         site.sh(5, "grep -c '^    server n[467] ' haproxy.cfg")
             .unwrap(),
@@ -185,8 +186,8 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
 #[ignore = "needs HAProxy"]
 fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
     site.script(5, "connect --follow >follow.log 2>&1 &")
         .unwrap();
 
@@ -197,9 +198,9 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
         .play("... (yes/no): «yes» ... resume later")
         .press_ctrl_c();
     wait_until(&site, "grep 'n1 is unreachable' follow.log");
-    site.refuses(5, "check", "quorate connect ADDRESS");
+    site.fails_with(5, "check", "quorate connect ADDRESS");
 
-    site.refuses(
+    site.fails_with(
         5,
         "connect 10.0.0.2 --base-dir wallet",
         "forward to 10.0.0.2:6732 instead",
@@ -218,13 +219,13 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
 #[ignore = "needs HAProxy"]
 fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
-    site.refuses(5, "check --json", "baker_not_found");
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
+    site.fails_with(5, "check --json", "baker_not_found");
     assert!(site.signs(10, 8_012_371));
     // No baker process runs here, so the signature passes the check but confirms no baker.
     site.run(5, "check")
-        .ends(0, "... Not confirmed: the cluster signed for this host ...");
+        .exits_with(0, "... Not confirmed: the cluster signed for this host ...");
 
     site.script(
         1,
@@ -239,11 +240,11 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
         r#"[{ "name": "consensus", "value": "$OTHER_SECRET" }]"#,
     );
     site.script(1, "key rotate new --yes").unwrap();
-    site.chain("chain_id", &json!("NetXdQprcVkpaWU"));
+    site.stub_rpc("chain_id", &json!("NetXdQprcVkpaWU"));
     let keys =
         json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] });
-    site.chain("$BAKER/consensus_key", &keys);
-    site.refuses(
+    site.stub_rpc("$BAKER/consensus_key", &keys);
+    site.fails_with(
         5,
         "check",
         "lacks $OTHER, which its baker needs from cycle 9 on",
@@ -251,20 +252,20 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
 
     site.script(1, "key disable $BAKER --yes").unwrap();
     assert!(!site.signs(10, 8_012_372));
-    site.until(5, "check", "disabled");
+    site.wait_for_output(5, "check", "disabled");
 }
 
 #[test]
 #[ignore = "needs HAProxy"]
 fn a_second_cluster_gets_its_own_load_balancer() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
     start_other_cluster(&site, 2);
     write_wallet(&site, "other", "$OTHER", 6733);
 
     let connect = "connect 10.0.0.2 --base-dir other --yes";
-    site.refuses(
+    site.fails_with(
         5,
         &format!("{connect} --listen 10.0.0.10:6732"),
         "another cluster's load balancer",
@@ -272,32 +273,32 @@ fn a_second_cluster_gets_its_own_load_balancer() {
     site.script(5, &format!("{connect} --listen 10.0.0.10:6733"))
         .unwrap();
     site.script(5, connect).unwrap();
-    site.until(
+    site.wait_for_output(
         5,
         "connect 2>&1",
         "HAProxy at http://10.0.0.10:6733 forwards to n2",
     );
     assert!(site.signs(10, 8_012_371));
     site.run(5, "check")
-        .ends(1, "... http://10.0.0.10:6732 ... confirmed: the cluster signed for this host ... http://10.0.0.10:6733 ... Not connected yet: ...");
+        .exits_with(1, "... http://10.0.0.10:6732 ... confirmed: the cluster signed for this host ... http://10.0.0.10:6733 ... Not connected yet: ...");
 }
 
 #[test]
 #[ignore = "needs HAProxy"]
 fn bad_input_leaves_the_load_balancer_running() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    site.refuses(5, "connect --follow", "no cluster to follow");
-    let _balancer = connected(&site);
-    site.refuses(
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site.fails_with(5, "connect --follow", "no cluster to follow");
+    let _balancer = start_balancer(&site);
+    site.fails_with(
         5,
         "connect --listen 10.0.0.10:6799",
         "wallet uses the load balancer at 10.0.0.10:6732",
     );
 
     site.write(5, "connection.json", "{");
-    site.run(5, CONNECT).ends(65, "... is damaged: ...");
-    site.refuses(5, "check", "connection.json is damaged");
+    site.run(5, CONNECT).exits_with(65, "... is damaged: ...");
+    site.fails_with(5, "check", "connection.json is damaged");
     assert!(site.signs(10, 8_012_371));
 
     // Either file can be rebuilt from the other.
@@ -313,8 +314,8 @@ fn bad_input_leaves_the_load_balancer_running() {
 #[ignore = "needs HAProxy"]
 fn reloads_drop_no_request_and_a_stopped_load_balancer_is_restarted() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
     assert!(site.signs(10, 8_012_371));
 
     thread::scope(|scope| {
@@ -341,8 +342,8 @@ fn reloads_drop_no_request_and_a_stopped_load_balancer_is_restarted() {
 #[ignore = "needs HAProxy"]
 fn a_plain_connect_keeps_the_pinned_identities() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
 
     // Editing the record makes the node look like an impostor, and then like another cluster.
     for (before, expected) in [
@@ -358,15 +359,15 @@ fn a_plain_connect_keeps_the_pinned_identities() {
     }
 
     site.script(5, CONNECT).unwrap();
-    site.until(5, "check --all", "ok: a majority of the trusted nodes");
+    site.wait_for_output(5, "check --all", "ok: a majority of the trusted nodes");
 }
 
 #[test]
 #[ignore = "needs HAProxy"]
 fn a_new_cluster_replaces_an_abandoned_trial() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
     site.kill(1);
     site.sh(5, "rm -r wallet").unwrap();
 
@@ -377,14 +378,14 @@ fn a_new_cluster_replaces_an_abandoned_trial() {
 
     site.write(5, "connection-2.json", "{");
     site.run(5, "connect 10.0.0.2 --base-dir other")
-        .ends(0, "warning: ... is damaged: ...");
+        .exits_with(0, "warning: ... is damaged: ...");
 }
 
 #[test]
 #[ignore = "needs HAProxy"]
 fn a_load_balancer_that_may_still_be_needed_is_not_offered_to_another_cluster() {
     let site = Site::of_three();
-    let _balancer = connected(&site);
+    let _balancer = start_balancer(&site);
     start_other_cluster(&site, 4);
     write_wallet(&site, "other", "$OTHER", 6733);
 
@@ -397,22 +398,22 @@ fn a_load_balancer_that_may_still_be_needed_is_not_offered_to_another_cluster() 
     site.kill(2);
     site.kill(3);
     site.wait_for_quorum_loss(1);
-    site.refuses(5, connect, "connect.lock");
+    site.fails_with(5, connect, "connect.lock");
 
     site.kill(1);
     site.write(5, "wallet/secret_keys", "unreadable");
-    site.refuses(5, connect, "connect.lock");
+    site.fails_with(5, connect, "connect.lock");
 
     site.sh(5, "rm -r wallet").unwrap();
-    site.refuses(5, connect, "forward to 10.0.0.4:6732 instead");
+    site.fails_with(5, connect, "forward to 10.0.0.4:6732 instead");
 }
 
 #[test]
 #[ignore = "needs HAProxy"]
 fn a_new_cluster_id_leads_to_reconnecting_rather_than_disconnecting() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
 
     // This is how a recovery on a surviving machine looks from the baker host.
     site.sh(
@@ -420,7 +421,7 @@ fn a_new_cluster_id_leads_to_reconnecting_rather_than_disconnecting() {
         r#"sed -i -E 's/(cluster_id": ").{8}/\100000000/' connection.json"#,
     )
     .unwrap();
-    let reconnect = site.real("connect 10.0.0.1:7201");
+    let reconnect = site.expand("connect 10.0.0.1:7201");
     for command in ["check", "status", "connect"] {
         let output = site.script(5, command).unwrap_err();
         assert!(output.contains(&reconnect), "{output}");
@@ -436,25 +437,25 @@ fn a_new_cluster_id_leads_to_reconnecting_rather_than_disconnecting() {
 #[ignore = "needs HAProxy"]
 fn status_on_a_baker_host_shows_the_cluster_and_its_own_load_balancer() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
-    let _balancer = connected(&site);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let _balancer = start_balancer(&site);
     assert!(site.signs(10, 8_012_371));
 
     let balancer_down = "No signer is responding at http://10.0.0.10:6732";
     let output = site.script(5, "status").unwrap();
     for expected in ["http://10.0.0.10:6732, as reported by node n1", "$BAKER"] {
-        assert!(output.contains(&site.real(expected)), "{output}");
+        assert!(output.contains(&site.expand(expected)), "{output}");
     }
-    assert!(!output.contains(&site.real(balancer_down)), "{output}");
+    assert!(!output.contains(&site.expand(balancer_down)), "{output}");
 
     // The exit code only says whether there is a status to show.
     site.sh(5, "kill $(cat haproxy.pid) && rm haproxy.pid")
         .unwrap();
-    site.until(5, "status", balancer_down);
+    site.wait_for_output(5, "status", balancer_down);
     site.script(5, "status").unwrap();
 
     site.kill(1);
-    site.run(5, "status").ends(
+    site.run(5, "status").exits_with(
         1,
         "... not responding at n1 ... connect ADDRESS` ... disconnect it ...",
     );
@@ -463,16 +464,16 @@ fn status_on_a_baker_host_shows_the_cluster_and_its_own_load_balancer() {
 #[test]
 fn rotation_warns_about_a_weak_password_and_a_copy_on_the_nodes_disk() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     site.write(1, "words", "short");
     site.run(1, "key rotate new --generate --password-file words --yes")
-        .ends(0, "... node's own disk, ... fewer than 12 characters ...");
+        .exits_with(0, "... node's own disk, ... fewer than 12 characters ...");
 }
 
 #[test]
 fn rotation_generates_keys_and_never_overwrites_their_copy() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     site.write(1, "words", "correct horse battery staple");
 
     let rotate = "key rotate usb/new --password-file words --yes";
@@ -490,7 +491,7 @@ fn rotation_generates_keys_and_never_overwrites_their_copy() {
         "2\n"
     );
 
-    site.refuses(1, &generate, "already exists");
+    site.fails_with(1, &generate, "already exists");
     let second = site.script(1, rotate).unwrap();
     assert!(
         registrations.iter().all(|line| second.contains(line)),

@@ -11,13 +11,13 @@ use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
 use super::site::Site;
-use super::{INVITE, NO_DOWNGRADE, READY, REQUESTS};
+use super::{AUTHORIZED_KEY, INVITE, NO_DOWNGRADE, READY};
 use crate::support::world::{PATIENCE, quorate};
 
 const ENROLL: &str = " ... bypasses Quorate ... (yes/no): «yes» ... minutes.";
 
 /// Gives the baker a consensus key and a companion key that no other test has.
-fn site() -> (Site, Arc<[SecretKey]>) {
+fn site_with_bls_keys() -> (Site, Arc<[SecretKey]>) {
     let (site, keys) = (
         Site::new(),
         [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap()),
@@ -26,7 +26,7 @@ fn site() -> (Site, Arc<[SecretKey]>) {
         .into_iter()
         .zip(&keys)
     {
-        site.chain(
+        site.stub_rpc(
             path,
             &json!({ "active": { "pkh": key.public_key().hash() } }),
         );
@@ -34,9 +34,9 @@ fn site() -> (Site, Arc<[SecretKey]>) {
     (site, keys.into())
 }
 
-struct Process(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Process {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         self.0.kill().and_then(|()| self.0.wait()).ok();
     }
@@ -44,7 +44,7 @@ impl Drop for Process {
 
 #[test]
 fn setup_finds_a_device_and_the_third_machine_only_votes() {
-    let (site, keys) = site();
+    let (site, keys) = site_with_bls_keys();
     site.write(
         1,
         "card",
@@ -55,7 +55,7 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
         .args(["russignol", "tcp://127.0.0.1:0"])
         .arg(site.path(1, "card"))
         .stdout(Stdio::piped());
-    let mut process = Process(
+    let mut process = KillOnDrop(
         command
             .spawn()
             .expect("the mock signer is missing; run `cargo build -p test-kit`"),
@@ -77,30 +77,32 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     );
     let setup = site
         .run(1, "setup --octez-node 10.0.0.10 --baker $BAKER")
-        .play(&[&found, REQUESTS, NO_DOWNGRADE, ENROLL, INVITE].concat());
-    let line = setup.line();
+        .play(&[&found, AUTHORIZED_KEY, NO_DOWNGRADE, ENROLL, INVITE].concat());
+    let join_command = setup.join_command();
     assert!(
-        site.script(2, &line).unwrap_err().contains("--signer none")
+        site.script(2, &join_command)
+            .unwrap_err()
+            .contains("--signer none")
             && !site.path(2, "node.toml").exists()
     );
     second.state().trouble = Some(Trouble::Locked);
     let typed = format!("«{}»", second.address);
-    let join = site.run(2, &line).play(&format!(
+    let join = site.run(2, &join_command).play(&format!(
         "... (yes/no): «yes» ... [{first}]: {typed} ... unlock ... [{first}]:"
     ));
     second.state().trouble = None;
-    join.ends(0, &format!("{typed} Connected to the signer. ..."));
-    site.run(3, &line)
-        .ends(0, "... (yes/no): «no» This is a voting-only node. ...");
+    join.exits_with(0, &format!("{typed} Connected to the signer. ..."));
+    site.run(3, &join_command)
+        .exits_with(0, "... (yes/no): «no» This is a voting-only node. ...");
     setup
         .play("... receive a vote in the cluster. ... (yes/no): «yes»")
-        .ends(0, READY);
+        .exits_with(0, READY);
 
     assert!(
         keys.iter()
             .all(|key| site.signs_with(key.public_key(), 3, 8_012_371))
     );
-    site.until(3, "check --all", "ok: the cluster reports no problems");
+    site.wait_for_output(3, "check --all", "ok: the cluster reports no problems");
     assert!(
         site.script(1, "setup --signer none")
             .unwrap_err()
@@ -111,12 +113,12 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
         keys.iter()
             .all(|key| site.signs_with(key.public_key(), 3, 8_012_372))
     );
-    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [0, 0]);
+    assert_eq!([1, 2].map(|machine| site.key_file_count(machine)), [0, 0]);
 }
 
 #[test]
-fn a_voter_gets_a_device_and_a_recovery_asks_for_no_order() {
-    let (site, keys) = site();
+fn voting_only_node_can_add_a_device_and_recovery_requests_no_fencing_order() {
+    let (site, keys) = site_with_bls_keys();
     let devices =
         [(); 3].map(|()| Device::start(Model::Tezsign, "http://127.0.0.1:0", Arc::clone(&keys)));
     let setup = |device: &Device| {
@@ -125,13 +127,13 @@ fn a_voter_gets_a_device_and_a_recovery_asks_for_no_order() {
             device.address
         )
     };
-    let line = site.script(1, &setup(&devices[0])).unwrap();
+    let join_command = site.script(1, &setup(&devices[0])).unwrap();
     for machine in [2, 3] {
         site.script(
             machine,
             &format!(
                 "{} --signer none",
-                line.trim().strip_prefix("quorate ").unwrap()
+                join_command.trim().strip_prefix("quorate ").unwrap()
             ),
         )
         .unwrap();

@@ -13,35 +13,35 @@ use super::site::Site;
 use crate::support::world::PATIENCE;
 
 /// Runs `work` while the baker asks these nodes, the one that has answered last first. Returns the levels that it has lost.
-fn baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
+fn while_baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
+    struct StopOnDrop<'a>(&'a AtomicBool);
+    impl Drop for StopOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let (is_done, lost) = (AtomicBool::new(false), AtomicU32::new(0));
+    let (is_done, missed) = (AtomicBool::new(false), AtomicU32::new(0));
     assert!(site.signs(1, 8_012_371));
     thread::scope(|scope| {
         scope.spawn(|| {
             for level in (8_012_372..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
                 match nodes.iter().position(|node| site.attests(*node, level)) {
                     Some(first) => nodes.rotate_left(first),
-                    None => drop(lost.fetch_add(1, Ordering::Relaxed)),
+                    None => drop(missed.fetch_add(1, Ordering::Relaxed)),
                 }
                 thread::sleep(Duration::from_millis(700));
             }
         });
-        let _stop = Stop(&is_done);
+        let _stop = StopOnDrop(&is_done);
         work();
     });
-    lost.into_inner()
+    missed.into_inner()
 }
 
 #[test]
 fn a_drill_passes_and_check_says_when() {
     let site = Site::of_three();
-    let lost = baking(&site, vec![1, 2, 3], || {
+    let missed = while_baking(&site, vec![1, 2, 3], || {
         let passed = "
             This pauses n1 for three levels. ... Type yes to continue: «yes»
             The drill starts after your baker's next attestation.
@@ -49,36 +49,36 @@ fn a_drill_passes_and_check_says_when() {
             n1 was paused for * seconds. The other nodes returned * signatures and attested levels ...
             The slowest request took * ms inside the cluster. n1 has passed. Fault tolerance: 1 node.
             ... No alert is set up, ...";
-        site.run(1, "drill").ends(0, passed);
+        site.run(1, "drill").exits_with(0, passed);
     });
-    assert_eq!(lost, 0);
-    site.until(2, "check", "ago, n2 never and n3 never.");
+    assert_eq!(missed, 0);
+    site.wait_for_output(2, "check", "ago, n2 never and n3 never.");
     site.kill(1);
     site.run(2, "drill --yes")
-        .ends(1, "quorate: ... no fault tolerance. Run: quorate status");
+        .exits_with(1, "quorate: ... no fault tolerance. Run: quorate status");
     site.script(1, "setup --yes").unwrap();
-    site.until(1, "check", "ago, n2 never and n3 never.");
+    site.wait_for_output(1, "check", "ago, n2 never and n3 never.");
 }
 
 #[test]
 fn a_drill_fails_if_the_baker_reaches_no_other_node() {
     let site = Site::of_three();
-    baking(&site, vec![1], || {
+    while_baking(&site, vec![1], || {
         let failed =
             "... signed no attestations. quorate: ... no other node received the attestation ...";
-        site.run(1, "drill --yes").ends(1, failed);
+        site.run(1, "drill --yes").exits_with(1, failed);
         site.wait_for_problem(2, "check", "drill_failed", "n1");
     });
 }
 
 #[test]
 #[ignore = "needs pkill"]
-fn the_node_comes_back_after_the_command_was_killed() {
+fn node_resumes_after_the_drill_command_is_killed() {
     test_kit::need("pkill");
     let site = Site::of_three();
     let status = format!("/proc/{}/status", site.pid(2).as_raw_nonzero());
     let is_frozen = || fs::read_to_string(&status).unwrap().contains("State:\tT");
-    baking(&site, vec![1, 3], || {
+    while_baking(&site, vec![1, 3], || {
         for signal in ["INT", "KILL"] {
             site.wait_for_fault_tolerance(2, 1);
             let drill = site.run(2, "drill --yes").play("... paused.");
@@ -106,7 +106,7 @@ fn the_node_comes_back_after_the_command_was_killed() {
 /// Creates a cluster in which nodes 1 and 2 each have a device, and node 3 only votes.
 fn site_with_devices() -> (Site, [Arc<Device>; 2]) {
     let site = Site::new();
-    let keys: Arc<[SecretKey]> = [SecretKey::parse(&site.real("$SECRET")).unwrap()].into();
+    let keys: Arc<[SecretKey]> = [SecretKey::parse(&site.expand("$SECRET")).unwrap()].into();
     let devices = [(); 2]
         .map(|()| Device::start(Model::OctezSigner, "http://127.0.0.1:0", Arc::clone(&keys)));
 
@@ -142,12 +142,12 @@ fn a_drill_waits_until_a_slow_attestation_is_delivered() {
 #[test]
 fn a_drill_promptly_reports_a_spare_device_that_refuses_to_sign() {
     let (site, devices) = site_with_devices();
-    baking(&site, vec![3], || {
+    while_baking(&site, vec![3], || {
         let is_first_leading = !devices[0].state().signed.is_empty();
         let leader = if is_first_leading { 1 } else { 2 };
         devices[usize::from(is_first_leading)].state().trouble = Some(Trouble::Refuses);
 
-        site.run(leader, "drill --yes").ends(
+        site.run(leader, "drill --yes").exits_with(
             1,
             "... quorate: the drill has failed: ... can no longer sign with ...",
         );

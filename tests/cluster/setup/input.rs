@@ -6,65 +6,68 @@ use serde_json::json;
 use test_kit::hostile::{TEXT, is_raw};
 use tezos::{Curve, SecretKey};
 
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 
-const ASKED: &str = "Paste the secret key (input is hidden), then press Enter:";
+const SECRET_PROMPT: &str = "Paste the secret key (input is hidden), then press Enter:";
 
 /// Returns a site whose first machine is a cluster with the baker's key.
-fn alone() -> (Site, String) {
+fn single_node_site() -> (Site, String) {
     let site = Site::new();
-    let line = site.script(1, SCRIPT).unwrap();
-    (site, line.trim().to_owned())
+    let join_command = site.script(1, UNATTENDED_SETUP).unwrap();
+    (site, join_command.trim().to_owned())
 }
 
 #[test]
 fn no_line_of_a_paste_is_left_for_the_shell_r32() {
-    let (site, _) = alone();
+    let (site, _) = single_node_site();
     let encrypted = SecretKey::generate(Curve::P256)
         .unwrap()
         .encrypt(b"typed")
         .unwrap();
-    let two = r#"[ { "name": "a", "value": "unencrypted:$SECRET" },
+    let two_keys = r#"[ { "name": "a", "value": "unencrypted:$SECRET" },
 
   { "name": "b", "value": "unencrypted:$OTHER_SECRET" } ]"#;
     let (start, end) = site
-        .real("$OTHER_SECRET")
+        .expand("$OTHER_SECRET")
         .split_at_checked(40)
         .map(|(a, b)| (a.to_owned(), b.to_owned()))
         .unwrap();
-    for (words, dialog) in [
+    for (args, transcript) in [
         (
             "key import",
             format!(
-                "{ASKED} «Hash: $OTHER\n\nPublic Key: edpk\n\nSecret Key: $OTHER_SECRET\n\nrest» $OTHER"
+                "{SECRET_PROMPT} «Hash: $OTHER\n\nPublic Key: edpk\n\nSecret Key: $OTHER_SECRET\n\nrest» $OTHER"
             ),
         ),
         (
             "key import",
-            format!("{ASKED} «Hash: $OTHER\r\nSecret Key: $OTHER_SECRET\r\nrest\r» $OTHER"),
+            format!("{SECRET_PROMPT} «Hash: $OTHER\r\nSecret Key: $OTHER_SECRET\r\nrest\r» $OTHER"),
         ),
         (
             "key import",
             format!(
-                "{ASKED} «root@old:~# cat secret_keys\n{two}\nroot@old:~# » Which key (a, b)? «b» $OTHER"
+                "{SECRET_PROMPT} «root@old:~# cat secret_keys\n{two_keys}\nroot@old:~# » Which key (a, b)? «b» $OTHER"
             ),
         ),
         (
             "key import",
-            format!("{ASKED} «$SECRET\n$OTHER_SECRET» ... several secret keys,"),
+            format!("{SECRET_PROMPT} «$SECRET\n$OTHER_SECRET» ... several secret keys,"),
         ),
         (
             "key import",
-            format!("{ASKED} «{start}» no complete key yet; ... Enter: «{end}» $OTHER"),
-        ),
-        (
-            "key import",
-            format!("{ASKED} «{}\n$OTHER_SECRET» $OTHER", "x ".repeat(3_000)),
+            format!("{SECRET_PROMPT} «{start}» no complete key yet; ... Enter: «{end}» $OTHER"),
         ),
         (
             "key import",
             format!(
-                "{ASKED} «{encrypted}» Password for the key: «tipx\u{7f}\u{15}typed» * * Saved the secret key"
+                "{SECRET_PROMPT} «{}\n$OTHER_SECRET» $OTHER",
+                "x ".repeat(3_000)
+            ),
+        ),
+        (
+            "key import",
+            format!(
+                "{SECRET_PROMPT} «{encrypted}» Password for the key: «tipx\u{7f}\u{15}typed» * * Saved the secret key"
             ),
         ),
         (
@@ -72,31 +75,31 @@ fn no_line_of_a_paste_is_left_for_the_shell_r32() {
             "... to continue: «Hash: $BAKER\n\nSecret Key: $SECRET» quorate: canceled;".to_owned(),
         ),
     ] {
-        site.run_before_shell(1, words)
-            .ends(0, &format!("{dialog} ... ended «next» rest=next"));
+        site.run_before_shell(1, args)
+            .exits_with(0, &format!("{transcript} ... ended «next» rest=next"));
     }
 }
 
 #[test]
 fn a_pasted_line_does_not_replace_the_password_file() {
-    let (site, _) = alone();
+    let (site, _) = single_node_site();
     let encrypted = SecretKey::generate(Curve::P256)
         .unwrap()
         .encrypt(b"typed")
         .unwrap();
     site.write(1, "wrong", "another password");
     site.run(1, "key import --password-file wrong")
-        .ends(77, &format!("{ASKED} «{encrypted}\ntyped» ..."));
+        .exits_with(77, &format!("{SECRET_PROMPT} «{encrypted}\ntyped» ..."));
 }
 
 #[test]
-fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
+fn addresses_and_keys_are_extracted_from_pasted_text() {
     let site = Site::new();
     let setup = "setup --secret-key-file key --yes --name n1 --address 10.0.0.1/24 --octez-node http://10.0.0.10 \
                  --baker https://tzkt.io/$BAKER/operations --authorized-key 'Public Key: $CLIENT_KEY,'";
-    let line = site.script(1, setup).unwrap().trim().to_owned();
-    let code = line.rsplit(' ').next().unwrap();
-    for (words, why) in [
+    let join_command = site.script(1, setup).unwrap().trim().to_owned();
+    let code = join_command.rsplit(' ').next().unwrap();
+    for (args, expected) in [
         (format!("join 10.0.0.1:7201 {code}"), "not a Quorate peer port"),
         (format!("join 10.0.0.1/status {code}"), "has a path"),
         ("setup --address 10.0.0.2:8000".to_owned(), "leave out the port"),
@@ -109,57 +112,57 @@ fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
         ("key disable '$BAKER, $OTHER'".to_owned(), "several keys"),
         ("key disable 'Hash: $BAKERx'".to_owned(), "wrong checksum"),
     ] {
-        let said = site.script(2, &words).unwrap_err();
-        assert!(said.contains(why), "{words}: {said}");
+        let output = site.script(2, &args).unwrap_err();
+        assert!(output.contains(expected), "{args}: {output}");
     }
-    site.script(2, &format!("join '$ {line}'")).unwrap();
+    site.script(2, &format!("join '$ {join_command}'")).unwrap();
     site.script(3, &format!("join http://root@10.0.0.1/ {code}"))
         .unwrap();
     site.script(1, "key edit 'Hash: $BAKER.' --authorized-key None --yes")
         .unwrap();
-    assert_eq!(site.unsigned_status(8_012_371), "200");
+    assert_eq!(site.unauthenticated_status(8_012_371), "200");
 }
 
 #[test]
-fn a_new_address_moves_every_line_or_none() {
-    let (site, _) = alone();
+fn address_change_updates_settings_regardless_of_quoting() {
+    let (site, _) = single_node_site();
     let file = site.sh(1, "cat node.toml").unwrap();
-    let signer = site.real("\"10.0.0.1:6732\"");
-    let ops = site.real("\"10.0.0.1:7201\"");
+    let signer = site.expand("\"10.0.0.1:6732\"");
+    let ops = site.expand("\"10.0.0.1:7201\"");
     let reformatted = file
         .replace(&signer, &signer.replacen('1', "\\u0031", 1))
         .replace(&ops, &ops.replace('"', "'"));
     site.write(1, "node.toml", &reformatted);
 
     site.script(1, "setup --yes --address 10.0.0.4").unwrap();
-    let expected = file.replace(&site.real("10.0.0.1:"), &site.real("10.0.0.4:"));
+    let expected = file.replace(&site.expand("10.0.0.1:"), &site.expand("10.0.0.4:"));
     assert_eq!(site.sh(1, "cat node.toml").unwrap(), expected);
 }
 
 #[test]
 fn join_names_an_octez_node_that_was_not_sent() {
     let site = Site::new();
-    let line = site
+    let join_command = site
         .script(
             1,
-            &SCRIPT.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732"),
+            &UNATTENDED_SETUP.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732"),
         )
         .unwrap();
-    let join = site.run(2, line.trim().strip_prefix("quorate ").unwrap());
-    join.ends(
+    let join = site.run(2, join_command.trim().strip_prefix("quorate ").unwrap());
+    join.exits_with(
         0,
         "... may contain a secret, so it was not copied. ... quorate setup --octez-node URL ...",
     );
 }
 
 #[test]
-fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
-    let (site, _) = alone();
-    site.chain(
+fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
+    let (site, _) = single_node_site();
+    site.stub_rpc(
         "is_bootstrapped",
         &json!({ "bootstrapped": true, "sync_state": TEXT }),
     );
-    site.until(1, "check", "state: a MARK");
+    site.wait_for_output(1, "check", "state: a MARK");
     let table = json!({ "keys": ["$BAKER"], "chain_ratchet": "dynamodb", "ddb_table": "a; id", "aws_region": TEXT });
     site.write(1, "keys.json", &table.to_string());
     let entry = json!({ "name": TEXT, "value": "ledger://" });
@@ -175,7 +178,7 @@ fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
             .unwrap()
             .to_string(),
     );
-    for (words, expected) in [
+    for (args, expected) in [
         ("cluster status", "Fault tolerance"),
         (
             "key enroll $BAKER --head http://10.0.0.10:8732 --yes",
@@ -191,26 +194,29 @@ fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
             "`chmod go-rwx 'my password'`",
         ),
     ] {
-        let (Ok(said) | Err(said)) = site.script(1, words);
-        assert!(said.contains(expected) && !is_raw(&said), "{words}: {said}");
+        let (Ok(output) | Err(output)) = site.script(1, args);
+        assert!(
+            output.contains(expected) && !is_raw(&output),
+            "{args}: {output}"
+        );
     }
     assert!(!is_raw(&site.sh(1, "cat node.log").unwrap()));
 }
 
 #[test]
 fn a_wrong_field_of_a_backup_or_list_is_named() {
-    let (site, _) = alone();
+    let (site, _) = single_node_site();
     let backup = site.script(1, "watermarks export").unwrap();
-    for (from, to, why) in [
+    for (from, to, expected) in [
         ("\"baker\"", "\"BAKER\"", "field `role`"),
         ("failing_noop", "fly", "field `operations[0]`"),
         ("\"role\"", "\"other\"", "earlier version"),
     ] {
         site.write(1, "backup.json", &backup.replace(from, to));
-        let said = site
+        let output = site
             .script(1, "cluster recover --watermarks backup.json")
             .unwrap_err();
-        assert!(said.contains(why), "{said}");
+        assert!(output.contains(expected), "{output}");
     }
     let edit = "key edit $BAKER --yes --authorized-keys-file authorized_keys";
     site.write(1, "authorized_keys", "");
@@ -227,7 +233,7 @@ fn a_wrong_field_of_a_backup_or_list_is_named() {
 #[ignore = "needs root"]
 fn root_follows_no_link_of_another_user() {
     test_kit::require_root();
-    let (site, _) = alone();
+    let (site, _) = single_node_site();
     site.write(2, "of-root/file", "unchanged");
     let link = |name: &str, to: &str| {
         std::fs::remove_file(site.path(1, name)).ok();
@@ -239,11 +245,11 @@ fn root_follows_no_link_of_another_user() {
     site.script(1, "watermarks export --out backups").unwrap();
     link("out", "of-root");
     link("password-link", "of-root/file");
-    let refused = |words: &str| {
-        let said = site.script(1, words).unwrap_err();
+    let refused = |args: &str| {
+        let output = site.script(1, args).unwrap_err();
         assert!(
-            said.contains("so root does not follow it"),
-            "{words}: {said}"
+            output.contains("so root does not follow it"),
+            "{args}: {output}"
         );
     };
     for out in ["out/below", "out/", "out/."] {

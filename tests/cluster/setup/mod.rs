@@ -3,22 +3,22 @@
 mod connect;
 mod devices;
 mod drill;
+mod erase;
 mod input;
-mod later;
+mod maintenance;
 mod no_quorum;
 mod preflight;
 mod rotation;
 mod second_cluster;
-mod shared_key;
 mod site;
 mod terminal;
 mod threats;
-mod way_back;
+mod threshold_key;
 
 use serde_json::json;
 use tezos::{Curve, SecretKey};
 
-use self::site::{SCRIPT, Site};
+use self::site::{Site, UNATTENDED_SETUP};
 use self::terminal::Terminal;
 use crate::support::stopped_node::softhsm;
 
@@ -41,7 +41,7 @@ const SECRET: &str = "
     Your baker's secret key (hidden): «$SECRET»
       The key matches.";
 
-const REQUESTS: &str = "
+const AUTHORIZED_KEY: &str = "
     To keep anyone else from requesting signatures, your baker authenticates with an
     authorized key. Install Quorate on the baker host, and create one there:
         quorate connect --request-key
@@ -64,7 +64,7 @@ const INVITE: &str = "
         quorate join * *
     You can press Ctrl-C and resume later with `quorate setup`.";
 
-const BOTH: &str = "
+const CONFIRM_NODES: &str = "
       n2 at 10.0.0.2 has connected
       n3 at 10.0.0.3 has connected
     These machines will receive your secret key. Are both of them yours? (yes/no):";
@@ -83,15 +83,16 @@ const OTHER_SIGNER: &str = "
     If that is your old signer, leave it running for now. If it is Quorate on another
     machine, press Ctrl-C, and use the command that `quorate setup` prints there instead.";
 
-const INVALID: &str = "quorate: ... no longer valid. On 10.0.0.1, run `quorate invite` ...";
+const INVALID_INVITATION: &str =
+    "quorate: ... no longer valid. On 10.0.0.1, run `quorate invite` ...";
 
-fn waiting(site: &Site) -> Terminal {
+fn setup_until_invitation(site: &Site) -> Terminal {
     site.run(1, "setup").play(
         &[
             GREETING,
             BAKER,
             SECRET,
-            REQUESTS,
+            AUTHORIZED_KEY,
             NO_DOWNGRADE,
             ENROLL,
             INVITE,
@@ -100,13 +101,13 @@ fn waiting(site: &Site) -> Terminal {
     )
 }
 
-fn join_both(site: &Site, line: &str) {
-    site.run(2, line).ends(
+fn join_both(site: &Site, join_command: &str) {
+    site.run(2, join_command).exits_with(
         0,
         "Connected to n1 as n2 at 10.0.0.2. Now run the same command on the third machine.
         Status page: http://10.0.0.2:7201/",
     );
-    site.run(3, line).ends(
+    site.run(3, join_command).exits_with(
         0,
         "Connected to n1 as n3 at 10.0.0.3. Now return to n1 to confirm.
         Status page: http://10.0.0.3:7201/",
@@ -117,29 +118,29 @@ fn join_both(site: &Site, line: &str) {
 #[ignore = "needs HAProxy"]
 fn three_commands_make_a_cluster() {
     let site = Site::new();
-    let setup = waiting(&site);
+    let setup = setup_until_invitation(&site);
     assert!(!site.signs(1, 8_012_370) && site.signs(1, 8_012_371));
-    assert_eq!(site.unsigned_status(8_012_372), "401");
+    assert_eq!(site.unauthenticated_status(8_012_372), "401");
     // This is no answer to the question that comes later.
-    let (line, setup) = (setup.line(), setup.play("«no»"));
-    join_both(&site, &line);
-    setup.play(BOTH).play("«yes»").ends(0, READY);
+    let (join_command, setup) = (setup.join_command(), setup.play("«no»"));
+    join_both(&site, &join_command);
+    setup.play(CONFIRM_NODES).play("«yes»").exits_with(0, READY);
 
-    site.run(1, "setup").ends(0, READY);
+    site.run(1, "setup").exits_with(0, READY);
     let keys = site.script(1, "key list --json").unwrap();
     assert!(keys.contains(r#""auto_signatures":"#), "{keys}");
-    site.run(2, &line).ends(
+    site.run(2, &join_command).exits_with(
         0,
         "This machine has already joined as n2. Nothing was changed. Status page: *",
     );
-    let served = site
+    let haproxy_config = site
         .sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg")
         .unwrap();
     assert!(
-        served.contains(&site.real("server n2 10.0.0.2:6732 check port 7201")),
-        "{served}"
+        haproxy_config.contains(&site.expand("server n2 10.0.0.2:6732 check port 7201")),
+        "{haproxy_config}"
     );
-    site.write(5, "haproxy.cfg", &served);
+    site.write(5, "haproxy.cfg", &haproxy_config);
     let haproxy = test_kit::need("haproxy");
     site.sh(5, &format!("{} -c -f haproxy.cfg", haproxy.display()))
         .unwrap();
@@ -152,7 +153,7 @@ fn three_commands_make_a_cluster() {
 }
 
 #[test]
-fn only_the_question_with_the_mistake_comes_again() {
+fn invalid_answer_repeats_only_its_own_prompt() {
     let site = Site::new();
     let mistakes = "
         Address of your octez-node: «10.0.0.11»
@@ -181,77 +182,78 @@ fn only_the_question_with_the_mistake_comes_again() {
         .play(GREETING)
         .play(mistakes)
         .press_ctrl_c();
-    assert_eq!(site.key_files(1), 0);
+    assert_eq!(site.key_file_count(1), 0);
     let setup = site
         .run(1, "setup")
         .play("Your baker is $BAKER. Consensus key: same as the manager key")
         .play(SECRET)
-        .play(REQUESTS)
+        .play(AUTHORIZED_KEY)
         .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
-    let line = setup.line();
+    let join_command = setup.join_command();
     setup.press_ctrl_c();
 
-    let parts: Vec<_> = line.split([' ', '-']).collect();
+    let parts: Vec<_> = join_command.split([' ', '-']).collect();
     let firewall = "
         quorate: 10.0.0.9 is unreachable on port 7101: Connection refused.
         Check that Quorate is running there and that its firewall allows connections from this machine.
         To open the port, run this on 10.0.0.9:
             ufw allow proto tcp from 10.0.0.2 to any port 7101";
-    site.run(2, &line.replace(parts[1], "10.0.0.9"))
-        .ends(1, firewall);
-    site.run(2, &line.replace(parts[3], "PFAJ7")).ends(
-        64,
-        "quorate: the code has a typo in group 2 of 4. Copy the whole command again.",
-    );
+    site.run(2, &join_command.replace(parts[1], "10.0.0.9"))
+        .exits_with(1, firewall);
+    site.run(2, &join_command.replace(parts[3], "PFAJ7"))
+        .exits_with(
+            64,
+            "quorate: the code has a typo in group 2 of 4. Copy the whole command again.",
+        );
     site.run(2, &parts[..4].join(" "))
-        .ends(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole command again.");
+        .exits_with(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole command again.");
     assert!(!site.path(2, "node.toml").exists());
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
-    site.run(4, &line).ends(
+    site.run(4, &join_command).exits_with(
         1,
         "quorate: 10.0.0.4 is unreachable on port 7101: ... tcp from 10.0.0.1 to any port 7101",
     );
 
     join_both(&site, &parts.join(" ").to_lowercase());
-    site.run(2, &line).ends(
+    site.run(2, &join_command).exits_with(
         0,
         "This machine has already joined as n2. Nothing was changed.
         Now return to n1 to confirm. Status page: *",
     );
     site.kill(1);
     let setup = site.run(1, "setup").play(INVITE);
-    assert_eq!(setup.line(), line);
-    setup.play(BOTH).play("«yes»").ends(0, READY);
+    assert_eq!(setup.join_command(), join_command);
+    setup.play(CONFIRM_NODES).play("«yes»").exits_with(0, READY);
 }
 
 #[test]
 fn the_old_signer_runs_until_all_three_are_ready_r42() {
     let site = Site::new();
-    site.attested(true);
+    site.set_attested(true);
     let setup = site.run(1, "setup").play(
         &[
             GREETING,
             BAKER,
             SECRET,
-            REQUESTS,
+            AUTHORIZED_KEY,
             NO_DOWNGRADE,
             OTHER_SIGNER,
             INVITE,
         ]
         .concat(),
     );
-    join_both(&site, &setup.line());
-    let setup = setup.play(BOTH).play(
+    join_both(&site, &setup.join_command());
+    let setup = setup.play(CONFIRM_NODES).play(
         "«yes» n2 and n3 are ready. Now stop your baker, and then permanently disable the old signer.
         For instructions, run this on their host: quorate connect --show
         Waiting until the chain shows no signature for a minute.",
     );
     assert!(!site.signs(1, 8_012_371));
-    site.attested(false);
-    setup.play(ENROLL).ends(0, READY);
-    assert_eq!([2, 3].map(|machine| site.key_files(machine)), [1, 1]);
+    site.set_attested(false);
+    setup.play(ENROLL).exits_with(0, READY);
+    assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [1, 1]);
 }
 
 #[test]
@@ -262,62 +264,77 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"),
         "{missing}"
     );
-    let line = waiting(&site).line();
-    site.attested(true);
+    let join_command = setup_until_invitation(&site).join_command();
+    site.set_attested(true);
     let second = site
         .run(2, "setup --address 10.0.0.2 --name n1")
         .play("... 10.0.0.2.");
     second
-        .play(&[BAKER, SECRET, REQUESTS, NO_DOWNGRADE, OTHER_SIGNER, INVITE].concat())
+        .play(
+            &[
+                BAKER,
+                SECRET,
+                AUTHORIZED_KEY,
+                NO_DOWNGRADE,
+                OTHER_SIGNER,
+                INVITE,
+            ]
+            .concat(),
+        )
         .press_ctrl_c();
     assert!(
-        site.script(3, SCRIPT)
+        site.script(3, UNATTENDED_SETUP)
             .unwrap_err()
             .contains("Another signer is using")
     );
-    site.chain("operations/0", &json!("x".repeat(2 << 20)));
+    site.stub_rpc("operations/0", &json!("x".repeat(2 << 20)));
     assert!(
-        site.script(3, SCRIPT)
+        site.script(3, UNATTENDED_SETUP)
             .unwrap_err()
             .contains("Cannot check the chain")
     );
     assert!(!site.signs(2, 8_012_371));
-    site.until(3, "status", "not in a cluster");
+    site.wait_for_output(3, "status", "not in a cluster");
     let joins = "
         This node will be named n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
         The old node has been retired permanently. Its data is now in
         $DIR/2/data/old-node-1.
         Connected to n1 as n2 at 10.0.0.2. ...";
-    site.run(2, &format!("{line} --address 10.0.0.2"))
-        .ends(0, joins);
+    site.run(2, &format!("{join_command} --address 10.0.0.2"))
+        .exits_with(0, joins);
 }
 
 #[test]
 fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
     let mut site = Site::new();
     let [key, companion] = [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
-    site.names.extend(
+    site.placeholders.extend(
         [("$KEY", &key), ("$COMPANION", &companion)]
             .map(|(name, key)| (name, key.public_key().hash().to_string())),
     );
-    site.chain(
+    site.stub_rpc(
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": "$KEY" } }),
     );
-    site.chain(
+    site.stub_rpc(
         "$BAKER/companion_key",
         &json!({ "active": { "pkh": "$COMPANION" } }),
     );
-    let names = json!([{ "name": "baker", "value": "$BAKER" }, { "name": "hot", "value": "$KEY" }]);
+    let placeholders =
+        json!([{ "name": "baker", "value": "$BAKER" }, { "name": "hot", "value": "$KEY" }]);
     let secrets = json!([{ "name": "baker", "value": "ledger://a" }, { "name": "hot", "value": key.encrypt(b"open").unwrap().to_string() }]);
-    site.write(1, ".tezos-client/public_key_hashs", &names.to_string());
+    site.write(
+        1,
+        ".tezos-client/public_key_hashs",
+        &placeholders.to_string(),
+    );
     site.write(1, ".tezos-client/secret_keys", &secrets.to_string());
     site.write(
         1,
         ".tezos-client/config",
         r#"{ "endpoint": "http://10.0.0.10:8732" }"#,
     );
-    site.names
+    site.placeholders
         .push(("$PASTED", companion.encrypt(b"").unwrap().to_string()));
     let found = "
         Your octez-node is at http://10.0.0.10:8732.
@@ -332,7 +349,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         ... HSM. The secret key of $COMPANION (hidden): «$PASTED»
           The key matches.";
     site.run(1, "setup")
-        .play(&[GREETING, found, REQUESTS, NO_DOWNGRADE, ENROLL].concat());
+        .play(&[GREETING, found, AUTHORIZED_KEY, NO_DOWNGRADE, ENROLL].concat());
     for key in [key.public_key(), companion.public_key()] {
         assert!(!site.signs_with(key, 1, 8_012_370) && site.signs_with(key, 1, 8_012_371));
     }
@@ -340,10 +357,11 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
 
 #[test]
 #[ignore = "needs SoftHSM"]
-fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
+fn copyable_key_is_transferred_between_hsms() {
     let module = softhsm();
     let mut site = Site::new();
-    site.names.push(("$MODULE", module.display().to_string()));
+    site.placeholders
+        .push(("$MODULE", module.display().to_string()));
     for machine in 1..=3 {
         let token = "mkdir hsm; echo \"directories.tokendir = $PWD/hsm\" >hsm.conf; softhsm2-util --init-token --free --label t --so-pin 0000";
         site.sh(machine, &format!("{token} --pin pin-{machine}"))
@@ -365,7 +383,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
         .play(&hsm(1))
         .play("The HSM does not have this key. ... (hidden):")
         .press_ctrl_c();
-    let [free, locked] = ["a --copyable", "b"].map(|label| {
+    let [copyable, locked] = ["a --copyable", "b"].map(|label| {
         site.script(
             1,
             &format!("key generate p256 --keystore 2 --label {label}"),
@@ -373,39 +391,40 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
         .unwrap()[..36]
             .to_owned()
     });
-    site.chain(
+    site.stub_rpc(
         "$BAKER/consensus_key",
-        &json!({ "active": { "pkh": free } }),
+        &json!({ "active": { "pkh": copyable } }),
     );
     let setup = site
         .run(1, "setup")
         .play("... Consensus key: *")
-        .play(REQUESTS)
+        .play(AUTHORIZED_KEY)
         .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
     for machine in [2, 3] {
         let join = site
-            .run(machine, &setup.line())
+            .run(machine, &setup.join_command())
             .play("n1 signs with an HSM. Its PIN is never sent to other nodes.");
-        join.play(&hsm(machine)).ends(0, "Connected to n1 ...");
+        join.play(&hsm(machine))
+            .exits_with(0, "Connected to n1 ...");
     }
-    setup.play(BOTH).ends(
+    setup.play(CONFIRM_NODES).exits_with(
         0,
         "«yes» All 3 nodes ... --heartbeat-url URL Fault tolerance: 1 node. ...",
     );
-    assert_eq!(site.key_files(2), 0);
+    assert_eq!(site.key_file_count(2), 0);
 
-    site.chain(
+    site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": locked } }),
     );
-    let stays = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
+    let error = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
     assert!(
-        stays.contains(&format!(
+        error.contains(&format!(
             "n2 is a voting member but cannot sign with {locked}: the key cannot leave this HSM"
         )),
-        "{stays}"
+        "{error}"
     );
-    assert!(stays.contains("`quorate key reload`"), "{stays}");
+    assert!(error.contains("`quorate key reload`"), "{error}");
 }

@@ -3,7 +3,7 @@
 use node::admin::WatermarkExport;
 use serde_json::json;
 
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 
 const FIRST_LEVEL: u32 = 8_012_371;
 
@@ -28,7 +28,7 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     let site = Site::of_three();
     (1..=3).for_each(|machine| site.kill(machine));
 
-    site.refuses(
+    site.fails_with(
         1,
         "setup --address 10.0.0.31 --yes",
         "quorate cluster address NAME ADDRESS",
@@ -42,15 +42,17 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
         Current address of n3 [10.0.0.3]: «10.0.0.33»
           n3 is not responding there yet. This node will keep trying.
         quorate: this node has no quorum yet, ...";
-    site.run(1, "setup --address 10.0.0.31").ends(1, too_early);
+    site.run(1, "setup --address 10.0.0.31")
+        .exits_with(1, too_early);
 
     let found = "... (yes/no): «yes» ... Current address of n1 [10.0.0.1]: «10.0.0.31» Found n1.
         Current address of n3 [10.0.0.3]: «» ...";
-    site.run(2, "setup --address 10.0.0.32").ends(0, found);
+    site.run(2, "setup --address 10.0.0.32")
+        .exits_with(0, found);
     assert!(site.signs(32, FIRST_LEVEL));
 
     // n1 already knows where to look for the last node, so no answer is needed there.
-    site.until(
+    site.wait_for_output(
         3,
         "setup --address 10.0.0.33 --yes 2>&1",
         "Status page: http://10.0.0.33:7201/",
@@ -71,7 +73,7 @@ fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
         .sh(1, "curl --noproxy '*' -f http://10.0.0.1:7201/haproxy.cfg")
         .unwrap();
     assert!(
-        haproxy.contains(&site.real("server n3 10.0.0.23:6732")),
+        haproxy.contains(&site.expand("server n3 10.0.0.23:6732")),
         "{haproxy}"
     );
 
@@ -83,7 +85,7 @@ fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
             serde_json::from_str(&site.script(machine, command).unwrap()).unwrap();
         assert_eq!(
             export.voters[&3].address.to_string(),
-            site.real("10.0.0.23:7101"),
+            site.expand("10.0.0.23:7101"),
             "{command}"
         );
     }
@@ -119,16 +121,16 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
         );
     }
     site.run(1, "erase")
-        .ends(1, "... (yes/no): «no» quorate: nothing was deleted.");
-    site.refuses(1, "erase --yes", "in a terminal");
-    site.run(1, "recover").ends(
+        .exits_with(1, "... (yes/no): «no» quorate: nothing was deleted.");
+    site.fails_with(1, "erase --yes", "in a terminal");
+    site.run(1, "recover").exits_with(
         1,
         "... WARNING: the node at * reports ... Continue anyway? (yes/no): «no» ...",
     );
 
     // A newer signature is enough for a script to erase the node, but still doesn't stop it.
     assert!(site.signs(4, FIRST_LEVEL));
-    site.until(1, "status --json", r#""has_newer_signature":true"#);
+    site.wait_for_output(1, "status --json", r#""has_newer_signature":true"#);
     assert_eq!(site.pid(1), pid);
     assert_eq!(
         site.sh(1, "grep -c 'reportedly been removed' node.log")
@@ -144,12 +146,12 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
 #[test]
 fn recover_changes_nothing_without_a_lost_cluster() {
     let site = Site::of_three();
-    site.run(1, "recover").ends(
+    site.run(1, "recover").exits_with(
         0,
         "This cluster has a quorum, so there is nothing to recover. ...",
     );
 
-    site.script(5, SCRIPT).unwrap();
+    site.script(5, UNATTENDED_SETUP).unwrap();
     assert_eq!(
         site.script(5, "recover --yes").unwrap(),
         "",
@@ -158,28 +160,28 @@ fn recover_changes_nothing_without_a_lost_cluster() {
 
     // Unlike `setup`, it never enrolls the key from scratch.
     let recover = "recover --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
-    site.refuses(4, recover, "quorate recover --backup");
+    site.fails_with(4, recover, "quorate recover --backup");
     assert!(!site.path(4, "node.toml").exists());
     site.script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
-    site.refuses(4, recover, "quorate recover --backup");
+    site.fails_with(4, recover, "quorate recover --backup");
     assert!(!site.signs(4, FIRST_LEVEL));
 
     site.kill(2);
     site.kill(3);
-    site.until(1, "check", "quorate recover");
-    site.refuses(1, "recover --yes", "interactive confirmation");
-    site.refuses(1, "erase --yes", "in a terminal");
+    site.wait_for_output(1, "check", "quorate recover");
+    site.fails_with(1, "recover --yes", "interactive confirmation");
+    site.fails_with(1, "erase --yes", "in a terminal");
 }
 
 #[test]
 fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
     let site = Site::new();
-    site.chain("ping/secret", &json!("OK"));
+    site.stub_rpc("ping/secret", &json!("OK"));
     let join = site
         .script(
             1,
-            &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/secret"),
+            &format!("{UNATTENDED_SETUP} --heartbeat-url http://10.0.0.10:8732/ping/secret"),
         )
         .unwrap();
     for machine in [2, 3] {
@@ -197,9 +199,9 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
         (yes/no): «yes» ... (yes/no): «yes» ... Monitoring pings are off ... resume later",
     );
     for machine in [4, 5] {
-        site.script(machine, &recover.line()).unwrap();
+        site.script(machine, &recover.join_command()).unwrap();
     }
-    recover.ends(
+    recover.exits_with(
         0,
         "... (yes/no): «yes» All 3 nodes have joined, but the cluster needs your attention.
         Signing starts ... minutes.
@@ -210,5 +212,6 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
         .unwrap();
 
     site.script(1, "cluster forget --all --yes").unwrap();
-    site.run(1, "setup").ends(0, "All 3 nodes are ready. ...");
+    site.run(1, "setup")
+        .exits_with(0, "All 3 nodes are ready. ...");
 }

@@ -8,7 +8,7 @@ use test_kit::device::{Device, Model, Trouble};
 use tezos::SecretKey;
 
 use self::Outcome::{Refused, Warned};
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 
 const ANSWERS: &str = "--octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
 const ENROLL: &str = "key enroll $BAKER --chain NetXdQprcVkpaWU=8013000 --yes";
@@ -68,7 +68,7 @@ fn expect(site: &Site, command: &str, outcome: Outcome) {
 /// Tries all entry points on machine 1. `set_hazard` lifts the hazard for the preparations in between.
 fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expected) {
     set_hazard(false);
-    site.script(4, SCRIPT).unwrap();
+    site.script(4, UNATTENDED_SETUP).unwrap();
     site.copy_backup(4, &[1]);
     site.kill(4);
     site.script(
@@ -105,7 +105,7 @@ fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expecte
 
 /// Starts a signer with the baker's key on one of the ports that the preflight check probes.
 fn start_old_signer(site: &Site) -> Arc<Device> {
-    let key = SecretKey::parse(&site.real("$SECRET")).unwrap();
+    let key = SecretKey::parse(&site.expand("$SECRET")).unwrap();
     Device::start(Model::OctezSigner, "http://127.0.0.1:20090", [key].into())
 }
 
@@ -137,7 +137,7 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
             set_hazard(false);
             let waiting = site.run(1, command).play("... Type yes to continue:");
             set_hazard(true);
-            waiting.ends(1, "«yes» quorate: no key was activated: another signer ...");
+            waiting.exits_with(1, "«yes» quorate: no key was activated: another signer ...");
         }
     });
 }
@@ -157,7 +157,7 @@ fn only_key_commands_continue_beside_a_competing_cluster_r42() {
     check_entry_points(&site, |_| (), &expected);
 
     let recover = site.run(1, "cluster recover --watermarks backup");
-    recover.ends(
+    recover.exits_with(
         0,
         "... Continue anyway? (yes/no): «yes» ... Type yes to continue: «yes» ... enrolled: ...",
     );
@@ -173,7 +173,7 @@ fn only_key_commands_continue_after_a_recent_signature_r42() {
         cluster_recover: refused,
         key_commands: Warned("this key signed"),
     };
-    check_entry_points(&site, |is_on| site.attested(is_on), &expected);
+    check_entry_points(&site, |is_on| site.set_attested(is_on), &expected);
 }
 
 #[test]
@@ -182,9 +182,9 @@ fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
     let oversized = json!("x".repeat(2 << 20));
     let set_hazard = |is_on| {
         if is_on {
-            site.chain("operations/0", &oversized)
+            site.stub_rpc("operations/0", &oversized)
         } else {
-            site.attested(false)
+            site.set_attested(false)
         }
     };
 
@@ -201,7 +201,7 @@ fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
 fn only_guided_commands_need_a_synced_octez_node_r42() {
     let site = Site::new();
     let set_hazard = |is_on: bool| {
-        site.chain(
+        site.stub_rpc(
             "is_bootstrapped",
             &json!({ "bootstrapped": !is_on, "sync_state": "synced" }),
         )
@@ -218,10 +218,13 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
     // Those guided commands failed at their first request. The preflight check must also notice a later outage.
     set_hazard(false);
     let setup = site
-        .run(2, &SCRIPT.replace("--yes", "--heartbeat-url later"))
+        .run(
+            2,
+            &UNATTENDED_SETUP.replace("--yes", "--heartbeat-url later"),
+        )
         .play("... (yes/no):");
     set_hazard(true);
-    setup.ends(
+    setup.exits_with(
         1,
         "«yes» quorate: no key was activated. Cannot check the chain ...",
     );
@@ -240,7 +243,7 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
             .run(1, "recover")
             .play("... (yes/no): «yes» ... (yes/no):");
         let _signer = start_old_signer(&site);
-        recover.ends(
+        recover.exits_with(
             1,
             "«yes» quorate: no key was activated: another signer at 127.0.0.1:20090 ...",
         );
@@ -250,8 +253,8 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
         );
 
         // Starting a second node would restore the quorum, and the cluster would sign beside the old signer.
-        site.refuses(2, "recover --yes", "127.0.0.1:20090 is still serving");
-        site.refuses(2, "status", "node is not running");
+        site.fails_with(2, "recover --yes", "127.0.0.1:20090 is still serving");
+        site.fails_with(2, "status", "node is not running");
     });
 }
 
@@ -263,14 +266,14 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
         (1..=3).for_each(|machine| site.kill(machine));
         let _signer = start_old_signer(&site);
 
-        site.run(2, "setup").ends(
+        site.run(2, "setup").exits_with(
             1,
             "... Continue anyway? (yes/no): «no» quorate: the node was not started. ...",
         );
-        site.refuses(2, "status", "node is not running");
+        site.fails_with(2, "status", "node is not running");
 
         // A script starts the node, as it always has. It then fails only because the peers are unreachable.
-        site.refuses(
+        site.fails_with(
             1,
             "setup --address 10.0.0.31 --yes",
             "WARNING: another signer",
@@ -278,6 +281,6 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
 
         // Entering the peers' new addresses would restore the quorum.
         site.run(1, "setup --address 10.0.0.31")
-            .ends(1, "... no key was activated: another signer ...");
+            .exits_with(1, "... no key was activated: another signer ...");
     });
 }

@@ -4,7 +4,7 @@ use node::admin::WatermarkExport;
 use serde_json::json;
 use tezos::{Curve, OperationName, SecretKey};
 
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 
 fn write_wallet(site: &Site, name: &str, secret: &str) {
     site.write(
@@ -56,10 +56,10 @@ fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
     let policy = rotate_to(&first);
     assert_eq!(policy.authorized_keys.len(), 2);
     assert_eq!(policy.operations, [OperationName::FailingNoop].into());
-    assert_eq!([2, 3].map(|machine| site.key_files(machine)), [2, 2]);
+    assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [2, 2]);
 
     let hash = first.public_key().hash();
-    site.chain(
+    site.stub_rpc(
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": hash } }),
     );
@@ -76,7 +76,7 @@ fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
 #[test]
 fn unsuitable_keys_are_refused_before_anything_is_stored() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
 
     let tz3 = SecretKey::generate(Curve::P256).unwrap().reveal();
     for (name, secret, error) in [
@@ -91,7 +91,7 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
         ("consensus", "$OTHER_SECRET", "--yes"),
     ] {
         write_wallet(&site, name, secret);
-        site.refuses(1, "key rotate new", error);
+        site.fails_with(1, "key rotate new", error);
     }
-    assert_eq!(site.key_files(1), 1);
+    assert_eq!(site.key_file_count(1), 1);
 }

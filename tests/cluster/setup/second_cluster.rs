@@ -2,10 +2,10 @@
 
 use test_kit::wait_for_blocking;
 
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 use crate::support::world::PATIENCE;
 
-const FIRST: u32 = 8_012_371;
+const FIRST_LEVEL: u32 = 8_012_371;
 
 /// `setup` from the backup in the file `backup`.
 const RECOVER: &str =
@@ -32,104 +32,108 @@ impl Site {
 #[test]
 fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
     let site = Site::of_three();
-    assert!(site.signs(2, FIRST));
+    assert!(site.signs(2, FIRST_LEVEL));
 
     // A new system with the old data.
     site.kill(1);
     site.sh(1, "rm node.toml").unwrap();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     assert!(!site.path(1, "data/old-node-1").exists());
 
     site.reinstall(1);
     let invite = "run `quorate invite` there";
-    site.refuses(1, SCRIPT, invite);
+    site.fails_with(1, UNATTENDED_SETUP, invite);
     assert!(!site.is_ready(1));
-    site.refuses(1, "check", invite);
-    site.run(1, "setup").ends(
+    site.fails_with(1, "check", invite);
+    site.run(1, "setup").exits_with(
         1,
         "... WARNING: ... (yes/no): «no» quorate: no key was enrolled, ...",
     );
 
     // By hand, it becomes a cluster that leaves the requests to the others.
     site.script(1, "setup --no-key --yes").unwrap();
-    site.until(1, "cluster status", invite);
+    site.wait_for_output(1, "cluster status", invite);
     site.wait_for_keys_check_to_fail(1);
     assert!(!site.is_ready(1));
-    site.refuses(
+    site.fails_with(
         1,
         "key add --baker $BAKER --secret-key-file key --yes",
         invite,
     );
-    let checked = site.script(1, "check").unwrap_err();
+    let report = site.script(1, "check").unwrap_err();
     assert!(
-        checked.contains(invite) && !checked.contains("key add"),
-        "{checked}"
+        report.contains(invite) && !report.contains("key add"),
+        "{report}"
     );
 
     site.script(1, "key import --file key").unwrap();
     site.run(1, "key enroll $BAKER --head http://10.0.0.10:8732")
-        .ends(1, "... WARNING: the cluster at ... continue: «no» ...");
+        .exits_with(1, "... WARNING: the cluster at ... continue: «no» ...");
 
-    let line = site.script(2, "invite --yes").unwrap();
-    site.script(1, &line.replace("quorate ", "")).unwrap();
-    assert!(site.signs(1, FIRST + 1));
+    let join_command = site.script(2, "invite --yes").unwrap();
+    site.script(1, &join_command.replace("quorate ", ""))
+        .unwrap();
+    assert!(site.signs(1, FIRST_LEVEL + 1));
 }
 
 #[test]
-fn a_node_restored_to_its_days_alone_is_disabled_r12() {
+fn node_restored_to_its_single_node_state_disables_its_key_r12() {
     let site = Site::new();
-    let line = site.script(1, SCRIPT).unwrap().replace("quorate ", "");
+    let join_command = site
+        .script(1, UNATTENDED_SETUP)
+        .unwrap()
+        .replace("quorate ", "");
     site.kill(1);
     site.sh(1, "cp -a data alone").unwrap();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     for machine in [2, 3] {
-        site.script(machine, &line).unwrap();
+        site.script(machine, &join_command).unwrap();
     }
-    assert!(site.signs(2, FIRST));
+    assert!(site.signs(2, FIRST_LEVEL));
 
     site.kill(1);
     site.sh(1, "rm -r data && mv alone data").unwrap();
     site.script(1, "setup --no-key --yes").ok();
-    site.until(1, "key list", "disabled");
-    let checked = site.script(1, "check").unwrap_err();
+    site.wait_for_output(1, "key list", "disabled");
+    let report = site.script(1, "check").unwrap_err();
     assert!(
-        checked.starts_with("✕ Another signer is using your key\n\n1. "),
-        "{checked}"
+        report.starts_with("✕ Another signer is using your key\n\n1. "),
+        "{report}"
     );
     assert!(
-        checked.contains("invite` there") && !checked.contains("key enable"),
-        "{checked}"
+        report.contains("invite` there") && !report.contains("key enable"),
+        "{report}"
     );
     site.wait_for_keys_check_to_fail(1);
     assert!(!site.is_ready(1));
-    assert!(site.signs(2, FIRST + 1));
+    assert!(site.signs(2, FIRST_LEVEL + 1));
 }
 
 #[test]
 fn a_given_backup_is_recorded_or_refused_r12() {
     let site = Site::of_three();
     assert_eq!(site.copy_backup(1, &[1, 4, 5]).voters.len(), 3);
-    site.refuses(1, RECOVER, "still in the cluster");
-    site.refuses(4, RECOVER, "old cluster is still running");
+    site.fails_with(1, RECOVER, "still in the cluster");
+    site.fails_with(4, RECOVER, "old cluster is still running");
     assert!(!site.is_ready(4));
     site.script(5, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
-    site.refuses(5, RECOVER, "old cluster is still running");
-    site.refuses(5, "key add --yes", "unfinished recovery");
+    site.fails_with(5, RECOVER, "old cluster is still running");
+    site.fails_with(5, "key add --yes", "unfinished recovery");
     site.reinstall(5);
     site.sh(5, "rm -r recovering").unwrap();
 
     // The advice of `check` continues the recovery.
     (1..=3).for_each(|machine| site.kill(machine));
-    site.refuses(4, "check", "quorate setup");
-    site.script(4, SCRIPT).unwrap();
-    site.refuses(4, "check", "quorate cluster forget 10.0.0.2:7101");
+    site.fails_with(4, "check", "quorate setup");
+    site.script(4, UNATTENDED_SETUP).unwrap();
+    site.fails_with(4, "check", "quorate cluster forget 10.0.0.2:7101");
     site.kill(4);
 
     // The backup is found only after a plain `setup`.
-    site.script(5, SCRIPT).unwrap();
+    site.script(5, UNATTENDED_SETUP).unwrap();
     site.script(5, RECOVER).unwrap();
-    site.refuses(5, "check", "quorate cluster forget 10.0.0.2:7101");
+    site.fails_with(5, "check", "quorate cluster forget 10.0.0.2:7101");
 }
 
 #[test]
@@ -140,24 +144,24 @@ fn a_cluster_is_recovered_only_once_r12() {
     site.reinstall(1);
     site.reinstall(2);
     site.script(1, RECOVER).unwrap();
-    site.refuses(2, RECOVER, "is in another cluster that has $BAKER");
+    site.fails_with(2, RECOVER, "is in another cluster that has $BAKER");
     assert!(!site.is_ready(2));
 }
 
 #[test]
 fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     site.copy_backup(1, &[1]);
     site.reinstall(1);
     site.script(1, RECOVER).unwrap();
 
     site.script(1, "key disable $BAKER --yes").unwrap();
-    site.refuses(1, RECOVER, "this cluster has disabled");
+    site.fails_with(1, RECOVER, "this cluster has disabled");
 }
 
 #[test]
-fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
+fn members_of_a_superseded_cluster_can_join_its_successor_r12() {
     let site = Site::of_three();
     site.script(1, "key disable $BAKER --yes").unwrap();
     // The new cluster calls these addresses, but has no order for the nodes there.
@@ -168,10 +172,10 @@ fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
         voter.fingerprint.0.reverse();
     }
     site.write(4, "backup", &serde_json::to_string(&backup).unwrap());
-    let line = site.script(4, RECOVER).unwrap().replace("quorate ", "");
+    let join_command = site.script(4, RECOVER).unwrap().replace("quorate ", "");
     for machine in [1, 2] {
-        site.until(machine, "check", "run `quorate invite` there");
-        site.script(machine, &format!("{} --yes", line.trim()))
+        site.wait_for_output(machine, "check", "run `quorate invite` there");
+        site.script(machine, &format!("{} --yes", join_command.trim()))
             .unwrap();
     }
     site.wait_for_fault_tolerance(4, 1);
@@ -180,23 +184,23 @@ fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
 #[test]
 fn a_lost_cluster_does_not_recover_its_successor_r12() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     site.copy_backup(1, &[2]);
     site.kill(1);
     site.script(2, RECOVER).unwrap();
     site.copy_backup(2, &[1]);
     site.kill(2);
-    site.script(1, SCRIPT).unwrap();
-    site.refuses(
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site.fails_with(
         1,
         "cluster recover --watermarks backup --yes",
         "has replaced this one",
     );
-    assert!(site.signs(1, FIRST));
+    assert!(site.signs(1, FIRST_LEVEL));
 }
 
 #[test]
-fn no_file_or_edit_opens_the_levels_of_the_chain_r12() {
+fn key_apply_and_edit_cannot_allow_past_levels_r12() {
     let site = Site::new();
     site.script(1, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
@@ -211,7 +215,7 @@ fn no_file_or_edit_opens_the_levels_of_the_chain_r12() {
     }
     let edit = |level: u32| format!("key edit $BAKER --chain NetXdQprcVkpaWU={level} --yes");
     site.script(1, &edit(9_000_000)).unwrap();
-    site.refuses(1, &edit(8_012_341), "is at level 8012341");
+    site.fails_with(1, &edit(8_012_341), "is at level 8012341");
     site.script(1, &edit(8_012_342)).unwrap();
     assert!(site.signs(1, 8_012_342));
 }

@@ -18,11 +18,11 @@ use test_kit::wait_for_blocking;
 use tezos::authentication::authentication_message;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 
-use super::terminal::{Terminal, real};
+use super::terminal::{Terminal, expand};
 use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
 /// Two accounts of octez's sandbox.
-const NAMES: [(&str, &str); 4] = [
+const SANDBOX_ACCOUNTS: [(&str, &str); 4] = [
     (
         "$SECRET",
         "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh",
@@ -35,14 +35,14 @@ const NAMES: [(&str, &str); 4] = [
     ("$OTHER", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
 ];
 
-pub(super) const SCRIPT: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
+pub(super) const UNATTENDED_SETUP: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
 pub(super) struct Site {
     dir: TempDir,
-    pub(super) names: Vec<(&'static str, String)>,
+    pub(super) placeholders: Vec<(&'static str, String)>,
     octez_node: MockOctezNode,
     /// Signs the requests of the baker.
-    client: SecretKey,
+    authorized_key: SecretKey,
 }
 
 impl Site {
@@ -65,27 +65,32 @@ impl Site {
         let octez_node = MockOctezNode::start_on(listener, facts);
 
         let dir = directory();
-        let mut names = NAMES.map(|(name, real)| (name, real.to_owned())).to_vec();
-        let client = SecretKey::generate(Curve::Ed25519).unwrap();
-        names.extend([
-            ("$CLIENT_KEY", client.public_key().to_string()),
-            ("$CLIENT_HASH", client.public_key().hash().to_string()),
-            ("$CLIENT_SECRET", client.reveal().to_string()),
+        let mut placeholders = SANDBOX_ACCOUNTS
+            .map(|(name, expand)| (name, expand.to_owned()))
+            .to_vec();
+        let authorized_key = SecretKey::generate(Curve::Ed25519).unwrap();
+        placeholders.extend([
+            ("$CLIENT_KEY", authorized_key.public_key().to_string()),
+            (
+                "$CLIENT_HASH",
+                authorized_key.public_key().hash().to_string(),
+            ),
+            ("$CLIENT_SECRET", authorized_key.reveal().to_string()),
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
         let site = Self {
             dir,
-            names,
+            placeholders,
             octez_node,
-            client,
+            authorized_key,
         };
-        site.chain(
+        site.stub_rpc(
             "$BAKER/consensus_key",
             &json!({ "active": { "pkh": "$BAKER" } }),
         );
-        site.chain("pending_operations", &json!({}));
-        site.attested(false);
+        site.stub_rpc("pending_operations", &json!({}));
+        site.set_attested(false);
         for machine in 1..=7 {
             site.write(machine, "key", "$SECRET");
             site.write(machine, "node.log", ""); // so there is no remark about the missing service
@@ -96,7 +101,7 @@ impl Site {
     /// Creates a cluster as a script does.
     pub(super) fn of_three() -> Self {
         let site = Self::new();
-        let line = site.script(1, SCRIPT).unwrap();
+        let line = site.script(1, UNATTENDED_SETUP).unwrap();
         assert_eq!(line.split_whitespace().count(), 4, "{line}");
         for machine in [2, 3] {
             site.script(machine, line.strip_prefix("quorate ").unwrap())
@@ -105,23 +110,23 @@ impl Site {
         site
     }
 
-    pub(super) fn real(&self, text: &str) -> String {
-        real(&self.names, text)
+    pub(super) fn expand(&self, text: &str) -> String {
+        expand(&self.placeholders, text)
     }
 
-    pub(super) fn chain(&self, path: &str, answer: &Value) {
+    pub(super) fn stub_rpc(&self, path: &str, response: &Value) {
         self.octez_node
-            .stub(&self.real(path), self.real(&answer.to_string()));
+            .stub(&self.expand(path), self.expand(&response.to_string()));
     }
 
     /// Sets whether the blocks have an attestation of the baker.
-    pub(super) fn attested(&self, attested: bool) {
+    pub(super) fn set_attested(&self, attested: bool) {
         let key = if attested {
             "$BAKER"
         } else {
             "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU"
         };
-        self.chain(
+        self.stub_rpc(
             "operations/0",
             &json!([{ "contents": [{ "kind": "attestation", "metadata": { "consensus_key": key } }] }]),
         );
@@ -134,10 +139,10 @@ impl Site {
     pub(super) fn write(&self, machine: u8, name: &str, text: &str) {
         let path = self.path(machine, name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        raft_store::disk::write_atomically(&path, &[self.real(text).as_bytes()]).unwrap();
+        raft_store::disk::write_atomically(&path, &[self.expand(text).as_bytes()]).unwrap();
     }
 
-    pub(super) fn key_files(&self, machine: u8) -> usize {
+    pub(super) fn key_file_count(&self, machine: u8) -> usize {
         fs::read_dir(self.path(machine, "data/keys"))
             .unwrap()
             .count()
@@ -155,49 +160,49 @@ impl Site {
     }
 
     /// All these machines have one host name and the same addresses. `make test-install` has real ones.
-    fn line(machine: u8, words: &str) -> String {
+    fn command_line(machine: u8, args: &str) -> String {
         let needs_place = ["setup", "recover", "join"]
             .iter()
-            .any(|command| words.starts_with(command))
-            && !words.contains("--address");
+            .any(|command| args.starts_with(command))
+            && !args.contains("--address");
         let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
         format!(
             "{} --config node.toml {} {}",
             tezos::printed::shell(quorate()),
-            words.trim(),
+            args.trim(),
             place.unwrap_or_default()
         )
     }
 
-    pub(super) fn run(&self, machine: u8, words: &str) -> Terminal {
+    pub(super) fn run(&self, machine: u8, args: &str) -> Terminal {
         Terminal::open(
             self.shell(machine),
-            &Self::line(machine, words),
-            self.names.clone(),
+            &Self::command_line(machine, args),
+            self.placeholders.clone(),
         )
     }
 
     /// Runs a command in a terminal, and then a shell that prints the first line that it gets.
-    pub(super) fn run_before_shell(&self, machine: u8, words: &str) -> Terminal {
+    pub(super) fn run_before_shell(&self, machine: u8, args: &str) -> Terminal {
         self.write(
             machine,
             "then.sh",
             &format!(
                 "{}\necho ended; read -r rest; echo rest=$rest",
-                Self::line(machine, words)
+                Self::command_line(machine, args)
             ),
         );
-        Terminal::open(self.shell(machine), "sh then.sh", self.names.clone())
+        Terminal::open(self.shell(machine), "sh then.sh", self.placeholders.clone())
     }
 
     /// Runs a command of Quorate without a terminal.
-    pub(super) fn script(&self, machine: u8, words: &str) -> Result<String, String> {
-        self.sh(machine, &Self::line(machine, words))
+    pub(super) fn script(&self, machine: u8, args: &str) -> Result<String, String> {
+        self.sh(machine, &Self::command_line(machine, args))
     }
 
     /// Returns the standard output of a command, or all output if it fails.
     pub(super) fn sh(&self, machine: u8, line: &str) -> Result<String, String> {
-        let output = self.shell(machine).arg(self.real(line)).output().unwrap();
+        let output = self.shell(machine).arg(self.expand(line)).output().unwrap();
         match output.status.success() {
             true => Ok(String::from_utf8(output.stdout).unwrap()),
             false => Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap()),
@@ -206,14 +211,14 @@ impl Site {
 
     /// Repeats a command until it prints a text.
     #[track_caller]
-    pub(super) fn until(&self, machine: u8, words: &str, text: &str) {
-        let expected = self.real(text);
+    pub(super) fn wait_for_output(&self, machine: u8, args: &str, text: &str) {
+        let expected = self.expand(text);
         let prints_text = || {
-            let (Ok(output) | Err(output)) = self.script(machine, words);
+            let (Ok(output) | Err(output)) = self.script(machine, args);
             output.contains(&expected).then_some(()).ok_or(output)
         };
         wait_for_blocking(
-            &format!("`{words}` to print {text:?}"),
+            &format!("`{args}` to print {text:?}"),
             PATIENCE,
             prints_text,
         )
@@ -236,7 +241,7 @@ impl Site {
         code: &str,
         detail: &str,
     ) -> usize {
-        let detail = self.real(detail);
+        let detail = self.expand(detail);
         let is_expected = |problem: &Value| {
             problem["code"] == code
                 && ["what", "next"]
@@ -290,7 +295,9 @@ impl Site {
     /// Returns whether a node signs an attestation of the baker, or refuses it.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
         self.signs_with(
-            SecretKey::parse(NAMES[0].1).unwrap().public_key(),
+            SecretKey::parse(SANDBOX_ACCOUNTS[0].1)
+                .unwrap()
+                .public_key(),
             address,
             level,
         )
@@ -298,7 +305,7 @@ impl Site {
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
         let status = self
-            .ask(key, address, level, "--retry 20 --retry-delay 1")
+            .request_attestation(key, address, level, "--retry 20 --retry-delay 1")
             .unwrap();
         assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
         status == "200"
@@ -306,13 +313,13 @@ impl Site {
 
     /// Asks once for an attestation of the baker. Returns whether it got one.
     pub(super) fn attests(&self, address: u8, level: u32) -> bool {
-        let key = SecretKey::parse(NAMES[0].1).unwrap();
-        self.ask(key.public_key(), address, level, "--max-time 2.5")
+        let key = SecretKey::parse(SANDBOX_ACCOUNTS[0].1).unwrap();
+        self.request_attestation(key.public_key(), address, level, "--max-time 2.5")
             .is_ok_and(|status| status == "200")
     }
 
     /// Returns the status of the response.
-    fn ask(
+    fn request_attestation(
         &self,
         key: &PublicKey,
         address: u8,
@@ -321,7 +328,9 @@ impl Site {
     ) -> Result<String, String> {
         let (hash, at) = (key.hash(), level_round(level, 0));
         let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
-        let signature = self.client.sign(&authentication_message(&hash, &message));
+        let signature = self
+            .authorized_key
+            .sign(&authentication_message(&hash, &message));
         let request = format!(
             "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
             quoted(&message)
@@ -333,7 +342,7 @@ impl Site {
     }
 
     /// Returns the status of the response to a request for the baker's key that nobody has signed.
-    pub(super) fn unsigned_status(&self, level: u32) -> String {
+    pub(super) fn unauthenticated_status(&self, level: u32) -> String {
         let message = consensus(
             Curve::Ed25519,
             Kind::Attestation,
@@ -400,9 +409,9 @@ impl Site {
     }
 
     #[track_caller]
-    pub(super) fn refuses(&self, machine: u8, words: &str, text: &str) {
-        let said = self.script(machine, words).unwrap_err();
-        assert!(said.contains(&self.real(text)), "{said}");
+    pub(super) fn fails_with(&self, machine: u8, args: &str, text: &str) {
+        let output = self.script(machine, args).unwrap_err();
+        assert!(output.contains(&self.expand(text)), "{output}");
     }
 }
 

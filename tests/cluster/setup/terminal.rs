@@ -19,17 +19,21 @@ pub(super) struct Terminal {
     script: Child,
     words: Receiver<String>,
     /// Parts of a transcript, and what they really are.
-    names: Vec<(&'static str, String)>,
+    placeholders: Vec<(&'static str, String)>,
     seen: Vec<String>,
 }
 
 impl Terminal {
     /// `shell` is `sh -c` with its environment.
-    pub(super) fn open(mut shell: Command, line: &str, names: Vec<(&'static str, String)>) -> Self {
+    pub(super) fn open(
+        mut shell: Command,
+        line: &str,
+        placeholders: Vec<(&'static str, String)>,
+    ) -> Self {
         // A command in the background of a script ignores SIGINT, and so would this one.
         shell
             .arg(r#"exec env --default-signal script -qef --echo never -c "exec $0" /dev/null"#)
-            .arg(real(&names, line));
+            .arg(expand(&placeholders, line));
         let mut script = shell
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -41,7 +45,7 @@ impl Terminal {
         Self {
             script,
             words,
-            names,
+            placeholders,
             seen: Vec::new(),
         }
     }
@@ -49,7 +53,7 @@ impl Terminal {
     /// Compares the output word by word, and types what stands between « and ». `*` is any word, `...` any number.
     #[track_caller]
     pub(super) fn play(mut self, transcript: &str) -> Self {
-        for part in real(&self.names, transcript).split('»') {
+        for part in expand(&self.placeholders, transcript).split('»') {
             let (shown, typed) = part
                 .split_once('«')
                 .map_or((part, None), |(shown, typed)| (shown, Some(typed)));
@@ -70,9 +74,9 @@ impl Terminal {
     #[track_caller]
     fn expect(&mut self, expected: &str, may_skip: bool) {
         while let Ok(word) = self.words.recv_timeout(PATIENCE * 2) {
-            let fits = word == expected || expected == "*";
+            let matches = word == expected || expected == "*";
             self.seen.push(word);
-            if fits {
+            if matches {
                 return;
             }
             if !may_skip {
@@ -90,20 +94,20 @@ impl Terminal {
 
     /// Plays the rest, after which the command ends with this code.
     #[track_caller]
-    pub(super) fn ends(self, code: i32, transcript: &str) {
-        let mut ended = self.play(transcript);
+    pub(super) fn exits_with(self, code: i32, transcript: &str) {
+        let mut terminal = self.play(transcript);
         while transcript.ends_with("...")
-            && let Ok(word) = ended.words.recv_timeout(PATIENCE)
+            && let Ok(word) = terminal.words.recv_timeout(PATIENCE)
         {
-            ended.seen.push(word);
+            terminal.seen.push(word);
         }
-        let seen = ended.seen.join(" ");
+        let seen = terminal.seen.join(" ");
         assert_eq!(
-            ended.words.recv_timeout(PATIENCE),
+            terminal.words.recv_timeout(PATIENCE),
             Err(RecvTimeoutError::Disconnected),
             "{seen}"
         );
-        assert_eq!(ended.wait().code(), Some(code), "{seen}");
+        assert_eq!(terminal.wait().code(), Some(code), "{seen}");
     }
 
     /// Returns the parent of the command.
@@ -128,7 +132,7 @@ impl Terminal {
     }
 
     /// Returns the last line for other machines.
-    pub(super) fn line(&self) -> String {
+    pub(super) fn join_command(&self) -> String {
         let mut lines = self.seen.windows(3).map(|words| words.join(" "));
         lines.rfind(|line| line.starts_with("join ")).unwrap()
     }
@@ -182,10 +186,12 @@ fn is_progress(line: &str) -> bool {
 }
 
 /// Replaces the names in a transcript.
-pub(super) fn real(names: &[(&str, String)], text: &str) -> String {
-    names.iter().fold(text.to_owned(), |text, (name, real)| {
-        text.replace(name, real)
-    })
+pub(super) fn expand(placeholders: &[(&str, String)], text: &str) -> String {
+    placeholders
+        .iter()
+        .fold(text.to_owned(), |text, (name, expand)| {
+            text.replace(name, expand)
+        })
 }
 
 #[test]

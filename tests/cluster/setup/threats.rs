@@ -5,16 +5,16 @@ use std::time::Duration;
 use cli::local::AdminClient;
 use serde_json::{Value, json};
 
-use super::site::{SCRIPT, Site};
-use super::{BOTH, INVALID, INVITE, join_both, waiting};
+use super::site::{Site, UNATTENDED_SETUP};
+use super::{CONFIRM_NODES, INVALID_INVITATION, INVITE, join_both, setup_until_invitation};
 
 #[tokio::test]
-async fn a_machine_with_the_line_gets_nothing_without_a_yes_r32() {
+async fn joining_node_receives_no_key_without_confirmation_r32() {
     let site = Site::new();
-    let setup = waiting(&site);
-    let line = setup.line();
-    join_both(&site, &line);
-    site.run(4, &line).ends(
+    let setup = setup_until_invitation(&site);
+    let join_command = setup.join_command();
+    join_both(&site, &join_command);
+    site.run(4, &join_command).exits_with(
         1,
         "quorate: this invitation has already been claimed by n2 at 10.0.0.2 and n3 at 10.0.0.3. ...",
     );
@@ -38,35 +38,41 @@ async fn a_machine_with_the_line_gets_nothing_without_a_yes_r32() {
         .parse()
         .unwrap();
     let refused = node(1)
-        .send_keys(&[guest], &[site.real("$BAKER").parse().unwrap()])
+        .send_keys(&[guest], &[site.expand("$BAKER").parse().unwrap()])
         .await;
     assert!(refused.unwrap_err().what.contains("nothing was sent"));
 
     // Another node takes the place of one that the question has named.
-    let setup = setup.play(BOTH);
+    let setup = setup.play(CONFIRM_NODES);
     site.kill(3);
-    site.script(4, &format!("{line} --address 10.0.0.3 --name n3 --yes"))
-        .unwrap();
-    setup.ends(1, "«yes» quorate: the invitation changed ...");
+    site.script(
+        4,
+        &format!("{join_command} --address 10.0.0.3 --name n3 --yes"),
+    )
+    .unwrap();
+    setup.exits_with(1, "«yes» quorate: the invitation changed ...");
 
     site.run(1, "setup")
         .play(INVITE)
-        .play(BOTH)
-        .ends(1, "«no» quorate: nothing was sent, ... revoked. ...");
-    site.run(5, &line).ends(1, INVALID);
-    assert_eq!([2, 3, 4].map(|machine| site.key_files(machine)), [0; 3]);
+        .play(CONFIRM_NODES)
+        .exits_with(1, "«no» quorate: nothing was sent, ... revoked. ...");
+    site.run(5, &join_command).exits_with(1, INVALID_INVITATION);
+    assert_eq!(
+        [2, 3, 4].map(|machine| site.key_file_count(machine)),
+        [0; 3]
+    );
     assert_eq!(node(1).status().await.unwrap().nodes.len(), 1);
 }
 
 #[test]
-fn a_line_works_once_in_its_time_and_for_its_keys_r32() {
+fn invitation_is_single_use_expires_and_excludes_later_keys_r32() {
     let site = Site::new();
-    let line = |words| site.script(1, words).unwrap().replace("quorate ", "");
-    let canceled = line(SCRIPT);
-    assert_eq!(line(SCRIPT), canceled);
-    line("invite --cancel");
-    let expired = line("invite --yes");
-    site.run(2, &canceled).ends(1, INVALID);
+    let join_command = |words| site.script(1, words).unwrap().replace("quorate ", "");
+    let canceled = join_command(UNATTENDED_SETUP);
+    assert_eq!(join_command(UNATTENDED_SETUP), canceled);
+    join_command("invite --cancel");
+    let expired = join_command("invite --yes");
+    site.run(2, &canceled).exits_with(1, INVALID_INVITATION);
 
     // An hour passes while the node is off.
     site.kill(1);
@@ -75,39 +81,40 @@ fn a_line_works_once_in_its_time_and_for_its_keys_r32() {
     stored[1]["ends_at_s"] = (stored[1]["ends_at_s"].as_u64().unwrap() - 3600).into();
     site.write(1, "data/invitation.json", &stored.to_string());
     site.script(1, "setup").unwrap_err();
-    site.run(2, &expired).ends(1, INVALID);
+    site.run(2, &expired).exits_with(1, INVALID_INVITATION);
 
     // The yes of this line is not for a key that comes later.
-    let used = line("invite --yes");
-    site.chain(
+    let used = join_command("invite --yes");
+    site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     site.write(1, "other", "$OTHER_SECRET");
-    line("key add --baker $OTHER --secret-key-file other --yes");
+    join_command("key add --baker $OTHER --secret-key-file other --yes");
     site.script(2, &used).unwrap();
     let _waits_for_all_keys = site.run(3, &used).play("... Connected to n1");
-    site.run(1, "setup").ends(
+    site.run(1, "setup").exits_with(
         1,
         "... Send the secret key of $OTHER ... (yes/no): «no» ...",
     );
-    assert_eq!([2, 3].map(|machine| site.key_files(machine)), [1, 1]);
-    site.run(4, &used).ends(1, INVALID);
+    assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [1, 1]);
+    site.run(4, &used).exits_with(1, INVALID_INVITATION);
 }
 
 #[test]
-fn an_earlier_script_gets_unsigned_requests_and_a_warning() {
+fn script_without_authorized_key_disables_authentication_with_a_warning() {
     let site = Site::new();
-    let earlier = SCRIPT.replace("--authorized-key $CLIENT_KEY", "");
+    let earlier = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY", "");
     let warning = "... WARNING: Request authentication is off: ...";
-    site.run(1, &format!("{earlier} >line")).ends(0, warning);
-    assert_eq!(site.unsigned_status(8_012_371), "200");
+    site.run(1, &format!("{earlier} >line"))
+        .exits_with(0, warning);
+    assert_eq!(site.unauthenticated_status(8_012_371), "200");
 }
 
 #[test]
-fn a_person_can_choose_unsigned_requests() {
+fn interactive_setup_can_skip_request_authentication() {
     let site = Site::new();
-    let asking = SCRIPT.replace("--authorized-key $CLIENT_KEY --yes", "");
+    let asking = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY --yes", "");
     let answers = "... [later]: «» ... Authorized key (edpk...): «Hash: $CLIENT_HASH»
           public key does not start with ...
           Paste the key that the command printed, or type none to skip authentication.
@@ -116,5 +123,5 @@ fn a_person_can_choose_unsigned_requests() {
         Authorized key (edpk...): «none»
         Request authentication is off: ... (yes/no): «yes» ... quorate join";
     site.run(1, &asking).play(answers);
-    assert_eq!(site.unsigned_status(8_012_371), "200");
+    assert_eq!(site.unauthenticated_status(8_012_371), "200");
 }

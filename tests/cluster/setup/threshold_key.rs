@@ -13,7 +13,7 @@ use crate::support::manual::block_after;
 const PAGE: &str = include_str!("../../../docs/shared-key.md");
 
 /// Returns the command that follows these words on the page, without `quorate`.
-fn command(after: &str) -> String {
+fn documented_command(after: &str) -> String {
     let line = block_after(PAGE, after)
         .trim()
         .strip_prefix("quorate ")
@@ -30,7 +30,7 @@ fn command(after: &str) -> String {
 }
 
 /// Returns the keys that the last split has printed, and the passwords by the end of their path.
-fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
+fn split_output(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
     let made = site.sh(5, "cat made").unwrap();
     let passwords = made
         .lines()
@@ -44,22 +44,23 @@ fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
     )
 }
 
-fn import(site: &Site, machine: u8, shares: &str) {
-    let password = &made(site).1[&format!("node-{machine}")];
-    let words = command("### 3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
+fn import_share(site: &Site, machine: u8, shares: &str) {
+    let password = &split_output(site).1[&format!("node-{machine}")];
+    let args =
+        documented_command("### 3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
     let stored = format!("... Saved the share of node {machine} to");
-    site.run(machine, &words).ends(
+    site.run(machine, &args).exits_with(
         0,
         &format!("Password for this share: «{password}» {stored} {stored} ... experimental: ..."),
     );
 }
 
 /// Returns the public key of each secret in the files below a directory that is plain, or opens with this password.
-fn secrets(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
+fn find_secret_keys(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         if entry.file_type().unwrap().is_dir() {
-            found.extend(secrets(&entry.path(), password));
+            found.extend(find_secret_keys(&entry.path(), password));
         }
         let bytes = fs::read(entry.path()).unwrap_or_default();
         let starts = [b"edsk".as_slice(), b"edesk", b"BLsk", b"BLesk"];
@@ -86,17 +87,17 @@ fn secrets(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
 }
 
 #[test]
-fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
+fn baker_migrates_to_threshold_keys_and_replaces_a_node() {
     let site = Site::of_three();
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
     let commands =
         "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
-    site.run(5, &format!("{} >made", command("### 2. ")))
-        .ends(0, commands);
-    let (keys, passwords) = made(&site);
+    site.run(5, &format!("{} >made", documented_command("### 2. ")))
+        .exits_with(0, commands);
+    let (keys, passwords) = split_output(&site);
     assert_eq!((keys.len(), passwords.len()), (2, 4));
-    (1..=3).for_each(|machine| import(&site, machine, "shares"));
-    let enroll = command("### 4. ")
+    (1..=3).for_each(|machine| import_share(&site, machine, "shares"));
+    let enroll = documented_command("### 4. ")
         .replace("CONSENSUS", &keys[0].hash().to_string())
         .replace("COMPANION", &keys[1].hash().to_string());
     assert!(
@@ -107,25 +108,25 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
         .unwrap()
         .contains(enroll.split(" --head").next().unwrap())
     );
-    site.run(1, &enroll).ends(
+    site.run(1, &enroll).exits_with(
         0,
         "... continue: «yes» ... Every node can sign with these keys.",
     );
     assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
 
-    let delete = command("Then delete it on every node");
+    let delete = documented_command("Then delete it on every node");
     site.wait_for_problem(2, "check", "whole_key", "$BAKER is on n1, n2 and n3");
     site.run(1, &delete)
-        .ends(1, "quorate: $BAKER is enabled; ...");
-    site.run(1, &command("### 6. "))
-        .ends(0, "... continue: «yes» ...");
+        .exits_with(1, "quorate: $BAKER is enabled; ...");
+    site.run(1, &documented_command("### 6. "))
+        .exits_with(0, "... continue: «yes» ...");
     assert!(
         site.script(3, "key check")
             .unwrap_err()
-            .contains(&site.real("quorate key delete $BAKER"))
+            .contains(&site.expand("quorate key delete $BAKER"))
     );
     let on_disk = |machine| {
-        secrets(
+        find_secret_keys(
             &site.path(machine, ""),
             &fs::read(site.path(machine, "password")).unwrap(),
         )
@@ -133,7 +134,7 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     for machine in 1..=3 {
         assert_eq!(on_disk(machine).len(), 3, "two shares and the old key");
         site.run(machine, &delete)
-            .ends(0, "This may be the only copy ... continue: «yes» done: ...");
+            .exits_with(0, "This may be the only copy ... continue: «yes» done: ...");
         let left = on_disk(machine);
         assert!(
             left.len() == 2
@@ -151,41 +152,44 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     site.kill(3);
     site.wait_for_fault_tolerance(1, 0);
     let invite = site.run(1, "invite n3").play("... resume later");
-    site.run(4, &invite.line()).ends(
+    site.run(4, &invite.join_command()).exits_with(
         0,
         "n1 uses a threshold key. This node needs its own share ...",
     );
-    invite.ends(
+    invite.exits_with(
         1,
         "... (but no key share) ... (yes/no): «yes» ... never sent between nodes; ...",
     );
-    assert!(site.signs_with(key, 4, 8_012_373) && site.key_files(4) == 0);
+    assert!(site.signs_with(key, 4, 8_012_373) && site.key_file_count(4) == 0);
     site.run(4, "key import --file ../5/safe/whole.key")
-        .ends(1, "... which only `quorate key split` reads; ...");
-    site.until(
+        .exits_with(1, "... which only `quorate key split` reads; ...");
+    site.wait_for_output(
         1,
         "key check",
         "`quorate key split --key whole.key --nodes 1,2,4`",
     );
-    let slip = password.replacen('-', "-X", 1);
+    let mistyped = password.replacen('-', "-X", 1);
     let typed = format!(
-        "Password for the key: «{slip}» ... typo in group 2 of 4 Password for the key: «password: {password}» ..."
+        "Password for the key: «{mistyped}» ... typo in group 2 of 4 Password for the key: «password: {password}» ..."
     );
-    site.run(5, &format!("{} >made", command("## Replace a node")))
-        .ends(0, &typed);
+    site.run(
+        5,
+        &format!("{} >made", documented_command("## Replace a node")),
+    )
+    .exits_with(0, &typed);
     // The new node first: it can sign with no other one yet.
     for machine in [4, 2, 1] {
-        import(site, machine, "shares-2");
+        import_share(site, machine, "shares-2");
         assert!(site.signs_with(key, machine, 8_012_380 - u32::from(machine)));
     }
-    site.until(4, "key check", "deleted the old shares on n1 and n2");
+    site.wait_for_output(4, "key check", "deleted the old shares on n1 and n2");
     site.wait_for_fault_tolerance(4, 1);
     site.run(1, "key import --file ../5/stick/shares/node-1")
-        .ends(1, "... includes node 3, which was removed; ...");
+        .exits_with(1, "... includes node 3, which was removed; ...");
     site.kill(1);
     assert!(site.signs_with(key, 4, 8_012_390));
     site.kill(2);
     site.wait_for_quorum_loss(4);
     site.run(4, "setup")
-        .ends(1, "... single node cannot sign with it. ...");
+        .exits_with(1, "... single node cannot sign with it. ...");
 }

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use super::site::{SCRIPT, Site};
-use super::{BAKER, BOTH, ENROLL, INVITE, NO_DOWNGRADE, SECRET};
+use super::site::{Site, UNATTENDED_SETUP};
+use super::{BAKER, CONFIRM_NODES, ENROLL, INVITE, NO_DOWNGRADE, SECRET};
 
 #[test]
-fn the_same_line_replaces_a_node() {
+fn invite_and_join_replace_a_node() {
     let site = Site::of_three();
-    site.run(1, "invite").ends(
+    site.run(1, "invite").exits_with(
         1,
         "quorate: all nodes are reachable. ... quorate invite NAME",
     );
@@ -20,11 +20,11 @@ fn the_same_line_replaces_a_node() {
             quorate join 10.0.0.1 *
         You can press Ctrl-C and resume later with `quorate invite`.",
     );
-    site.run(2, &invite.line()).ends(
+    site.run(2, &invite.join_command()).exits_with(
         0,
         "This machine has already joined as n2. Nothing was changed. Status page: *",
     );
-    site.run(4, &invite.line()).ends(
+    site.run(4, &invite.join_command()).exits_with(
         0,
         "Connected to n1 as n4 at 10.0.0.4. Now return to n1 to confirm. Status page: *",
     );
@@ -37,14 +37,14 @@ fn the_same_line_replaces_a_node() {
         Your baker's load balancer needs to know 10.0.0.4. If you manage it yourself, update it.
         Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, run there:
             quorate connect 10.0.0.1";
-    invite.ends(0, replaced);
+    invite.exits_with(0, replaced);
 
     // The removed machine still has the key. An old script must not make it a second signer.
-    site.script(3, SCRIPT).unwrap_err();
+    site.script(3, UNATTENDED_SETUP).unwrap_err();
     assert!(!site.path(3, "data/old-node-1").exists());
     site.sh(3, "rm -r data").unwrap();
     assert!(
-        site.script(3, SCRIPT)
+        site.script(3, UNATTENDED_SETUP)
             .unwrap_err()
             .contains("its data is missing")
     );
@@ -54,8 +54,8 @@ fn the_same_line_replaces_a_node() {
     assert!(site.signs(4, 8_012_371));
     let invite = site.run(4, "invite 10.0.0.1").play("... resume later");
     let again = "The old node has been retired permanently. Its data is now in $DIR/1/data/old-node-1. Connected to n4 as n1 ...";
-    site.run(1, &invite.line()).ends(0, again);
-    invite.ends(
+    site.run(1, &invite.join_command()).exits_with(0, again);
+    invite.exits_with(
         0,
         "... (yes/no): «yes» ... --heartbeat-url URL Fault tolerance: 1 node.",
     );
@@ -65,48 +65,49 @@ fn the_same_line_replaces_a_node() {
 #[test]
 fn a_member_leaves_its_cluster_only_through_that_cluster() {
     let site = Site::of_three();
-    let line = site
+    let join_command = site
         .script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap()
         .replace("quorate ", "");
     let needed = "
         quorate: this machine is n2 in another cluster, which still needs it. Nothing was changed.
         To move it anyway, run this on n1 first: quorate cluster remove n2 n3";
-    site.run(2, &line).ends(1, needed);
+    site.run(2, &join_command).exits_with(1, needed);
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
     assert_eq!(
         site.wait_for_problem(2, "check", "removed", "cannot rejoin"),
         0
     );
-    site.until(2, "check", "quorate erase");
+    site.wait_for_output(2, "check", "quorate erase");
     site.script(2, "erase --yes").unwrap();
-    assert!(site.key_files(1) == 1 && !site.path(2, "data/keys").exists());
-    site.run(2, &line).ends(0, "Connected to n4 as n2 ...");
+    assert!(site.key_file_count(1) == 1 && !site.path(2, "data/keys").exists());
+    site.run(2, &join_command)
+        .exits_with(0, "Connected to n4 as n2 ...");
     site.kill(1);
-    site.run(1, &line).ends(
+    site.run(1, &join_command).exits_with(
         1,
         "This machine has a node from another cluster. ... (yes/no): «no» quorate: ... left in place.",
     );
 }
 
 #[test]
-fn a_node_that_works_is_not_given_up_by_mistake() {
+fn mistaken_commands_leave_a_healthy_node_in_place() {
     let site = Site::of_three();
-    let line = site
+    let join_command = site
         .script(1, "invite n2 --yes")
         .unwrap()
         .replace("quorate ", "");
-    site.run(2, &line).ends(
+    site.run(2, &join_command).exits_with(
         1,
         "n2 is running ... (yes/no): «no» quorate: ... left in place.",
     );
-    site.chain(
+    site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     let refused = |words: &str, expected: &str| {
-        let said = site.script(2, words).unwrap_err();
-        assert!(said.contains(expected), "{said}");
+        let output = site.script(2, words).unwrap_err();
+        assert!(output.contains(expected), "{output}");
     };
     refused("setup --baker $OTHER --yes", "quorate key add --baker");
     refused(
@@ -121,7 +122,10 @@ fn a_node_that_works_is_not_given_up_by_mistake() {
 
     site.kill(3);
     site.wait_for_fault_tolerance(2, 0);
-    refused(&format!("{} --yes", line.trim()), "no fault tolerance");
+    refused(
+        &format!("{} --yes", join_command.trim()),
+        "no fault tolerance",
+    );
     refused(
         "setup --address 10.0.0.2 --name berlin",
         "no fault tolerance",
@@ -130,27 +134,27 @@ fn a_node_that_works_is_not_given_up_by_mistake() {
 }
 
 #[test]
-fn the_last_machine_or_its_backup_continues() {
+fn cluster_is_recovered_from_the_last_node_or_its_backup() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));
     site.kill(2);
     site.kill(3);
     site.wait_for_quorum_loss(1);
-    let silent = "
+    let no_quorum = "
         No quorum: this node cannot reach n2 (10.0.0.2) or n3 (10.0.0.3), so it is not signing.
         Check those nodes first, because they may still be signing if only the network is down.
         If you can restart them, do that instead of a recovery, and signing will resume.
         Checking whether ... seconds.";
     assert!(
-        site.script(1, SCRIPT)
+        site.script(1, UNATTENDED_SETUP)
             .unwrap_err()
             .contains("interactive confirmation")
     );
-    site.attested(true);
+    site.set_attested(true);
     site.run(1, "setup")
-        .play(silent)
-        .ends(1, "quorate: no key was activated. Another signer ...");
-    site.attested(false);
+        .play(no_quorum)
+        .exits_with(1, "quorate: no key was activated. Another signer ...");
+    site.set_attested(false);
     let lost = "
         Recovery creates a new cluster in which this node signs alone.
         Are the other nodes lost for good? (yes/no): «yes»
@@ -160,16 +164,16 @@ fn the_last_machine_or_its_backup_continues() {
         1. Node 2 of the lost cluster ... 2. Node 3 ... forget 10.0.0.3:7101";
     let setup = site
         .run(1, "setup")
-        .play(silent)
+        .play(no_quorum)
         .play(NO_DOWNGRADE)
         .play(lost)
         .play(INVITE);
     assert!(!site.signs(1, 8_012_372));
     for machine in [2, 3] {
-        site.run(machine, &setup.line())
-            .ends(0, "... permanently? (yes/no): «yes» The old node ...");
+        site.run(machine, &setup.join_command())
+            .exits_with(0, "... permanently? (yes/no): «yes» The old node ...");
     }
-    setup.play(BOTH).ends(
+    setup.play(CONFIRM_NODES).exits_with(
         0,
         "«yes» All 3 nodes have joined, but ... Signing starts at level 8012472, ...",
     );
@@ -186,7 +190,7 @@ fn the_last_machine_or_its_backup_continues() {
         .play("... 3. Node * of the lost cluster ... forget *")
         .play(INVITE);
     assert!(!site.signs(4, 8_012_372));
-    site.until(4, "check", "quorate cluster forget 10.0.0.1:7101");
+    site.wait_for_output(4, "check", "quorate cluster forget 10.0.0.1:7101");
 }
 
 #[test]
@@ -208,11 +212,11 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         Fault tolerance: 1 node.
         Your baker's load balancer needs to know 10.0.0.7. ...
         Status page: http://10.0.0.7:7201/";
-    site.run(2, "setup --address 10.0.0.7").ends(0, moved);
+    site.run(2, "setup --address 10.0.0.7").exits_with(0, moved);
     assert!(site.signs(7, 8_012_371));
-    site.until(3, "cluster status", "10.0.0.7:7101");
+    site.wait_for_output(3, "cluster status", "10.0.0.7:7101");
 
-    site.chain(
+    site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
@@ -225,7 +229,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         .play("Only $CLIENT_KEY ($CLIENT_HASH) can request signatures.")
         .play(ENROLL);
     let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";
-    add.play(question).ends(
+    add.play(question).exits_with(
         1,
         "«no» Now connect your baker. ... --key $OTHER quorate: nothing was sent. ... quorate key send",
     );
@@ -234,27 +238,27 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
             .unwrap_err()
             .contains("this node lacks a key")
     );
-    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
+    assert_eq!([1, 2].map(|machine| site.key_file_count(machine)), [1, 1]);
     site.run(3, "key send")
         .play(question)
-        .ends(0, "«yes» ... --heartbeat-url URL Fault tolerance: 1 node.");
-    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
+        .exits_with(0, "«yes» ... --heartbeat-url URL Fault tolerance: 1 node.");
+    assert_eq!([1, 2].map(|machine| site.key_file_count(machine)), [2, 2]);
 }
 
 #[test]
-fn check_names_the_most_expensive_problem_first_r24() {
+fn check_lists_the_most_severe_problem_first_r24() {
     let site = Site::of_three();
-    let ask_if_ready = |nodes: &str| {
+    let send_health_checks = |nodes: &str| {
         site.sh(1, &format!("curl --noproxy '*' --interface 10.0.0.10 'http://10.0.0.{nodes}:7201/readyz?[1-10]'"))
             .unwrap()
     };
-    site.attested(true);
-    site.run(2, "doctor").ends(
+    site.set_attested(true);
+    site.run(2, "doctor").exits_with(
         1,
         "... 1. [slashing risk] Another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...",
     );
     assert!(site.signs(1, 8_012_371));
-    ask_if_ready("1");
+    send_health_checks("1");
     let problems = "
         ! Quorate is signing, but needs your attention
           The last signature was * * ago.
@@ -266,13 +270,13 @@ fn check_names_the_most_expensive_problem_first_r24() {
         Last successful `quorate drill`: n1 never, n2 never and n3 never.
         * other checks passed. `quorate check --all` lists them.";
     site.wait_for_problem(1, "check", "balancer", "n2 and n3");
-    site.run(1, "check").ends(1, problems);
+    site.run(1, "check").exits_with(1, problems);
     site.wait_for_problem(2, "check", "balancer", "n2 and n3");
     for removal in ["invite n1", "cluster remove n1"] {
         let declined = "WARNING: this removes the last node that the load balancer on 10.0.0.10 knows. ... continue: «no» ...";
-        site.run(2, removal).ends(1, declined);
+        site.run(2, removal).exits_with(1, declined);
     }
-    ask_if_ready("[1-3]");
+    send_health_checks("[1-3]");
     site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
         .unwrap();
     // On a busy machine, one slow write is a warning until the next one.
@@ -283,7 +287,7 @@ fn check_names_the_most_expensive_problem_first_r24() {
         site.script(1, "check")
     );
 
-    site.chain(
+    site.stub_rpc(
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] }),
     );
@@ -300,10 +304,10 @@ fn check_names_the_most_expensive_problem_first_r24() {
         .map(|code| site.wait_for_problem(3, "check", code, ""));
     assert_eq!(positions, [0, 1]);
     site.wait_for_problem(1, "check", "node_silent", "n3 (10.0.0.3)");
-    check_on_the_bakers_machine(&site);
+    check_on_baker_host(&site);
 }
 
-fn check_on_the_bakers_machine(site: &Site) {
+fn check_on_baker_host(site: &Site) {
     site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
     site.wait_for_problem(
         5,
@@ -364,23 +368,29 @@ fn check_on_the_bakers_machine(site: &Site) {
 }
 
 #[test]
-fn a_new_node_gets_the_times_of_the_others() {
+fn joining_node_inherits_the_cluster_timeouts() {
     let site = Site::new();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
     site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml")
         .unwrap();
     site.kill(1);
-    let line = site.script(1, SCRIPT).unwrap().replace("quorate ", "");
+    let join_command = site
+        .script(1, UNATTENDED_SETUP)
+        .unwrap()
+        .replace("quorate ", "");
     for machine in [2, 3] {
-        site.script(machine, &line).unwrap();
+        site.script(machine, &join_command).unwrap();
     }
-    let served = site
+    let haproxy_config = site
         .sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg")
         .unwrap();
-    assert!(served.contains("timeout server 4500ms"), "{served}");
     assert!(
-        served.find("server n3") < served.find("server n1"),
-        "{served}"
+        haproxy_config.contains("timeout server 4500ms"),
+        "{haproxy_config}"
+    );
+    assert!(
+        haproxy_config.find("server n3") < haproxy_config.find("server n1"),
+        "{haproxy_config}"
     );
     assert!(
         !site
@@ -401,29 +411,29 @@ fn a_new_node_gets_the_times_of_the_others() {
 }
 
 #[test]
-fn the_url_for_heartbeats_is_tried_and_passed_on() {
+fn ping_url_is_tested_and_copied_to_joining_nodes() {
     let site = Site::new();
-    site.chain("ping/secret", &json!("OK"));
-    let with = |path: &str| {
+    site.stub_rpc("ping/secret", &json!("OK"));
+    let setup_with_ping = |path: &str| {
         site.script(
             1,
-            &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/{path}"),
+            &format!("{UNATTENDED_SETUP} --heartbeat-url http://10.0.0.10:8732/ping/{path}"),
         )
     };
-    let refused = with("typo").unwrap_err();
+    let refused = setup_with_ping("typo").unwrap_err();
     assert!(
         refused.contains("with 500")
             && !refused.contains("typo")
             && !site.path(1, "node.toml").exists(),
         "{refused}"
     );
-    let line = with("secret").unwrap().replace("quorate ", "");
+    let join_command = setup_with_ping("secret").unwrap().replace("quorate ", "");
     // This machine keeps its own file.
     site.script(3, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
-    site.script(2, &line).unwrap();
-    site.run(3, &format!("{} --yes", line.trim()))
-        .ends(0, "... `heartbeat_url` differs from the setting on n1. ...");
+    site.script(2, &join_command).unwrap();
+    site.run(3, &format!("{} --yes", join_command.trim()))
+        .exits_with(0, "... `heartbeat_url` differs from the setting on n1. ...");
     site.wait_for_problem(
         1,
         "check",
@@ -466,5 +476,5 @@ fn an_interrupted_setup_has_one_next_step() {
         1. [not ready] This node is not in a cluster yet.
            If this is your first node, run: quorate setup
         * other checks passed. ...";
-    site.run(1, "check").ends(1, next);
+    site.run(1, "check").exits_with(1, next);
 }

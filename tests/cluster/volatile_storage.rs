@@ -39,7 +39,7 @@ fn run_with_mounts(dir: &Path, script: &str) -> String {
     text
 }
 
-async fn node() -> TempDir {
+async fn init_node() -> TempDir {
     let dir = directory();
     configure(1, dir.path()).run(&["init"]).await.unwrap();
     dir
@@ -49,7 +49,7 @@ async fn node() -> TempDir {
 #[tokio::test]
 #[ignore = "needs user namespaces"]
 async fn a_node_on_an_overlay_in_memory_is_refused() {
-    let dir = node().await;
+    let dir = init_node().await;
     let overlay = "
         mkdir memory
         mount -t tmpfs memory memory
@@ -76,7 +76,7 @@ async fn a_node_on_an_overlay_in_memory_is_refused() {
 #[tokio::test]
 #[ignore = "needs user namespaces"]
 async fn a_rollback_guard_in_memory_is_refused() {
-    let dir = node().await;
+    let dir = init_node().await;
     let config = dir.path().join("node1/node.toml");
     let settings = fs::read_to_string(&config).unwrap();
     fs::create_dir(dir.path().join("second")).unwrap();
@@ -99,8 +99,8 @@ async fn a_rollback_guard_in_memory_is_refused() {
 /// The layer of a container that looks from inside as if it were on a disk.
 #[tokio::test]
 #[ignore = "needs user namespaces"]
-async fn a_layer_of_a_container_needs_a_setting() {
-    let dir = node().await;
+async fn container_layer_requires_an_explicit_setting() {
+    let dir = init_node().await;
     let overlay = "
         mkdir -p upper work layer
         mount -t overlay overlay -o lowerdir=layer,upperdir=$PWD/upper,workdir=$PWD/work node1/data

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::site::{SCRIPT, Site};
+use super::site::{Site, UNATTENDED_SETUP};
 use super::{BAKER, GREETING, SECRET};
 
 #[test]
@@ -17,26 +17,26 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
     site.write(1, "data/mine", "");
     let question = "This machine may have the only copy of $BAKER. ... (yes/no):";
     site.run(1, "erase")
-        .ends(1, &format!("{question} «no» quorate: nothing was deleted."));
+        .exits_with(1, &format!("{question} «no» quorate: nothing was deleted."));
     let deleted = "
         «yes» Deleted: this machine's node.
         Deleted: the secret key or share of $BAKER. Deleted files can survive on SSDs and in backups.
         Deleted: the password or PIN in $DIR/1/password.";
     site.run(1, "erase")
-        .ends(0, &format!("{question} {deleted}"));
+        .exits_with(0, &format!("{question} {deleted}"));
     assert_eq!(
         site.sh(1, "find . -mindepth 1 | sort | xargs").unwrap(),
         "./data ./data/mine ./key ./node.log\n"
     );
     site.sh(1, "rm data/mine").unwrap();
-    site.script(1, SCRIPT).unwrap();
+    site.script(1, UNATTENDED_SETUP).unwrap();
 }
 
 #[test]
 fn a_node_that_signs_is_not_erased() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));
-    site.run(3, "erase --yes").ends(
+    site.run(3, "erase --yes").exits_with(
         1,
         "quorate: ... signs with $BAKER, so nothing was deleted. ... invite n3` ...",
     );
@@ -46,8 +46,8 @@ fn a_node_that_signs_is_not_erased() {
             .unwrap_err()
             .contains("in a terminal")
     );
-    assert_eq!(site.key_files(3), 1);
-    site.run(3, "erase --yes").ends(
+    assert_eq!(site.key_file_count(3), 1);
+    site.run(3, "erase --yes").exits_with(
         0,
         "... gone for good? (yes/no): «yes» ... Kept: the high watermarks in ...",
     );
@@ -64,22 +64,22 @@ fn a_node_that_signs_is_not_erased() {
 #[test]
 fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     let site = Site::of_three();
-    site.chain(
+    site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     site.write(1, "other", "$OTHER_SECRET");
     let added = site.run(1, "key add --baker $OTHER --secret-key-file other --yes");
-    added.ends(0, "... Now connect your baker. On the baker host, run as root: quorate connect 10.0.0.1 --key $OTHER");
+    added.exits_with(0, "... Now connect your baker. On the baker host, run as root: quorate connect 10.0.0.1 --key $OTHER");
     (1..=3).for_each(|machine| site.kill(machine));
     let recovered = "
         ... The secret key of $BAKER (hidden): «$SECRET» The key matches.
         The backup also has $OTHER. Add its secret key now? (yes/no): «yes»
         ... HSM. The secret key of $OTHER (hidden): «$OTHER_SECRET» The key matches.
         ... erase their disks? (yes/no): «yes» ... resume later";
-    let words =
+    let args =
         "setup --backup ../1/backups --octez-node 10.0.0.10 --baker $BAKER --heartbeat-url later";
-    site.run(4, words).play(recovered).press_ctrl_c();
+    site.run(4, args).play(recovered).press_ctrl_c();
     site.script(4, "key check").unwrap();
     site.script(4, "cluster forget --all --yes").unwrap();
     assert!(

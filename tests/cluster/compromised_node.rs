@@ -30,14 +30,14 @@ use crate::support::world::{PATIENCE, World};
 const STAGES: [&str; 4] = ["note", "distrust", "address", "error"];
 
 #[derive(Debug)]
-struct Hacked {
+struct CompromisedNode {
     dir: DataDir,
     key: PublicKeyHash,
     stage: AtomicU64,
     sequence: AtomicU64,
 }
 
-impl Hacked {
+impl CompromisedNode {
     /// Answers with the other node's own hello, which has everything that it expects.
     fn reply(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let NumberedHello { mut hello, .. } = codec::decode(body).unwrap();
@@ -47,7 +47,7 @@ impl Hacked {
         (hello.fingerprint, hello.boot) = (self.dir.fingerprint(), self.dir.boot());
         hello.address = binding.members[&binding.me].address.clone();
         let last = json!({ "reason": "disabled", "kind": TEXT, "text": TEXT, "sender": TEXT, "count": 9, "age_s": 0 });
-        let note = json!({
+        let diagnostics = json!({
             "settings": { TEXT: TEXT, "octez_node": TEXT },
             "faults": [
                 { "fault": "setting", "name": TEXT, "error": TEXT },
@@ -56,7 +56,7 @@ impl Hacked {
             ],
             "unsigned": [{ "last": last, "asked": self.key, "generation": 1, "kind": "block", "in_a_row": 9, "levels": [] }],
         });
-        hello.more.insert(0, note.to_string().into_bytes());
+        hello.more.insert(0, diagnostics.to_string().into_bytes());
         hello
             .more
             .insert(1, json!({ "blind": TEXT }).to_string().into_bytes());
@@ -77,7 +77,7 @@ impl Hacked {
                     .position(|it| it == stand_in.as_bytes())
                     .unwrap();
                 body[at..at + TEXT.len()].copy_from_slice(TEXT.as_bytes());
-                Ok(codec::encode(&Raw(body)).unwrap())
+                Ok(codec::encode(&UnprefixedBytes(body)).unwrap())
             }
             _ => Err(CallError::Unknown(TEXT.to_owned())),
         }
@@ -85,12 +85,12 @@ impl Hacked {
 }
 
 /// Bytes that are encoded without their length.
-struct Raw(Vec<u8>);
+struct UnprefixedBytes(Vec<u8>);
 
-impl serde::Serialize for Raw {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl serde::Serialize for UnprefixedBytes {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeTuple as _;
-        let mut tuple = to.serialize_tuple(self.0.len())?;
+        let mut tuple = serializer.serialize_tuple(self.0.len())?;
         self.0
             .iter()
             .try_for_each(|byte| tuple.serialize_element(byte))?;
@@ -98,7 +98,7 @@ impl serde::Serialize for Raw {
     }
 }
 
-impl PeerService for Hacked {
+impl PeerService for CompromisedNode {
     fn check(&self, _: Peer, _: RequestKind, _: Boot) -> Result<(), CallError> {
         Ok(())
     }
@@ -131,9 +131,9 @@ impl PeerService for Hacked {
 }
 
 /// Returns everything that a node shows, after checking it.
-async fn outputs(world: &World, node: u64) -> String {
+async fn checked_outputs(world: &World, node: u64) -> String {
     let mut all = vec![std::fs::read_to_string(world.node(node).log()).unwrap()];
-    for words in [
+    for args in [
         "status",
         "status --verbose",
         "cluster status",
@@ -142,7 +142,7 @@ async fn outputs(world: &World, node: u64) -> String {
         "key list",
         "key send --yes",
     ] {
-        all.push(world.said(node, &Vec::from_iter(words.split(' '))).await.1);
+        all.push(world.said(node, &Vec::from_iter(args.split(' '))).await.1);
     }
     for path in [
         "/",
@@ -176,15 +176,15 @@ async fn outputs(world: &World, node: u64) -> String {
 }
 
 #[tokio::test]
-async fn no_output_has_the_raw_text_of_a_peer() {
+async fn text_from_a_peer_is_sanitized_in_every_output() {
     let mut world = World::of(&[Curve::Ed25519]).await;
-    let (hacked, honest) = (world.followers().await[0], world.leader().await);
-    world.kill(hacked);
-    let dir = DataDir::open(&world.node(hacked).data_dir(), None).unwrap();
+    let (compromised, honest) = (world.followers().await[0], world.leader().await);
+    world.kill(compromised);
+    let dir = DataDir::open(&world.node(compromised).data_dir(), None).unwrap();
     let ClusterState::Bound(binding) = dir.cluster() else {
         panic!("no cluster")
     };
-    let listener = TcpListener::bind(&*binding.members[&hacked].address)
+    let listener = TcpListener::bind(&*binding.members[&compromised].address)
         .await
         .unwrap();
     let transport = TlsTransport::new(dir.identity().key(), listener).unwrap();
@@ -195,7 +195,7 @@ async fn no_output_has_the_raw_text_of_a_peer() {
             .map(|(id, member)| (member.fingerprint, *id))
             .collect(),
     );
-    let service = Arc::new(Hacked {
+    let service = Arc::new(CompromisedNode {
         dir,
         key: world.key(Curve::Ed25519).hash(),
         stage: 0.into(),
@@ -203,7 +203,7 @@ async fn no_output_has_the_raw_text_of_a_peer() {
     });
     tokio::spawn(
         transport
-            .serve(pins, Arc::<Hacked>::clone(&service))
+            .serve(pins, Arc::<CompromisedNode>::clone(&service))
             .unwrap(),
     );
     let shown = [
@@ -215,7 +215,7 @@ async fn no_output_has_the_raw_text_of_a_peer() {
     for (stage, expected) in (0..).zip(shown) {
         service.stage.store(stage, Ordering::Relaxed);
         let look = || async {
-            let all = outputs(&world, honest).await;
+            let all = checked_outputs(&world, honest).await;
             all.contains(expected).then_some(()).ok_or(all)
         };
         wait_for(expected, PATIENCE, look).await.unwrap();
