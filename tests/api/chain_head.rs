@@ -1,4 +1,4 @@
-//! A node that knows an octez-node refuses levels that the chain has not reached.
+//! Tests that a node with an octez-node configured refuses levels far above the chain head.
 
 use test_kit::wait_for;
 use tezos::Curve;
@@ -16,14 +16,16 @@ async fn a_level_far_above_the_head_is_refused() {
     for id in 1..=3 {
         reports(&world, id, "quorate_chain_head_level 500").await;
     }
+
     let key = world.key(Curve::Ed25519);
     let message = |level| attestation(&key, level_round(level, 0), 0);
     let refused = world.ask(&[2], &key, &message(601)).await.conflict();
     assert!(refused.contains("far above the head"), "{refused}");
+
     world.ask(&[2], &key, &message(600)).await.signature();
 }
 
-/// The head never allows or refuses anything if it may be old.
+/// A head that might be stale must not affect what is signed.
 #[tokio::test]
 async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
     let url = octez_node(header("now"), "unsynced");
@@ -31,6 +33,7 @@ async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(601, 0), 0);
+
     world.ask(&[1], &key, &message).await.signature();
     reports(&world, 1, "quorate_chain_head_level 0").await;
 }
@@ -41,6 +44,7 @@ async fn settings_that_never_worked_are_reported() {
     let settings =
         format!("octez_node = \"{url}\"\npower = {{ file = \"gone\" }}\nlog.level = \"verbose\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
+
     let reported = async || {
         let log = std::fs::read_to_string(world.node(1).log()).unwrap();
         let (_, status) = world.said(1, &["cluster", "status"]).await;
@@ -51,13 +55,15 @@ async fn settings_that_never_worked_are_reported() {
             "setting power",
             "setting log.level",
         ];
-        let lacks = |text: &String| !parts.iter().all(|part| text.contains(part));
-        [log, status, page.body]
-            .into_iter()
-            .find(lacks)
-            .map_or(Ok(()), Err)
+        for text in [log, status, page.body] {
+            if !parts.iter().all(|part| text.contains(part)) {
+                return Err(text);
+            }
+        }
+        Ok(())
     };
     wait_for("the warnings", PATIENCE, reported).await.unwrap();
+
     let (valid, output) = world.said(1, &["config", "check"]).await;
     assert!(!valid && output.contains("is not a log level"), "{output}");
 }

@@ -1,4 +1,4 @@
-//! The certificate of the signer API.
+//! Tests loading and renewing the signer API's HTTPS certificate.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,16 +9,16 @@ use cli::dev::process::NodeProcess;
 use client::{Client, Options};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
+use tempfile::TempDir;
 use test_kit::wait_for;
 
 use crate::support::new_node::configure;
 use crate::support::raw;
 use crate::support::world::{PATIENCE, directory, quorate};
-use tempfile::TempDir;
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A certificate that was issued for this node, and its key.
+/// A self-signed certificate for localhost and its private key, both in PEM format.
 pub(crate) struct Issued {
     pub(crate) pem: String,
     pub(crate) key: String,
@@ -29,8 +29,10 @@ pub(crate) fn issue(valid_for: Duration) -> Issued {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.not_after = date_time_ymd(1970, 1, 1) + now.unwrap() + valid_for;
-    // As `openssl req -x509` does.
+
+    // `openssl req -x509` marks its certificates as CAs, so operators will have such certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let key = KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap();
     Issued {
@@ -39,11 +41,12 @@ pub(crate) fn issue(valid_for: Duration) -> Issued {
     }
 }
 
-/// Replaces a symbolic link in one step, as certbot does.
+/// Writes `text` to a new file and atomically points the link at it, as certbot does.
 fn replace_symlink(dir: &Path, name: &str, text: &str) {
     let number = fs::read_dir(dir).unwrap().count();
     let target = dir.join(format!("{name}.{number}"));
     raft_store::disk::write_atomically(&target, &[text.as_bytes()]).unwrap();
+
     let new = dir.join("new");
     symlink(target, &new).unwrap();
     #[expect(clippy::disallowed_methods, reason = "this is a link")]
@@ -66,24 +69,33 @@ async fn a_renewed_certificate_needs_no_restart() {
     let dir = directory();
     let password = dir.path().join("password");
     raft_store::disk::write_atomically(&password, &[b"a password"]).unwrap();
+
     let mut node = configure(1, dir.path());
     let settings = "\n[signer.tls]\ncertificate = \"fullchain.pem\"\nkey = \"privkey.pem\"\n";
     let text = fs::read_to_string(node.config()).unwrap() + settings;
     raft_store::disk::write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
-    let (old, new) = (issue(90 * DAY), issue(10 * DAY));
+
+    let old = issue(90 * DAY);
+    let new = issue(10 * DAY);
     replace_symlink(&node.dir, "fullchain.pem", &old.pem);
     replace_symlink(&node.dir, "privkey.pem", &old.key);
     let member = node.run(&["init"]).await.unwrap();
     node.start().unwrap();
+
     let wait_for_output = async |what: &str, command: &[&str], text: &str| {
         let run = async || {
             let output = node.run(command).await.map_err(|error| error.to_string())?;
-            output.contains(text).then_some(()).ok_or(output)
+            if output.contains(text) {
+                Ok(())
+            } else {
+                Err(output)
+            }
         };
         wait_for(what, PATIENCE, run).await.unwrap();
     };
     let bootstrap = ["cluster", "bootstrap", "--single", &member];
     wait_for_output("the node to start", &bootstrap, "").await;
+
     let wait_for_certificate = async |issued: &Issued| {
         let connects = wait_for("the certificate", PATIENCE, || {
             connect_trusting(&node, issued)
@@ -92,7 +104,7 @@ async fn a_renewed_certificate_needs_no_restart() {
     };
     wait_for_certificate(&old).await;
 
-    // Half of it is there.
+    // Halfway through the renewal, the new certificate doesn't match the old key.
     replace_symlink(&node.dir, "fullchain.pem", &new.pem);
     node.signal(Signal::HUP).unwrap();
     let status = ["cluster", "status"];
@@ -104,10 +116,11 @@ async fn a_renewed_certificate_needs_no_restart() {
     .await;
     wait_for_certificate(&old).await;
 
-    // Without a signal.
+    // The node must notice the new key without a signal.
     replace_symlink(&node.dir, "privkey.pem", &new.key);
     wait_for_certificate(&new).await;
-    wait_for_output("its end to be announced", &status, "expires in 10 days").await;
+    wait_for_output("the expiry warning", &status, "expires in 10 days").await;
+
     let metrics = raw::exchange(node.ports().ops, &raw::get("/metrics"))
         .await
         .body;
@@ -117,7 +130,6 @@ async fn a_renewed_certificate_needs_no_restart() {
     assert!(left < 10 * DAY && left > 9 * DAY, "{left:?}");
 }
 
-/// A node that uses HTTPS, and has not started.
 struct StoppedHttpsNode {
     dir: TempDir,
     node: NodeProcess,
@@ -130,16 +142,18 @@ impl StoppedHttpsNode {
         let settings = "\n[signer.tls]\ncertificate = \"tls.pem\"\nkey = \"tls.key\"\n";
         let text = fs::read_to_string(node.config()).unwrap() + settings;
         raft_store::disk::write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
+
         let path = node.dir.join("tls.pem");
         raft_store::disk::write_atomically(&path, &[certificate.as_bytes()]).unwrap();
         Self { dir, node }
     }
 
-    /// Checks the configuration with this key. Returns the exit code and the errors.
+    /// Runs `config check` with this private key, and returns the exit code and stderr.
     fn check(&self, key: &[u8]) -> (Option<i32>, String) {
         assert!(self.dir.path().exists());
         let path = self.node.dir.join("tls.key");
         raft_store::disk::write_atomically(&path, &[key]).unwrap();
+
         let output = std::process::Command::new(quorate())
             .args(["config", "check", "--config"])
             .arg(self.node.config())
@@ -153,12 +167,14 @@ impl StoppedHttpsNode {
 #[tokio::test]
 async fn encrypted_https_key_is_rejected_with_advice() {
     let node = StoppedHttpsNode::new(&issue(90 * DAY).pem);
+
     for start in [
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\n",
         "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,9F\n\n",
     ] {
         let key = format!("{start}MIHsMFcGCSqGSIb3DQEFDTBK\n-----END EC PRIVATE KEY-----\n");
         let (code, error) = node.check(key.as_bytes());
+
         assert_eq!(code, Some(64));
         assert!(
             error.contains("is encrypted") && error.contains("openssl pkey"),
@@ -167,12 +183,13 @@ async fn encrypted_https_key_is_rejected_with_advice() {
     }
 }
 
-/// R32. A key loses its line breaks in an environment variable, in YAML or in a console.
+/// Keys often lose their line breaks in an environment variable, a YAML file or a console.
 #[tokio::test]
 async fn mangled_https_key_is_parsed_or_rejected_without_leaking_r32() {
     let issued = issue(90 * DAY);
     let node = StoppedHttpsNode::new(&issued.pem);
     let key = issued.key.trim();
+
     let utf16 = key.encode_utf16().flat_map(u16::to_le_bytes);
     for saved in [
         key.replace('\n', "").into_bytes(),
@@ -186,6 +203,7 @@ async fn mangled_https_key_is_parsed_or_rejected_without_leaking_r32() {
     ] {
         assert_eq!(node.check(&saved), (Some(0), String::new()));
     }
+
     let middle = key.len() / 2;
     for damaged in [
         &key[..middle],
@@ -198,6 +216,7 @@ async fn mangled_https_key_is_parsed_or_rejected_without_leaking_r32() {
         let (code, error) = node.check(damaged.as_bytes());
         assert_eq!(code, Some(64), "{damaged}");
         assert!(error.contains("tls.key") && error.len() < 400, "{error}");
+
         let body = key.lines().nth(1).unwrap().as_bytes();
         for secret in body.chunks(8) {
             let text = std::str::from_utf8(secret).unwrap();

@@ -1,4 +1,4 @@
-//! The API for bakers.
+//! Tests the signer API that bakers and load balancers use.
 
 mod chain_head;
 pub(crate) mod https;

@@ -1,4 +1,4 @@
-//! Replays the requests of octez clients and load balancers, byte by byte.
+//! Replays the exact bytes that Octez clients and load balancers send.
 //!
 //! A load balancer sends health checks in HTTP/1.0. Before each signature, octez also sends
 //! `GET /authorized_keys` on a separate connection. Then it sends the signing request in chunks.
@@ -16,25 +16,25 @@ const ACCEPT: &str =
 #[tokio::test]
 async fn octez_signer_traffic_of_2020_gets_the_expected_bytes() {
     let mut world = World::of(&CURVES).await;
+
     for curve in CURVES {
         let key = world.key(curve);
         for id in 1..=3 {
             let port = world.port(id);
             assert_health_check(port).await;
             assert_no_authorized_keys(port).await;
+
             let level_round = world.next_level_round();
             let message = attestation(&key, level_round, 0);
-            let response =
-                raw::exchange(port, &chunked_request(port, &key, &message, &[1, 64])).await;
+            let request = chunked_request(port, &key, &message, &[1, 64]);
+            let response = raw::exchange(port, &request).await;
             let signature = verified_signature(&key, &message, &response);
-            // The load balancer lost the answer and repeats the request on another node.
+
+            // The load balancer lost the response and retries on another node.
             let other = world.port(id % 3 + 1);
-            let again = raw::exchange(
-                other,
-                &chunked_request(other, &key, &message, &[7, 1, 1, 30]),
-            )
-            .await;
-            assert_eq!(again.signature(), signature);
+            let request = chunked_request(other, &key, &message, &[7, 1, 1, 30]);
+            let retried = raw::exchange(other, &request).await;
+            assert_eq!(retried.signature(), signature);
         }
     }
 }
@@ -43,10 +43,11 @@ async fn octez_signer_traffic_of_2020_gets_the_expected_bytes() {
 async fn assert_health_check(port: u16) {
     let bytes = b"GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n";
     let response = raw::exchange(port, bytes).await;
+
     assert_eq!(response.status, 200, "{response:?}");
     assert!(
         !response.headers.contains_key("transfer-encoding"),
-        "HTTP/1.0 knows no chunks"
+        "HTTP/1.0 does not support chunked encoding"
     );
     assert_eq!(response.body.trim(), "{}");
 }
@@ -56,6 +57,7 @@ async fn assert_no_authorized_keys(port: u16) {
         "GET /authorized_keys HTTP/1.1\r\n{ACCEPT}host: 127.0.0.1:{port}\r\nuser-agent: ocaml-cohttp/5.3.1\r\nconnection: close\r\n\r\n"
     );
     let response = raw::exchange(port, request.as_bytes()).await;
+
     assert_eq!((response.status, response.body.trim()), (200, "{}"));
     assert_eq!(
         response.headers.get("content-type").unwrap(),
@@ -63,7 +65,7 @@ async fn assert_no_authorized_keys(port: u16) {
     );
 }
 
-/// Returns a POST request without a length, in chunks of these sizes and one with the rest.
+/// Builds a signing request with chunks of the given sizes, followed by one for the remainder.
 fn chunked_request(port: u16, key: &PublicKey, message: &[u8], sizes: &[usize]) -> Vec<u8> {
     let body = quoted(message);
     let mut rest = body.as_str();
@@ -71,6 +73,7 @@ fn chunked_request(port: u16, key: &PublicKey, message: &[u8], sizes: &[usize]) 
         "POST /keys/{}?version=3 HTTP/1.1\r\n{ACCEPT}content-type: application/json\r\nhost: 127.0.0.1:{port}\r\ntransfer-encoding: chunked\r\nuser-agent: ocaml-cohttp/5.3.1\r\n\r\n",
         key.hash()
     );
+
     for size in sizes.iter().copied().chain([usize::MAX]) {
         let (chunk, tail) = rest.split_at(size.min(rest.len()));
         request.push_str(&format!("{:x}\r\n{chunk}\r\n", chunk.len()));
@@ -84,9 +87,10 @@ fn verified_signature(key: &PublicKey, message: &[u8], response: &Answer) -> Str
     let text = response.signature();
     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
     assert!(key.verify(message, &signature).is_ok());
+
     assert!(
         response.headers.contains_key("content-length"),
-        "octez wants a fixed length"
+        "Octez requires a Content-Length header"
     );
     assert_eq!(
         response.headers.get("content-type").unwrap(),
@@ -102,7 +106,9 @@ async fn every_request_format_gets_the_same_signature() {
     let key = world.key(Curve::Ed25519);
     let level_round = world.next_level_round();
     let message = attestation(&key, level_round, 0);
-    let (hash, body) = (key.hash(), quoted(&message));
+
+    let hash = key.hash();
+    let body = quoted(&message);
     let length = body.len();
     let upper = body.to_uppercase();
     let requests = [
@@ -119,6 +125,7 @@ async fn every_request_format_gets_the_same_signature() {
             length + 2
         ),
     ];
+
     let port = world.port(1);
     let first = raw::exchange(port, &raw::post(&format!("/keys/{hash}"), &body))
         .await
@@ -132,7 +139,7 @@ async fn every_request_format_gets_the_same_signature() {
     }
 }
 
-/// curl sends larger bodies like this. Without the answer 100, it waits for a second.
+/// curl sends this header with larger bodies, and stalls for a second if the server ignores it.
 #[tokio::test]
 async fn expect_header_is_answered_with_100_continue() {
     let mut world = World::of(&[Curve::Ed25519]).await;
@@ -144,6 +151,7 @@ async fn expect_header_is_answered_with_100_continue() {
         key.hash(),
         body.len()
     );
+
     let mut sent = raw::send(world.port(2), head.as_bytes()).await;
     assert_eq!(sent.line().await, "HTTP/1.1 100 Continue");
     sent.write(body.as_bytes()).await;

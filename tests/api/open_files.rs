@@ -1,4 +1,4 @@
-//! Connections cannot use up the open files that a node needs for its rollback guard.
+//! Tests that connections can't use up the file descriptors that the rollback guard needs.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,13 +13,12 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::world::{PATIENCE, World, attestation, directory, quorate};
 
-/// What the default configuration needs. The default limit of systemd is 1,024.
+/// The open file limit that the default configuration needs. systemd's default is 1,024.
 const REQUIRED_FILES: u64 = 624;
 
-/// R43.
 #[tokio::test]
 async fn idle_connections_cannot_exhaust_file_descriptors_r43() {
-    // The connections of this test are open files of this process.
+    // This process holds the other end of every connection, so it needs a high limit itself.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
     setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
@@ -42,10 +41,12 @@ async fn idle_connections_cannot_exhaust_file_descriptors_r43() {
     let key = world.key(Curve::Ed25519);
     world.kill(1);
     let node = world.cluster.node(1).unwrap();
-    let (ports, guard) = (node.ports(), node.data_dir().join("rollback-guard"));
+    let ports = node.ports();
+    let guard = node.data_dir().join("rollback-guard");
     node.program = launcher;
     world.start(1);
     world.ready().await;
+
     let pid = world.cluster.node(1).unwrap().pid().unwrap();
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
     let soft = limits.lines().find_map(|line| {
@@ -59,16 +60,19 @@ async fn idle_connections_cannot_exhaust_file_descriptors_r43() {
         connections.push(idle_connection(ports.signer).await);
         connections.push(idle_connection(ports.ops).await);
     }
+
     // A signature on another node adds log entries here, so this node writes its rollback guard.
     let before = fs::read(&guard).unwrap();
     sign(&mut world, 2, &key).await;
     let written = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
-        (now != before)
-            .then_some(())
-            .ok_or_else(|| "the old one".to_owned())
+        if now == before {
+            return Err("the rollback guard is unchanged".to_owned());
+        }
+        Ok(())
     };
     wait_for("a new guard", PATIENCE, written).await.unwrap();
+
     sign(&mut world, 1, &key).await;
     world.ready().await;
 }
@@ -97,10 +101,12 @@ fn a_node_with_too_few_files_exits_64_and_names_the_limit() {
         "data_dir = \"data\"\npeers.address = \"n1:7101\"\n",
     )
     .unwrap();
+
     let limit = format!("ulimit -n {}; exec \"$0\" \"$@\"", REQUIRED_FILES - 1);
     let mut command = Command::new("sh");
     command.args(["-c", &limit, quorate(), "node", "--config"]);
     let output = command.arg(config).output().unwrap();
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(64), "{stderr}");
     let advice = format!("`LimitNOFILE={REQUIRED_FILES}`");

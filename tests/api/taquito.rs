@@ -1,5 +1,5 @@
-//! Tests the cluster with the remote signer client of taquito, from npm, and checks the cases that
-//! taquito makes for the tests of `tezos` and `checker`.
+//! Tests the cluster with Taquito's remote signer client, and checks that the test vectors that
+//! Taquito generates for the `tezos` and `checker` crates are up to date.
 
 use std::fs::{self, File};
 use std::io::{Seek as _, Write as _};
@@ -30,21 +30,19 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
     let directory = tokio::task::spawn_blocking(install).await.unwrap();
     let mut world = World::of(&curves).await;
     let level_round = world.next_level_round();
+
     let mut keys = Vec::new();
     for key in curves.map(|curve| world.key(curve)) {
         let hash = key.hash().to_string();
-        world
-            .quorate(
-                1,
-                &["key", "edit", &hash, "--operation", "transaction", "--yes"],
-            )
-            .await;
+        let edit = ["key", "edit", &hash, "--operation", "transaction", "--yes"];
+        world.quorate(1, &edit).await;
         keys.push(serde_json::json!({
             "public_key_hash": hash,
             "message": hex::encode(attestation(&key, level_round, 0)),
             "rival": hex::encode(attestation(&key, level_round, 1)),
         }));
     }
+
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     let urls: Vec<String> = world
         .cluster
@@ -55,6 +53,7 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
     let input = serde_json::json!({
         "urls": urls, "keys": keys, "unknown": stranger.public_key().hash(),
     });
+
     let output = tokio::task::spawn_blocking(move || {
         run(
             directory.path(),
@@ -75,8 +74,9 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
             let signature = Signature::parse(curve, &entry.signature).unwrap();
             assert!(key.verify(&message, &signature).is_ok());
         }
+
         let [vote, _] = pair else {
-            panic!("a vote and a transaction")
+            panic!("expected an attestation and a transaction")
         };
         let message = hex::decode(&vote.message).unwrap();
         let again = world.insist(&[1], &key, &message).await.signature();
@@ -90,7 +90,7 @@ fn taquito_makes_the_committed_cases() {
     let generated = run(install().path(), "120", &["node", "cases.mjs"], "");
     assert!(
         generated == include_str!("../taquito/cases.json"),
-        "cases.mjs does not print cases.json; write it again, as tests/taquito/README.md says"
+        "cases.json is out of date; see tests/taquito/README.md to regenerate it"
     );
 }
 
@@ -101,19 +101,15 @@ fn install() -> TempDir {
         "-e",
         "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)",
     ];
-    test_kit::require(
-        "Node.js 18 or later",
-        test_kit::command("node")
-            .args(version_check)
-            .status()
-            .unwrap()
-            .success(),
-    );
+    let status = test_kit::command("node").args(version_check).status();
+    test_kit::require("Node.js 18 or later", status.unwrap().success());
+
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("../taquito/package-lock.json"));
     let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));
     fs::create_dir_all(&packages).unwrap();
-    // Tests in other processes wait here, at most until the deadline of the download.
+
+    // Tests in other processes block here. The download's timeout bounds their wait.
     let lock = File::create(packages.join("lock")).unwrap();
     lock.lock().unwrap();
     let done = packages.join("installed");
@@ -126,6 +122,7 @@ fn install() -> TempDir {
         test_kit::download("taquito from npm", npm.current_dir(&packages));
         File::create(done).unwrap();
     }
+
     let directory = TempDir::new_in(&packages).unwrap();
     for file in SCRIPTS {
         fs::copy(source.join(file), directory.path().join(file)).unwrap();
@@ -138,7 +135,8 @@ fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String
     let mut stdin = tempfile::tempfile().unwrap();
     stdin.write_all(input.as_bytes()).unwrap();
     stdin.rewind().unwrap();
-    // With `--foreground`, the command stays in the process group of the test, and ends with it.
+
+    // `--foreground` keeps the command in the test's process group, so both are killed together.
     let output = Command::new("timeout")
         .args(["--foreground", "--verbose", "--kill-after=5", seconds])
         .args(command)
@@ -146,6 +144,7 @@ fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String
         .stdin(stdin)
         .output()
         .unwrap();
+
     assert!(
         output.status.success(),
         "{command:?} failed: {}",

@@ -1,8 +1,9 @@
-//! A hacked node says hostile things in its hellos and errors. No output of an honest node passes them on.
+//! Tests that honest nodes sanitize the text in a compromised peer's hellos and errors before they
+//! log or display it.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use node::peers::peer_table::NumberedHello;
@@ -26,26 +27,34 @@ use tokio::net::TcpListener;
 use crate::support::raw;
 use crate::support::world::{PATIENCE, World};
 
-/// What the node does, in the order of the test.
-const STAGES: [&str; 4] = ["note", "distrust", "address", "error"];
+/// Where the compromised node puts its hostile text.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Diagnostics,
+    DistrustReason,
+    Address,
+    Error,
+}
 
 #[derive(Debug)]
 struct CompromisedNode {
     dir: DataDir,
     key: PublicKeyHash,
-    stage: AtomicU64,
+    stage: Mutex<Stage>,
     sequence: AtomicU64,
 }
 
 impl CompromisedNode {
-    /// Answers with the other node's own hello, which has everything that it expects.
+    /// Replies with a modified copy of the caller's own hello, so that the other fields are valid.
     fn reply(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let NumberedHello { mut hello, .. } = codec::decode(body).unwrap();
         let ClusterState::Bound(binding) = self.dir.cluster() else {
             panic!("no cluster")
         };
-        (hello.fingerprint, hello.boot) = (self.dir.fingerprint(), self.dir.boot());
+        hello.fingerprint = self.dir.fingerprint();
+        hello.boot = self.dir.boot();
         hello.address = binding.members[&binding.me].address.clone();
+
         let last = json!({ "reason": "disabled", "kind": TEXT, "text": TEXT, "sender": TEXT, "count": 9, "age_s": 0 });
         let diagnostics = json!({
             "settings": { TEXT: TEXT, "octez_node": TEXT },
@@ -60,26 +69,29 @@ impl CompromisedNode {
         hello
             .more
             .insert(1, json!({ "blind": TEXT }).to_string().into_bytes());
+
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let encode =
             |trust, hello| codec::encode(&(trust, NumberedHello { sequence, hello })).unwrap();
-        match STAGES[usize::try_from(self.stage.load(Ordering::Relaxed)).unwrap()] {
-            "note" => Ok(encode(PeerTrust::Trusted, hello)),
-            "distrust" => Ok(encode(PeerTrust::Foreign(TEXT.to_owned()), hello)),
-            "address" => {
-                let stand_in = format!("{}:1", "x".repeat(TEXT.len()));
-                hello.address = stand_in.parse().unwrap();
+        let stage = *self.stage.lock().unwrap();
+        match stage {
+            Stage::Diagnostics => Ok(encode(PeerTrust::Trusted, hello)),
+            Stage::DistrustReason => Ok(encode(PeerTrust::Foreign(TEXT.to_owned()), hello)),
+            Stage::Address => {
+                // The text isn't a valid address, so it has to be patched into the encoded hello.
+                let placeholder = format!("{}:1", "x".repeat(TEXT.len()));
+                hello.address = placeholder.parse().unwrap();
                 let mut body = codec::verify(&encode(PeerTrust::Trusted, hello))
                     .unwrap()
                     .to_vec();
-                let at = body
-                    .windows(stand_in.len())
-                    .position(|it| it == stand_in.as_bytes())
+                let start = body
+                    .windows(placeholder.len())
+                    .position(|window| window == placeholder.as_bytes())
                     .unwrap();
-                body[at..at + TEXT.len()].copy_from_slice(TEXT.as_bytes());
+                body[start..start + TEXT.len()].copy_from_slice(TEXT.as_bytes());
                 Ok(codec::encode(&UnprefixedBytes(body)).unwrap())
             }
-            _ => Err(CallError::Unknown(TEXT.to_owned())),
+            Stage::Error => Err(CallError::Unknown(TEXT.to_owned())),
         }
     }
 }
@@ -90,10 +102,11 @@ struct UnprefixedBytes(Vec<u8>);
 impl serde::Serialize for UnprefixedBytes {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeTuple as _;
+
         let mut tuple = serializer.serialize_tuple(self.0.len())?;
-        self.0
-            .iter()
-            .try_for_each(|byte| tuple.serialize_element(byte))?;
+        for byte in &self.0 {
+            tuple.serialize_element(byte)?;
+        }
         tuple.end()
     }
 }
@@ -130,7 +143,8 @@ impl PeerService for CompromisedNode {
     }
 }
 
-/// Returns everything that a node shows, after checking it.
+/// Asserts that a node's log, command output and HTTP pages are sanitized. Returns all of them
+/// except the log.
 async fn checked_outputs(world: &World, node: u64) -> String {
     let mut all = vec![std::fs::read_to_string(world.node(node).log()).unwrap()];
     for args in [
@@ -142,8 +156,11 @@ async fn checked_outputs(world: &World, node: u64) -> String {
         "key list",
         "key send --yes",
     ] {
-        all.push(world.said(node, &Vec::from_iter(args.split(' '))).await.1);
+        let args: Vec<_> = args.split(' ').collect();
+        let (_, output) = world.said(node, &args).await;
+        all.push(output);
     }
+
     for path in [
         "/",
         "/baking",
@@ -155,31 +172,35 @@ async fn checked_outputs(world: &World, node: u64) -> String {
         let text = raw::exchange(world.node(node).ports().ops, &raw::get(path))
             .await
             .body;
-        assert!(
-            !text.contains(if path == "/haproxy.cfg" || path == "/metrics" {
-                MARK
-            } else {
-                "\n<MARK>"
-            }),
-            "{text}"
-        );
+        let forbidden = match path {
+            "/haproxy.cfg" | "/metrics" => MARK,
+            _ => "\n<MARK>",
+        };
+        assert!(!text.contains(forbidden), "{text}");
         assert!(path != "/" || !text.contains("<MARK>"), "{text}");
         all.push(text);
     }
-    let status: Value =
-        serde_json::from_str(&world.said(node, &["status", "--json"]).await.1).unwrap();
+
+    let (_, json) = world.said(node, &["status", "--json"]).await;
+    let status: Value = serde_json::from_str(&json).unwrap();
     for problem in status["problems"].as_array().unwrap() {
         assert!(!problem["commands"].to_string().contains(MARK), "{problem}");
     }
-    all.iter().for_each(|text| assert!(!is_raw(text), "{text}"));
+
+    for text in &all {
+        assert!(!is_raw(text), "{text}");
+    }
     all[1..].concat()
 }
 
 #[tokio::test]
 async fn text_from_a_peer_is_sanitized_in_every_output() {
     let mut world = World::of(&[Curve::Ed25519]).await;
-    let (compromised, honest) = (world.followers().await[0], world.leader().await);
+    let compromised = world.followers().await[0];
+    let honest = world.leader().await;
     world.kill(compromised);
+
+    // Take the killed node's place, using its identity and address.
     let dir = DataDir::open(&world.node(compromised).data_dir(), None).unwrap();
     let ClusterState::Bound(binding) = dir.cluster() else {
         panic!("no cluster")
@@ -195,10 +216,11 @@ async fn text_from_a_peer_is_sanitized_in_every_output() {
             .map(|(id, member)| (member.fingerprint, *id))
             .collect(),
     );
+
     let service = Arc::new(CompromisedNode {
         dir,
         key: world.key(Curve::Ed25519).hash(),
-        stage: 0.into(),
+        stage: Mutex::new(Stage::Diagnostics),
         sequence: 1.into(),
     });
     tokio::spawn(
@@ -206,18 +228,22 @@ async fn text_from_a_peer_is_sanitized_in_every_output() {
             .serve(pins, Arc::<CompromisedNode>::clone(&service))
             .unwrap(),
     );
-    let shown = [
-        "is not working: a MARK",
-        "is not trusted: a MARK",
-        "is unreachable",
-        "attempt failed: a MARK",
-    ];
-    for (stage, expected) in (0..).zip(shown) {
-        service.stage.store(stage, Ordering::Relaxed);
-        let look = || async {
+
+    for (stage, expected) in [
+        (Stage::Diagnostics, "is not working: a MARK"),
+        (Stage::DistrustReason, "is not trusted: a MARK"),
+        (Stage::Address, "is unreachable"),
+        (Stage::Error, "attempt failed: a MARK"),
+    ] {
+        *service.stage.lock().unwrap() = stage;
+        let check = || async {
             let all = checked_outputs(&world, honest).await;
-            all.contains(expected).then_some(()).ok_or(all)
+            if all.contains(expected) {
+                Ok(())
+            } else {
+                Err(all)
+            }
         };
-        wait_for(expected, PATIENCE, look).await.unwrap();
+        wait_for(expected, PATIENCE, check).await.unwrap();
     }
 }

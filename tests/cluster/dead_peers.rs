@@ -1,4 +1,4 @@
-//! What the log says about a peer that goes and returns.
+//! Tests that an unreachable peer doesn't flood the logs of the other nodes.
 
 use std::fs;
 use std::time::Duration;
@@ -9,10 +9,12 @@ use tezos::Curve;
 
 use crate::support::world::{PATIENCE, World};
 
-/// How long the log is watched for more lines. Each node sends a peer about 20 messages in this time.
+/// How long the log is watched for more lines. Each node sends a peer about 20 messages in this
+/// time.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
-/// Returns the lines about `peer`, and about any connection or Raft message, that a node has logged.
+/// Returns the lines about `peer`, and about any connection or Raft message, that a node has
+/// logged.
 fn peer_log_lines(world: &World, id: u64, peer: u64) -> Vec<String> {
     let log = fs::read_to_string(world.node(id).log()).unwrap();
     let about = [
@@ -24,6 +26,7 @@ fn peer_log_lines(world: &World, id: u64, peer: u64) -> Vec<String> {
     let lines = log
         .lines()
         .filter(|line| about.iter().any(|part| line.contains(part)));
+
     // Every election is logged, whether or not a peer has failed.
     lines
         .filter(|line| !line.contains("new leader"))
@@ -59,19 +62,30 @@ impl LogCheckpoint {
         let more = wait_for("more lines", QUIET_PERIOD, || async {
             let new = self.new_lines(world);
             let has_more = new.iter().any(|lines| lines.len() > count);
-            has_more.then_some(new).ok_or_else(String::new)
+            if has_more {
+                Ok(new)
+            } else {
+                Err(String::new())
+            }
         });
-        assert_eq!(more.await.ok(), None, "more than {count}");
+        assert_eq!(
+            more.await.ok(),
+            None,
+            "a node logged more than {count} lines"
+        );
     }
 
     /// Checks that each of the other nodes logs this text about the peer, and nothing else.
     async fn assert_only(self, world: &World, text: &str) {
         let logged = || async {
             let new = self.new_lines(world);
-            let all = new.iter().all(|lines| !lines.is_empty());
-            all.then_some(()).ok_or_else(|| format!("{new:#?}"))
+            if new.iter().any(Vec::is_empty) {
+                return Err(format!("{new:#?}"));
+            }
+            Ok(())
         };
         wait_for(text, PATIENCE, logged).await.unwrap();
+
         self.assert_at_most(world, 1).await;
         for line in self.new_lines(world).iter().flatten() {
             assert!(line.contains(text), "{line}");
@@ -79,10 +93,11 @@ impl LogCheckpoint {
     }
 }
 
-/// The leader goes each time, because the others then also elect the next one.
+/// The failing node is always the leader, so that the test also covers the resulting election.
 #[tokio::test]
 async fn peer_failure_and_recovery_are_each_logged_once() {
-    let (gone, back) = ("the peer is unreachable", "the peer is reachable again");
+    let gone = "the peer is unreachable";
+    let back = "the peer is reachable again";
     let settings = "log.level = \"info\"";
     let mut world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
 
@@ -93,7 +108,7 @@ async fn peer_failure_and_recovery_are_each_logged_once() {
     let log = fs::read_to_string(world.node(world.leader().await).log()).unwrap();
     assert!(log.contains("the previous leader exited"), "{log}");
 
-    // Another node listens there, so TLS fails.
+    // A node with a different identity now listens at the peer's address, so TLS handshakes fail.
     let data = world.node(peer).data_dir();
     let kept = data.with_extension("kept");
     fs::rename(&data, &kept).unwrap();
@@ -101,6 +116,7 @@ async fn peer_failure_and_recovery_are_each_logged_once() {
     let checkpoint = LogCheckpoint::now(&world, peer);
     world.start(peer);
     checkpoint.assert_at_most(&world, 0).await;
+
     world.kill(peer);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&kept, &data).unwrap();
@@ -113,6 +129,7 @@ async fn peer_failure_and_recovery_are_each_logged_once() {
     let checkpoint = LogCheckpoint::now(&world, peer);
     world.node(peer).signal(Signal::STOP).unwrap();
     checkpoint.assert_only(&world, gone).await;
+
     let checkpoint = LogCheckpoint::now(&world, peer);
     world.node(peer).signal(Signal::CONT).unwrap();
     checkpoint.assert_only(&world, back).await;

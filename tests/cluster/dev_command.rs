@@ -26,9 +26,9 @@ fn combined_output(output: &Output) -> String {
     String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
 }
 
-/// Runs the demo to its end.
 fn run_demo(dir: &Path, options: &[&str]) {
     let output = dev(dir, &["--demo"]).args(options).output().unwrap();
+
     let text = combined_output(&output);
     assert!(output.status.success(), "{text}");
     assert!(
@@ -42,7 +42,6 @@ fn run_demo(dir: &Path, options: &[&str]) {
 struct DevProcess {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// The process ids of the nodes.
     nodes: Vec<Pid>,
 }
 
@@ -56,6 +55,7 @@ impl DevProcess {
             lines,
             nodes: Vec::new(),
         };
+
         for _ in 1..=3 {
             let line = running.wait_for_line("process ");
             let pid = line.rsplit(' ').next().unwrap().parse().unwrap();
@@ -67,18 +67,18 @@ impl DevProcess {
     fn wait_for_line(&mut self, part: &str) -> String {
         let mut lines = self.lines.by_ref().map(Result::unwrap);
         let found = lines.find(|line| line.contains(part));
-        found.unwrap_or_else(|| panic!("it ended before it printed {part:?}"))
+        found.unwrap_or_else(|| panic!("`quorate dev` exited before printing {part:?}"))
     }
 
-    /// Waits until all nodes have ended, with all their threads.
+    /// Waits until every thread of every node has exited.
     async fn wait_for_nodes_to_exit(&self) {
         for node in &self.nodes {
             let threads = format!("/proc/{}/task", node.as_raw_nonzero());
-            wait_for("the end of a node", PATIENCE, || async {
-                match Path::new(&threads).exists() {
-                    true => Err(threads.clone()),
-                    false => Ok(()),
+            wait_for("a node to exit", PATIENCE, || async {
+                if Path::new(&threads).exists() {
+                    return Err(threads.clone());
                 }
+                Ok(())
             })
             .await
             .unwrap();
@@ -88,7 +88,7 @@ impl DevProcess {
 
 impl Drop for DevProcess {
     fn drop(&mut self) {
-        // Both fail if the process has ended.
+        // The process may have exited already.
         self.process.kill().ok();
         self.process.wait().ok();
     }
@@ -99,6 +99,7 @@ impl Drop for DevProcess {
 fn demos_with_and_without_hsm_run_in_one_directory() {
     let dir = directory();
     softhsm();
+
     let hsm: &[&str] = &["--hsm"];
     for options in [hsm, &[], hsm] {
         run_demo(dir.path(), options);
@@ -111,17 +112,18 @@ fn demos_with_and_without_hsm_run_in_one_directory() {
 async fn the_demo_runs_after_an_interrupted_first_start() {
     let dir = directory();
     softhsm();
+
     let options = &["--hsm"];
     let process = dev(dir.path(), options).process_group(0).spawn().unwrap();
     let created = dir.path().join("hsm/node2/tokens");
-    wait_for("the first files", PATIENCE, || async {
-        created.exists().then_some(()).ok_or_else(String::new)
-    })
-    .await
-    .unwrap();
+    wait_for("the first files", PATIENCE, || async { created.exists() })
+        .await
+        .unwrap();
+
     kill_process_group(Pid::from_child(&process), Signal::INT).unwrap();
     let output = process.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
+
     run_demo(dir.path(), options);
 }
 
@@ -131,10 +133,12 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
     let ports = Ports::plan(0, 3).unwrap();
     let used = ports[1].signer;
     let _listener = TcpListener::bind(("127.0.0.1", used)).unwrap();
+
     let first = ports[0].signer.to_string();
     let mut command = Command::new(quorate());
     let command = command.args(["dev", "--signer-port", &first, "--dir"]);
     let output = command.arg(dir.path()).output().unwrap();
+
     let text = combined_output(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(
@@ -148,13 +152,17 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
 async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
     test_kit::need("curl");
     let dir = directory();
-    // The printed commands must work when copied.
+
+    // The printed commands must quote this path correctly. Create the directory first, because
+    // `dev` would otherwise treat its name as a mistake.
     let dir = dir.path().join("it's a $HOME");
-    std::fs::create_dir(&dir).unwrap(); // otherwise, this name is taken for a mistake
+    std::fs::create_dir(&dir).unwrap();
     let mut running = DevProcess::start(&dir);
-    // The demo starts the first leader again, so that node has another process now.
+
+    // The demo restarts the first leader, so the PID that we recorded for that node is stale.
     let line = running.wait_for_line("Kill the leader");
     let victim = if line.contains("node 2") { 3 } else { 2 };
+
     running.wait_for_line("What you can do next");
     for expected in [r#"{"signature":"edsig"#, "leader"] {
         let line = running.wait_for_line(": ");
@@ -165,6 +173,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
             "{command}: {output:?}"
         );
     }
+
     let documents = running.wait_for_line(".md");
     for document in documents
         .split([' ', ','])
@@ -192,7 +201,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
     };
     let before = starts();
     wait_for("the node to start again", PATIENCE, || async {
-        (starts() > before).then_some(()).ok_or_else(String::new)
+        starts() > before
     })
     .await
     .unwrap();
@@ -213,19 +222,18 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
 
     let again = dev(&dir, &["--demo"]).output().unwrap();
     let delete = format!("new cluster, delete {}", dir.display());
-    assert!(
-        combined_output(&again).contains(&delete),
-        "{}",
-        combined_output(&again)
-    );
+    let text = combined_output(&again);
+    assert!(text.contains(&delete), "{text}");
 }
 
-/// R40. The kernel ends the nodes, and the next run waits for that.
+/// R40. The kernel kills the nodes when their parent dies, and the next run waits for them to exit.
 #[tokio::test]
 async fn nodes_end_with_a_killed_dev_and_the_next_run_works() {
     let dir = directory();
     let mut running = DevProcess::start(dir.path());
+
     running.process.kill().unwrap();
+
     run_demo(dir.path(), &[]);
     running.wait_for_nodes_to_exit().await;
 }

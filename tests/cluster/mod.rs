@@ -1,4 +1,4 @@
-//! Nodes that come, fail and go.
+//! Tests the life cycle of a cluster: setup, node failures, membership changes and recovery.
 
 mod compromised_node;
 mod dead_peers;

@@ -1,4 +1,4 @@
-//! A leader whose UPS runs on its battery transfers leadership, with Network UPS Tools (NUT).
+//! Tests that a leader steps down when Network UPS Tools (NUT) reports that it is on battery.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +16,7 @@ use crate::cluster::replace_nodes::bake;
 use crate::support::raw;
 use crate::support::world::{PATIENCE, World, directory, more, plan};
 
-/// `upsd` with one UPS for each node, `ups1` to `ups3`. Their driver reads a file.
+/// An `upsd` server with a mock UPS per node, `ups1` to `ups3`. Each reads its status from a file.
 struct UpsServer {
     dir: PathBuf,
     port: u16,
@@ -31,13 +31,15 @@ impl UpsServer {
         fs::write(&users, "").unwrap();
         fs::set_permissions(users, fs::Permissions::from_mode(0o600)).unwrap();
         fs::write(dir.join("upsd.conf"), format!("LISTEN 127.0.0.1 {port}\n")).unwrap();
-        let names = (1..=3).map(|id| format!("ups{id}"));
-        let names: Vec<String> = names.collect();
-        let drivers = names.iter().map(|name| {
+
+        let names: Vec<String> = (1..=3).map(|id| format!("ups{id}")).collect();
+        let mut config = String::new();
+        for name in &names {
             fs::write(dir.join(name), "ups.status: OL\n").unwrap();
-            format!("[{name}]\ndriver = dummy-ups\nport = {name}\nmode = dummy-once\n")
-        });
-        fs::write(dir.join("ups.conf"), drivers.collect::<String>()).unwrap();
+            config += &format!("[{name}]\ndriver = dummy-ups\nport = {name}\nmode = dummy-once\n");
+        }
+        fs::write(dir.join("ups.conf"), config).unwrap();
+
         let drivers = names
             .iter()
             .map(|name| Self::run(dir, "dummy-ups", &["-a", name, "-D"]));
@@ -72,17 +74,21 @@ impl UpsServer {
 impl Drop for UpsServer {
     fn drop(&mut self) {
         for process in self.drivers.iter_mut().chain([&mut self.server]) {
-            process.kill().and_then(|()| process.wait()).unwrap();
+            process.kill().unwrap();
+            process.wait().unwrap();
         }
     }
 }
 
-/// Waits until a node has a line in its metrics.
+/// Waits until a node's metrics contain exactly this line.
 pub(crate) async fn reports(world: &World, id: u64, line: &str) {
     wait_for(line, PATIENCE, || async {
-        let answer = raw::exchange(world.node(id).ports().ops, &raw::get("/metrics")).await;
-        let found = answer.body.lines().any(|found| found == line);
-        found.then_some(()).ok_or_else(|| format!("node {id}"))
+        let response = raw::exchange(world.node(id).ports().ops, &raw::get("/metrics")).await;
+        if response.body.lines().any(|metric| metric == line) {
+            Ok(())
+        } else {
+            Err(format!("node {id}"))
+        }
     })
     .await
     .unwrap();
@@ -104,10 +110,17 @@ async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
     for id in 1..=3 {
         reports(&world, id, "quorate_power_unknown 0").await;
     }
-    let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
-    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
+
+    let signed = Arc::new(AtomicUsize::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
+    let key = world.key(Curve::Ed25519);
     let client = world.client(&[1, 2, 3]);
-    let baking = tokio::spawn(bake(client, seen, Arc::clone(&signed), Arc::clone(&stop)));
+    let baking = tokio::spawn(bake(
+        client,
+        (Arc::clone(&world.checker), key),
+        Arc::clone(&signed),
+        Arc::clone(&stop),
+    ));
     more(&signed, 20).await;
 
     let leader = world.leader().await;
@@ -115,16 +128,18 @@ async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
     reports(&world, leader, "quorate_power_on_battery 1").await;
     reports(&world, leader, "quorate_raft_is_leader 0").await;
     more(&signed, 20).await;
+
     let status = world.quorate(leader, &["cluster", "status"]).await;
     let advice = format!("n{leader} is running on battery");
     assert!(status.contains(&advice), "{status}");
 
-    // A dead driver says nothing about the power.
+    // Without a driver, the power state is unknown.
     for driver in &mut ups.drivers {
         driver.kill().unwrap();
     }
     reports(&world, leader, "quorate_power_unknown 1").await;
     more(&signed, 20).await;
+
     stop.store(true, Ordering::Relaxed);
     baking.await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! R39: a new cluster continues with the keys of one that lost its majority.
+//! Tests recovering the keys of a cluster that has permanently lost its quorum (R39).
 
 use std::path::Path;
 
@@ -9,7 +9,6 @@ use tezos::{Curve, PublicKey};
 use crate::support::new_node::NewNode;
 use crate::support::world::{PATIENCE, World, attestation, insist, level_round};
 
-/// Returns the only file in a directory.
 fn only_file(dir: &Path) -> String {
     let mut files = std::fs::read_dir(dir).unwrap();
     let file = files.next().unwrap().unwrap();
@@ -23,7 +22,9 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     let key = world.key(Curve::Ed25519);
     let message = |level| attestation(&key, level_round(level, 0), 0);
     world.ask(&[1], &key, &message(10)).await.signature();
-    let (backup, disk) = (world.dir().join("backup"), world.dir().join("disk"));
+
+    let backup = world.dir().join("backup");
+    let disk = world.dir().join("disk");
     let out = backup.display().to_string();
     for _ in 0..2 {
         let export = ["watermarks", "export", "--out", &out, "--keep", "1"];
@@ -31,18 +32,25 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     }
     let status = world.quorate(3, &["cluster", "status"]).await;
     assert!(status.contains("last backup: "), "{status}");
+
+    // This level is on the old disks, but not in the backup.
     world.ask(&[1], &key, &message(20)).await.signature();
-    (1..=3).for_each(|id| world.kill(id));
+    for id in 1..=3 {
+        world.kill(id);
+    }
 
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
     new.runs(&["cluster", "bootstrap", "--single", &new.member])
         .await;
+
     let data = world.node(1).data_dir().display().to_string();
     let out = disk.display().to_string();
     let export = ["watermarks", "export", "--data-dir", &data, "--out", &out];
     new.runs(&export).await;
-    let (backup, disk) = (only_file(&backup), only_file(&disk));
+
+    let backup = only_file(&backup);
+    let disk = only_file(&disk);
     let recover = [
         "cluster",
         "recover",
@@ -79,8 +87,10 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
         output.contains("signs on any chain from level 121"),
         "{output}"
     );
+
     let again = new.runs(&recover).await;
     assert!(again.contains("is already enrolled"), "{again}");
+
     let client = new.client();
     let below = insist(&client, &world.checker, &key, &message(120)).await;
     assert!(format!("{below:?}").contains("at level 121"), "{below:?}");
@@ -96,6 +106,7 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
     new.runs(&["cluster", "bootstrap", "--single", &new.member])
         .await;
+
     let mut recover = vec!["cluster", "recover", "--yes", "--watermarks"];
     let mut files = Vec::new();
     for id in 1..=3 {
@@ -109,6 +120,7 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
             .await;
         files.push(only_file(&out));
     }
+
     recover.extend(files.iter().map(String::as_str));
     let refused = new.process.run(&recover).await.unwrap_err().to_string();
     assert!(
@@ -117,28 +129,34 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
     );
 }
 
-/// A key that was enrolled too low must not sign again what the old cluster signed. It is disabled afterwards.
+/// A key that is already enrolled with too low a first level could double sign. Disables the key
+/// afterward, so that the recovery can proceed.
 async fn assert_low_first_level_is_refused(new: &NewNode, recover: &[&str], key: &PublicKey) {
-    let (public, hash) = (key.to_string(), key.hash().to_string());
+    let public = key.to_string();
+    let hash = key.hash().to_string();
     new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
         .await;
+
     let refused = new.process.run(recover).await.unwrap_err().to_string();
     assert!(refused.contains("could double sign"), "{refused}");
     let status = new.runs(&["cluster", "status"]).await;
     assert!(
         !status.contains("lost cluster"),
-        "it has committed: {status}"
+        "the refused recovery was committed: {status}"
     );
+
     new.runs(&["key", "disable", &hash, "--yes"]).await;
 }
 
-/// Versions up to 0.4.0 export no keys from the disk of a later one.
+/// Versions up to 0.4.0 produce an export without keys from a newer version's disk.
 async fn assert_empty_export_is_refused(new: &NewNode, recover: &[&str], disk: &str) {
     let original = std::fs::read(disk).unwrap();
     let mut empty: WatermarkExport = serde_json::from_slice(&original).unwrap();
     empty.keys.clear();
     std::fs::write(disk, serde_json::to_vec(&empty).unwrap()).unwrap();
+
     let refused = new.process.run(recover).await.unwrap_err().to_string();
     assert!(refused.contains("export its disk again"), "{refused}");
+
     std::fs::write(disk, original).unwrap();
 }

@@ -1,4 +1,4 @@
-//! R38: nodes are replaced, added and removed while the cluster signs.
+//! Tests replacing, adding and removing nodes while the cluster is signing (R38).
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,8 +12,7 @@ use node::exit::ExitError;
 use raft_store::replica::Committed;
 use rules::command::OperatorCommand;
 use rules::state::NodeStatus;
-use status::NodeReport;
-use status::Status;
+use status::{NodeReport, Status};
 use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 use tokio::sync::oneshot;
@@ -33,8 +32,7 @@ fn client(urls: &[String]) -> Client {
 
 /// Creates a new node with the keys of `world`, which will join its cluster.
 pub(crate) async fn new_node(world: &World, id: u64) -> NewNode {
-    let status = world.cluster.status(1).await;
-    let status = match status {
+    let status = match world.cluster.status(1).await {
         Ok(status) => status,
         Err(_) => world.cluster.status(2).await.unwrap(),
     };
@@ -42,7 +40,7 @@ pub(crate) async fn new_node(world: &World, id: u64) -> NewNode {
     NewNode::start(id, world.dir(), &keys, &members(&status)).await
 }
 
-/// Returns what `quorate init --join` needs to know.
+/// Returns the members in the format that `quorate init --join` expects.
 fn members(status: &Status) -> Vec<String> {
     let member = |node: &NodeReport| format!("{}#{}", node.address, node.fingerprint);
     status.nodes.iter().map(member).collect()
@@ -65,6 +63,7 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let signed = attestation(&key, level_round(1, 0), 0);
     let first = world.ask(&[1], &key, &signed).await.signature();
     world.kill(3);
+
     // The first replacement never starts, so it is replaced too.
     let never_started = configure(4, world.dir()).run(&["init"]).await.unwrap();
     let change = OperatorCommand::ChangeNodes {
@@ -87,19 +86,22 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     ] {
         assert!(output.contains(line), "{line:?} is missing:\n{output}");
     }
+
     let again = world.quorate(2, &command).await;
     assert!(again.ends_with("Fault tolerance: 1 node."), "{again}");
     assert_eq!(voter_count(world.node(2)).await, 3);
 
-    // The new node knows what was signed before, and replaces a second one that fails.
+    // The new node has the earlier watermarks, and keeps the quorum when another node fails.
     world.kill(1);
     let others = client(&[new.process.signer_url(), world.node(2).signer_url()]);
     let same = insist(&others, &world.checker, &key, &signed).await;
     assert_eq!(same.signature(), first);
+
     let other = attestation(&key, level_round(1, 0), 1);
     insist(&others, &world.checker, &key, &other)
         .await
         .conflict();
+
     let next = attestation(&key, level_round(2, 0), 0);
     insist(&others, &world.checker, &key, &next)
         .await
@@ -111,11 +113,12 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     assert_eq!(ended.code(), Some(66));
     let log = fs::read_to_string(old.log()).unwrap();
     assert!(log.contains("removed from its cluster"), "{log}");
+
     old.start().unwrap();
     assert_eq!(old.wait_ended(PATIENCE).await.unwrap().code(), Some(66));
 }
 
-/// Requests one round after the other until `stop`. Each request must be signed.
+/// Requests attestations for successive rounds until `stop` is set. Panics if one isn't signed.
 pub(crate) async fn bake(
     client: Client,
     (checker, key): (Arc<Checker>, PublicKey),
@@ -126,6 +129,7 @@ pub(crate) async fn bake(
         if stop.load(Ordering::Relaxed) {
             return;
         }
+
         let message = attestation(&key, at, 0);
         ask(&client, &checker, &key, &message).await.signature();
         signed.fetch_add(1, Ordering::Relaxed);
@@ -136,7 +140,9 @@ pub(crate) async fn bake(
 async fn every_running_node_is_replaced_without_losing_a_request_r38() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
+    let signed = Arc::new(AtomicUsize::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
+
     let mut new = Vec::new();
     for id in 4..=6 {
         new.push(new_node(&world, id).await);
@@ -145,16 +151,16 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
     let urls: Vec<_> = urls
         .chain((1..=3).map(|id| world.node(id).signer_url()))
         .collect();
-    let seen = (Arc::clone(&world.checker), key.clone());
+
     let baking = tokio::spawn(bake(
         client(&urls),
-        seen,
+        (Arc::clone(&world.checker), key.clone()),
         Arc::clone(&signed),
         Arc::clone(&stop),
     ));
     more(&signed, 20).await;
 
-    // The leader first.
+    // Replace the leader first.
     let leader = world.leader().await;
     let mut order = vec![leader];
     order.extend((1..=3).filter(|id| *id != leader));
@@ -167,6 +173,7 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
         assert_eq!(ended.unwrap().code(), Some(66));
         more(&signed, 20).await;
     }
+
     stop.store(true, Ordering::Relaxed);
     baking.await.unwrap();
     let status = new[0].runs(&["cluster", "status"]).await;
@@ -176,21 +183,25 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
 
 #[tokio::test]
 async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
-    let world = World::of(&[Curve::Ed25519]).await; // for its keys and directory
+    // This cluster only provides the keys and a directory.
+    let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
     let first_node = NewNode::start(11, world.dir(), &keys, &[]).await;
     first_node
         .runs(&["cluster", "bootstrap", "--single", &first_node.member])
         .await;
+
     let public = key.to_string();
     let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
     first_node.runs(&enroll).await;
+
     let signed = attestation(&key, level_round(1, 0), 0);
     let alone = client(&[first_node.process.signer_url()]);
     let first = insist(&alone, &world.checker, &key, &signed)
         .await
         .signature();
+
     let refused = first_node
         .process
         .run(&["cluster", "remove", "1", "--yes"])
@@ -211,12 +222,14 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
         for id in id..id + 2 {
             new.push(NewNode::start(id, world.dir(), &keys, &join).await);
         }
+
         let [.., a, b] = &new[..] else { unreachable!() };
         let output = first_node
             .runs(&["cluster", "add", &a.member, &b.member])
             .await;
         assert!(output.ends_with(end), "{output}");
         assert_eq!(voter_count(&first_node.process).await, new.len() + 1);
+
         let others = client(&[a.process.signer_url(), b.process.signer_url()]);
         let same = insist(&others, &world.checker, &key, &signed).await;
         assert_eq!(same.signature(), first);
@@ -229,16 +242,19 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     insist(&alone, &world.checker, &key, &next)
         .await
         .signature();
+
     let output = first_node
         .runs(&["cluster", "remove", "2", "3", "--yes"])
         .await;
     assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
     assert_eq!(voter_count(&first_node.process).await, 3);
+
     let output = first_node
         .runs(&["cluster", "remove", "4", "5", "--yes"])
         .await;
     assert!(output.contains("Fault tolerance: 0 nodes."), "{output}");
     assert_eq!(voter_count(&first_node.process).await, 1);
+
     let other = attestation(&key, level_round(2, 0), 1);
     insist(&alone, &world.checker, &key, &other)
         .await
@@ -256,12 +272,8 @@ struct Fleet {
 
 impl Fleet {
     fn node(&mut self, id: u64) -> &mut NodeProcess {
-        let mut new = self
-            .new
-            .iter_mut()
-            .map(|new| &mut new.process)
-            .filter(|node| node.id() == id);
-        match new.next() {
+        let mut new = self.new.iter_mut().map(|new| &mut new.process);
+        match new.find(|node| node.id() == id) {
             Some(node) => node,
             None => self.world.cluster.node(id).unwrap(),
         }
@@ -272,7 +284,7 @@ impl Fleet {
         AdminClient::new(&home.join("data/admin.sock"), PATIENCE).unwrap()
     }
 
-    /// Starts to send a command to a node, which may be killed meanwhile.
+    /// Sends a command in the background, so that the caller can kill a node while it is in flight.
     async fn start_command(
         &self,
         id: u64,
@@ -288,7 +300,7 @@ impl Fleet {
         sent
     }
 
-    /// Sends a command again. That is harmless, and necessary if the first one was lost.
+    /// Retries a command in case the first attempt was lost. Repeating it is harmless.
     async fn repeat_command(&self, id: u64, command: &OperatorCommand) {
         let admin = self.admin(id);
         let again = || async {
@@ -307,56 +319,73 @@ impl Fleet {
                 .await
                 .map_err(|error| error.to_string())?;
             let found = status.nodes.iter().find(|report| report.id == node);
-            match found.map(|report| report.status) == wanted {
-                true => Ok(status),
-                false => Err(format!("node {id} reports {:?}", status.nodes)),
+            if found.map(|report| report.status) != wanted {
+                return Err(format!("node {id} reports {:?}", status.nodes));
             }
+            Ok(status)
         };
         let what = format!("node {node} to be {wanted:?}");
         wait_for(&what, PATIENCE, reported).await.unwrap()
     }
 }
 
-/// Sends requests for one round after the other, which another baker conflicts with.
-async fn bake_with_conflicts(
-    baker: u64,
-    (checker, key): (Arc<Checker>, PublicKey),
+/// A baker whose attestations conflict with those of any baker with a different `variant`.
+struct ConflictingBaker {
+    variant: u64,
+    key: PublicKey,
+    checker: Arc<Checker>,
     urls: Arc<Mutex<Vec<String>>>,
     signed: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
-) {
-    for at in rounds(5) {
-        let urls = urls.lock().unwrap().clone();
-        let message = attestation(&key, at, baker);
-        if let Outcome::Signed(_) = insist(&client(&urls), &checker, &key, &message).await {
-            signed.fetch_add(1, Ordering::Relaxed);
-        }
-        if stop.load(Ordering::Relaxed) {
-            return;
+}
+
+impl ConflictingBaker {
+    async fn run(self) {
+        for level_round in rounds(5) {
+            let urls = self.urls.lock().unwrap().clone();
+            let message = attestation(&self.key, level_round, self.variant);
+            let outcome = insist(&client(&urls), &self.checker, &self.key, &message).await;
+            if matches!(outcome, Outcome::Signed(_)) {
+                self.signed.fetch_add(1, Ordering::Relaxed);
+            }
+
+            if self.stop.load(Ordering::Relaxed) {
+                return;
+            }
         }
     }
 }
 
-/// Kills each kind of node while the command is sent, or as soon as a step is visible, and starts it
-/// again.
+/// Kills and restarts a node in each role, either while the command is in flight or as soon as the
+/// new node reaches the next step.
 #[tokio::test]
 async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
     let urls = (1..=3).map(|id| world.node(id).signer_url()).collect();
     let urls = Arc::new(Mutex::new(urls));
-    let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
-    let bakers = (1..=2).map(|baker| {
-        let (urls, signed, stop) = (Arc::clone(&urls), Arc::clone(&signed), Arc::clone(&stop));
-        tokio::spawn(bake_with_conflicts(baker, seen.clone(), urls, signed, stop))
-    });
-    let bakers: Vec<_> = bakers.collect();
+    let signed = Arc::new(AtomicUsize::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
+
+    let mut bakers = Vec::new();
+    for variant in 1..=2 {
+        let baker = ConflictingBaker {
+            variant,
+            key: world.key(Curve::Ed25519),
+            checker: Arc::clone(&world.checker),
+            urls: Arc::clone(&urls),
+            signed: Arc::clone(&signed),
+            stop: Arc::clone(&stop),
+        };
+        bakers.push(tokio::spawn(baker.run()));
+    }
+
     let keys = world.node(1).data_dir().join("keys");
     let mut fleet = Fleet {
         world,
         new: Vec::new(),
         urls,
     };
+
     let mut voters = vec![1, 2, 3];
     let mut id = 3;
     for step in [None, Some(NodeStatus::Joining), Some(NodeStatus::Voter)] {
@@ -370,6 +399,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             let [old, observer] = followers[..] else {
                 panic!("the leader {leader} is not one of {voters:?}")
             };
+
             let new = NewNode::start(id, fleet.world.dir(), &keys, &members(&status)).await;
             let command = OperatorCommand::ChangeNodes {
                 join: vec![new.member.parse::<MemberSpec>().unwrap().member()],
@@ -377,11 +407,13 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             };
             fleet.urls.lock().unwrap().push(new.process.signer_url());
             fleet.new.push(new);
+
             let sent = fleet.start_command(observer, command.clone()).await;
             if step.is_some() {
                 sent.await.unwrap().unwrap();
                 fleet.wait_until(observer, id, step).await;
             }
+
             let killed = match victim {
                 "the leader" => leader,
                 "a follower" => observer,
@@ -392,12 +424,14 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             fleet.node(killed).kill().unwrap();
             more(&signed, 5).await;
             fleet.node(killed).start().unwrap();
+
             let survivor = if killed == observer { leader } else { observer };
             fleet.repeat_command(survivor, &command).await;
             fleet
                 .wait_until(survivor, id, Some(NodeStatus::Voter))
                 .await;
             fleet.wait_until(survivor, old, None).await;
+
             let ended = fleet.node(old).wait_ended(PATIENCE).await.unwrap();
             assert_eq!(ended.code(), Some(66), "node {old}");
             let url = fleet.node(old).signer_url();
@@ -405,6 +439,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             voters = vec![leader, observer, id];
         }
     }
+
     more(&signed, 20).await;
     stop.store(true, Ordering::Relaxed);
     for baker in bakers {

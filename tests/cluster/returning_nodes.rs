@@ -1,4 +1,4 @@
-//! The nodes of a lost cluster get their power back after its keys were recovered (R39).
+//! Tests that the nodes of a lost cluster are fenced if they return after a recovery (R39).
 
 use std::fs;
 use std::path::Path;
@@ -23,19 +23,24 @@ use crate::support::world::{Outcome, PATIENCE, World, attestation, insist, level
 /// The last level that the lost cluster signs. No backup contains it.
 const LAST_SIGNED_LEVEL: u32 = 150;
 
-/// Signs something, makes a backup, signs [`LAST_SIGNED_LEVEL`], and cuts the power of all nodes. Returns the backup.
+/// Takes a backup, signs [`LAST_SIGNED_LEVEL`] and kills all nodes. Returns the backup's path.
 async fn lose_cluster(world: &mut World) -> String {
     let key = world.key(Curve::Ed25519);
     let first = attestation(&key, level_round(10, 0), 0);
     world.insist(&[1, 2, 3], &key, &first).await.signature();
+
     let out = world.dir().join("backup");
     let to = out.display().to_string();
     world
         .quorate(2, &["watermarks", "export", "--out", &to])
         .await;
+
     let last = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 0);
     world.insist(&[1, 2, 3], &key, &last).await.signature();
-    (1..=3).for_each(|id| world.kill(id));
+    for id in 1..=3 {
+        world.kill(id);
+    }
+
     let mut files = fs::read_dir(out).unwrap();
     files.next().unwrap().unwrap().path().display().to_string()
 }
@@ -44,6 +49,7 @@ async fn lose_cluster(world: &mut World) -> String {
 async fn recover(new: &NewNode, backup: &str) -> String {
     new.runs(&["cluster", "bootstrap", "--single", &new.member])
         .await;
+
     let first = "NetXdQprcVkpaWU=1";
     let recover = ["cluster", "recover", "--yes", "--first-level", first];
     new.runs(&[&recover[..], &["--watermarks", backup]].concat())
@@ -55,40 +61,40 @@ async fn status(new: &NewNode) -> Status {
     serde_json::from_str(&json).unwrap()
 }
 
-/// Waits until this many nodes of the lost cluster may still sign.
+/// Waits until exactly `count` nodes of the lost cluster are reported as possibly still signing.
 async fn wait_for_old_nodes(new: &NewNode, count: usize) -> Status {
     let check = || async {
         let status = status(new).await;
         let found = status.old_nodes.len();
-        let fits = found == count;
-        fits.then_some(status)
-            .ok_or_else(|| format!("{found} are missing"))
+        if found != count {
+            return Err(format!("{found} old nodes are listed"));
+        }
+        Ok(status)
     };
     wait_for("the nodes of the lost cluster", PATIENCE, check)
         .await
         .unwrap()
 }
 
-/// Asks the old nodes for a message that the new cluster may have signed otherwise, until each of
-/// them has stopped permanently.
+/// Sends the old nodes a message that could conflict with the new cluster's, until all have exited.
 async fn assert_stop_without_signing(world: &mut World, mut running: Vec<u64>) {
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(LAST_SIGNED_LEVEL + 1, 0), 2);
     let deadline = Instant::now() + 2 * PATIENCE;
+
     while !running.is_empty() {
-        assert!(Instant::now() < deadline, "{running:?} still run");
+        assert!(Instant::now() < deadline, "{running:?} are still running");
         let outcome = world.ask(&running, &key, &message).await;
         assert!(!matches!(outcome, Outcome::Signed(_)), "an old node signed");
-        running.retain(
-            |id| match world.cluster.node(*id).unwrap().check_running() {
-                Ok(()) => true,
-                Err(ended) => {
-                    let ended = ended.to_string();
-                    assert!(ended.contains("exit status: 66"), "{ended}");
-                    false
-                }
-            },
-        );
+
+        running.retain(|id| {
+            let Err(error) = world.cluster.node(*id).unwrap().check_running() else {
+                return true;
+            };
+            let error = error.to_string();
+            assert!(error.contains("exit status: 66"), "{error}");
+            false
+        });
     }
 }
 
@@ -102,26 +108,31 @@ async fn assert_old_nodes_are_fenced(mut world: World) {
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
     recover(&new, &backup).await;
+
     let before = wait_for_old_nodes(&new, 3).await;
     assert!(before.old_nodes.iter().all(|node| node.runs.is_none()));
     let text = before.warnings.join("\n");
     let forget = format!("quorate cluster forget {}", before.old_nodes[0].address);
     assert!(text.contains(&forget), "{text}");
 
-    (1..=3).for_each(|id| world.start(id));
+    for id in 1..=3 {
+        world.start(id);
+    }
     assert_stop_without_signing(&mut world, vec![1, 2, 3]).await;
     wait_for_old_nodes(&new, 0).await;
-    // They told it what they had signed.
+
+    // The old nodes passed their watermarks to the new node before they stopped.
     let key = world.key(Curve::Ed25519);
     let client = new.client();
     let again = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 1);
     let refused = insist(&client, &world.checker, &key, &again).await;
     assert!(matches!(refused, Outcome::Refused(..)), "{refused:?}");
+
     let next = attestation(&key, level_round(LAST_SIGNED_LEVEL + 1, 0), 1);
     let signed = insist(&client, &world.checker, &key, &next).await;
     signed.signature();
 
-    // They stay stopped without a node that could tell them.
+    // Fencing is permanent, even if the new node is no longer reachable.
     drop(new);
     world.start(1);
     let ended = world.cluster.node(1).unwrap().wait_ended(PATIENCE).await;
@@ -133,7 +144,8 @@ async fn old_node_learns_of_recovery_at_a_former_peer_address_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let backup = lose_cluster(&mut world).await;
     let keys = world.node(1).data_dir().join("keys");
-    // The new machine gets the address of the first one, and the others come back at new ones.
+
+    // The new node takes over node 1's address, and the other old nodes return at new addresses.
     let process = configure(11, world.dir());
     let first = world.node(1).ports().peers;
     change_port(&process.config(), process.ports().peers, first);
@@ -142,18 +154,21 @@ async fn old_node_learns_of_recovery_at_a_former_peer_address_r39() {
         let node = world.node(id);
         change_port(&node.config(), node.ports().peers, free);
     }
+
     let member = process.run(&["init"]).await.unwrap();
     let new = NewNode::start_with_keys(process, member, &keys).await;
     recover(&new, &backup).await;
+
     world.start(2);
     world.start(3);
     assert_stop_without_signing(&mut world, vec![2, 3]).await;
 
-    // The disk of the first machine is gone.
+    // Node 1 never returns, so the operator has to forget it.
     let address = wait_for_old_nodes(&new, 1).await.old_nodes[0]
         .address
         .clone();
     assert_eq!(*address, format!("127.0.0.1:{first}"));
+
     let error = new
         .process
         .run(&["cluster", "forget", "n9:7101", "--yes"])
@@ -161,6 +176,7 @@ async fn old_node_learns_of_recovery_at_a_former_peer_address_r39() {
         .unwrap_err()
         .to_string();
     assert!(error.contains(&*address), "{error}");
+
     new.runs(&["cluster", "forget", &address, "--yes"]).await;
     wait_for_old_nodes(&new, 0).await;
 }
@@ -168,13 +184,14 @@ async fn old_node_learns_of_recovery_at_a_former_peer_address_r39() {
 #[tokio::test]
 async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
+
     // Without the key, the new node cannot prove that it has recovered the cluster.
     let keys = world.dir().join("no-keys");
     fs::create_dir(&keys).unwrap();
     assert_running_old_node_is_reported(&mut world, &keys).await;
 }
 
-/// An earlier version does not understand the order.
+/// This version doesn't understand fencing orders.
 #[tokio::test]
 #[ignore = "needs earlier releases"]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
@@ -210,20 +227,23 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
         world.insist(&[1], &key, &message).await.signature();
     };
     sign(1).await;
-    // This waits until node 1 has applied the signature. Before that, the key is new there.
+
+    // Wait until node 1 has applied the signature. Until then, it considers the key unused.
     world.quorate(1, &["key", "list"]).await;
+
     let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
     let mut announcement = card_at(&address.parse().unwrap()).await.unwrap().1.unwrap();
     announcement.address = "forged.example:7".parse().unwrap();
-    (announcement.cluster, announcement.majority) =
-        (Some([0; 16]), [Fingerprint::default()].into());
+    announcement.cluster = Some([0; 16]);
+    announcement.majority = [Fingerprint::default()].into();
     let body = codec::encode(&announcement).unwrap();
+
     let read_log = || fs::read_to_string(world.node(1).log()).unwrap();
     let before = read_log().len();
     let claims = async {
         loop {
-            let answer = call_as_nobody(&address, RequestKind::Card, body.clone());
-            tokio::join!(answer, sleep(Duration::from_millis(100)));
+            let request = call_as_nobody(&address, RequestKind::Card, body.clone());
+            tokio::join!(request, sleep(Duration::from_millis(100)));
         }
     };
     let baker = async {
@@ -231,11 +251,15 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
             sign(level).await;
             sleep(Duration::from_millis(300)).await;
         }
-        // Another node knows it too, and names the real address.
+
+        // The warning reaches node 2, and names the sender's real host instead of the forged one.
         let is_shown = || async {
-            let said = world.quorate(2, &["cluster", "status"]).await;
-            let fits = said.contains("127.0.0.1:7 also claims");
-            fits.then_some(()).ok_or(said)
+            let output = world.quorate(2, &["cluster", "status"]).await;
+            if output.contains("127.0.0.1:7 also claims") {
+                Ok(())
+            } else {
+                Err(output)
+            }
         };
         wait_for("a warning", PATIENCE, is_shown).await.unwrap();
     };
@@ -243,6 +267,7 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
         () = claims => {}
         () = baker => {}
     }
+
     let log = read_log().split_off(before);
     assert_eq!(log.matches("also claims").count(), 1, "{log}");
     assert!(
@@ -255,13 +280,18 @@ async fn assert_running_old_node_is_reported(world: &mut World, keys: &Path) {
     let backup = lose_cluster(world).await;
     let new = NewNode::start(11, world.dir(), keys, &[]).await;
     recover(&new, &backup).await;
+
     world.start(1);
     let check = || async {
         let warnings = status(&new).await.warnings.join("\n");
-        let fits = warnings.contains("switch it off now");
-        fits.then_some(()).ok_or(warnings)
+        if warnings.contains("switch it off now") {
+            Ok(())
+        } else {
+            Err(warnings)
+        }
     };
     wait_for("a warning", PATIENCE, check).await.unwrap();
+
     let first = world.cluster.node(1).unwrap();
     assert!(first.ended().unwrap().is_none());
 }

@@ -1,4 +1,4 @@
-//! Directories whose writes do not survive a reboot.
+//! Tests that a node refuses to use storage whose writes don't survive a reboot.
 
 use std::fs;
 use std::path::Path;
@@ -8,22 +8,16 @@ use tempfile::TempDir;
 use crate::support::new_node::configure;
 use crate::support::world::{directory, quorate};
 
-/// Mounts file systems that no other process sees, also without the rights of root, and runs commands.
-/// Returns their exit codes and output.
+/// Runs a script in private user and mount namespaces, where it can mount file systems without
+/// root. The returned output includes the exit code of each `quorate` command.
 fn run_with_mounts(dir: &Path, script: &str) -> String {
     let shell = || {
         let mut unshare = test_kit::command("unshare");
         unshare.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
         unshare
     };
-    test_kit::require(
-        "user namespaces",
-        shell()
-            .arg("mount -t tmpfs memory /tmp")
-            .status()
-            .unwrap()
-            .success(),
-    );
+    let probe = shell().arg("mount -t tmpfs memory /tmp").status().unwrap();
+    test_kit::require("user namespaces", probe.success());
 
     let output = shell()
         .arg(format!(
@@ -33,6 +27,7 @@ fn run_with_mounts(dir: &Path, script: &str) -> String {
         .current_dir(dir)
         .output()
         .unwrap();
+
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8(text).unwrap();
     assert!(output.status.success(), "{text}");
@@ -45,7 +40,7 @@ async fn init_node() -> TempDir {
     dir
 }
 
-/// The "Overlay File System" of a Raspberry Pi: the directory has a node, which gets older at each boot.
+/// The Raspberry Pi's "Overlay File System" would roll the node back at every boot.
 #[tokio::test]
 #[ignore = "needs user namespaces"]
 async fn a_node_on_an_overlay_in_memory_is_refused() {
@@ -56,6 +51,7 @@ async fn a_node_on_an_overlay_in_memory_is_refused() {
         mkdir memory/upper memory/work
         mount -t overlay overlay -o lowerdir=node1/data,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work node1/data
         ";
+
     for command in ["node", "config check", "init", "init --again"] {
         let text = run_with_mounts(dir.path(), &format!("{overlay} quorate {command} 2>&1"));
         for expected in [
@@ -82,10 +78,12 @@ async fn a_rollback_guard_in_memory_is_refused() {
     fs::create_dir(dir.path().join("second")).unwrap();
     let settings = format!("rollback_guard_file = \"../second/guard\"\n{settings}");
     raft_store::disk::write_atomically(&config, &[settings.as_bytes()]).unwrap();
+
     let text = run_with_mounts(
         dir.path(),
         "quorate config check; mount -t tmpfs memory second; quorate node 2>&1",
     );
+
     assert!(
         text.contains("exit 0\n") && text.contains("exit 66"),
         "{text}"
@@ -96,7 +94,7 @@ async fn a_rollback_guard_in_memory_is_refused() {
     );
 }
 
-/// The layer of a container that looks from inside as if it were on a disk.
+/// From inside a container, its writable layer looks as if it were on a persistent disk.
 #[tokio::test]
 #[ignore = "needs user namespaces"]
 async fn container_layer_requires_an_explicit_setting() {
@@ -107,7 +105,9 @@ async fn container_layer_requires_an_explicit_setting() {
         quorate init 2>&1
         sed -i '1i data_dir_survives_reboots = true' node1/node.toml
         quorate init";
+
     let text = run_with_mounts(dir.path(), overlay);
+
     let (refused, allowed) = text.split_once("exit 66").unwrap();
     assert!(
         refused.contains("`data_dir_survives_reboots = true`"),

@@ -1,4 +1,5 @@
-//! The promises of the README. The checker only sees signatures, and nothing inside a node.
+//! Tests the guarantees P1 to P6 in the README. The checker sees only the signatures that nodes
+//! return, not their internal state.
 
 mod p1_one_message;
 mod p2_one_signature;

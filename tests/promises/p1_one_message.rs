@@ -1,15 +1,18 @@
 //! P1: at most one message is signed for each key, chain, kind, level and round.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use cli::dev::message::consensus;
 use tezos::{Curve, Kind, LevelRound, PublicKey};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::checker::Checker;
+use crate::support::raw;
 use crate::support::world::{
-    CURVES, Outcome, World, attestation, insist, level_round, more, post, rounds,
+    CHAIN, CURVES, Outcome, World, attestation, insist, level_round, more, post, rounds,
 };
 
 const TASKS: u64 = 100;
@@ -22,34 +25,35 @@ const HIGH_CONCURRENCY: &str = "signer.limits.in_flight_per_key_max = 256";
 async fn one_of_100_conflicting_messages_is_signed_r3() {
     let mut world = World::with(&[Curve::Ed25519], "deterministic", HIGH_CONCURRENCY).await;
     let key = world.key(Curve::Ed25519);
+
     for _ in 0..20 {
         let level_round = world.next_level_round();
         let barrier = Arc::new(Barrier::new(usize::try_from(TASKS).unwrap()));
         let mut tasks = JoinSet::new();
         for task in 0..TASKS {
             let client = world.client(&[task % 3 + 1]);
-            let (checker, barrier, key) = (
-                Arc::clone(&world.checker),
-                Arc::clone(&barrier),
-                key.clone(),
-            );
+            let checker = Arc::clone(&world.checker);
+            let barrier = Arc::clone(&barrier);
+            let key = key.clone();
             tasks.spawn(async move {
                 let message = attestation(&key, level_round, task);
                 barrier.wait().await;
                 insist(&client, &checker, &key, &message).await
             });
         }
+
         let outcomes = tasks.join_all().await;
         let signed = outcomes
             .iter()
-            .filter(|one| matches!(one, Outcome::Signed(_)))
+            .filter(|outcome| matches!(outcome, Outcome::Signed(_)))
             .count();
         let refused = outcomes
             .iter()
-            .filter(|one| matches!(one, Outcome::Refused(409, _)))
+            .filter(|outcome| matches!(outcome, Outcome::Refused(409, _)))
             .count();
         assert_eq!((signed, refused), (1, 99), "at {level_round}: {outcomes:?}");
     }
+
     assert_eq!(world.checker.places(), 20);
 }
 
@@ -58,13 +62,15 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
 async fn simultaneous_conflicting_messages_get_one_signature_r3() {
     let world = World::with(&[Curve::Ed25519], "deterministic", HIGH_CONCURRENCY).await;
     let key = world.key(Curve::Ed25519);
+
     let mut tasks = JoinSet::new();
     for task in 0..TASKS {
         let client = world.client(&[task % 3 + 1]);
-        let (checker, key) = (Arc::clone(&world.checker), key.clone());
+        let checker = Arc::clone(&world.checker);
+        let key = key.clone();
         tasks.spawn(async move {
             for level in 1..=10 {
-                // Each task starts at another level, so that all are requested simultaneously.
+                // Tasks start at different levels, so that all levels are requested at once.
                 let level = (level + u32::try_from(task).unwrap()) % 10 + 1;
                 let message = attestation(&key, level_round(level, 0), task);
                 let outcome = insist(&client, &checker, &key, &message).await;
@@ -76,6 +82,7 @@ async fn simultaneous_conflicting_messages_get_one_signature_r3() {
         });
     }
     tasks.join_all().await;
+
     // At least the highest level and round has a signature.
     assert!((1..=10).contains(&world.checker.places()));
 }
@@ -98,7 +105,7 @@ async fn one_recorded_signature_is_released_wherever_the_leader_dies() {
 }
 
 async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
-    // The 12 steps together take one and a half times as long as a request.
+    // Measure a request, so that the 12 steps below span one and a half times its latency.
     let leader = world.leader().await;
     let client = world.client(&[leader]);
     let start = Instant::now();
@@ -109,16 +116,17 @@ async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
             .signature();
     }
     let step_length = start.elapsed() / 10 / 8;
+
     let mut responded = 0;
     for step in 0..12_u32 {
         let level_round = world.next_level_round();
-        let (message, conflicting) = (
-            attestation(key, level_round, 0),
-            attestation(key, level_round, 1),
-        );
+        let message = attestation(key, level_round, 0);
+        let conflicting = attestation(key, level_round, 1);
+
         let leader = world.leader().await;
-        let sent = crate::support::raw::send(world.port(leader), &post(key, &message)).await;
-        // This does not wait for anything. Each round kills the leader one step later.
+        let sent = raw::send(world.port(leader), &post(key, &message)).await;
+
+        // This sleep isn't synchronization. It moves the kill to a later point in the request.
         std::thread::sleep(step_length * step);
         world.kill(leader);
         let early = sent.answer().await.map(|response| response.signature());
@@ -139,33 +147,38 @@ async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
             (Outcome::Refused(409, _), Outcome::Signed(_), None) => {}
             other => panic!("at step {step}: {other:?}"),
         }
+
         world.start(leader);
         world.ready().await;
     }
-    println!("the leader had answered before it died in {responded} of 12 deaths");
+    println!("the leader responded before {responded} of 12 kills");
 }
 
 /// R1. Kills nodes ten times, once all of them, while bakers send conflicting blocks.
 #[tokio::test]
 async fn killed_leaders_under_load_never_sign_two_messages() {
     let mut world = World::of(&CURVES).await;
-    let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let signed = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
+    let signed = Arc::new(AtomicUsize::new(0));
+
     let mut bakers = JoinSet::new();
     for curve in CURVES {
         let clients = [world.client(&[1, 2, 3]), world.client(&[3, 2, 1])];
-        let (key, checker) = (world.key(curve), Arc::clone(&world.checker));
-        let (stop, signed) = (Arc::clone(&stop), Arc::clone(&signed));
+        let key = world.key(curve);
+        let checker = Arc::clone(&world.checker);
+        let stop = Arc::clone(&stop);
+        let signed = Arc::clone(&signed);
         bakers.spawn(async move {
             for level_round in rounds(1) {
-                if stop.load(std::sync::atomic::Ordering::Relaxed) {
+                if stop.load(Ordering::Relaxed) {
                     break;
                 }
                 race_conflicting_blocks(&clients, &checker, &key, level_round).await;
-                signed.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                signed.fetch_add(1, Ordering::Relaxed);
             }
         });
     }
+
     for iteration in 0..10_u64 {
         more(&signed, 7).await;
         let victims = if iteration == 5 {
@@ -173,16 +186,18 @@ async fn killed_leaders_under_load_never_sign_two_messages() {
         } else {
             vec![iteration % 3 + 1]
         };
-        victims.iter().for_each(|id| world.kill(*id));
-        victims.iter().for_each(|id| world.start(*id));
+        for id in &victims {
+            world.kill(*id);
+        }
+        for id in &victims {
+            world.start(*id);
+        }
         world.ready().await;
     }
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+
+    stop.store(true, Ordering::Relaxed);
     bakers.join_all().await;
-    assert_eq!(
-        world.checker.places(),
-        signed.load(std::sync::atomic::Ordering::Relaxed)
-    );
+    assert_eq!(world.checker.places(), signed.load(Ordering::Relaxed));
 }
 
 async fn race_conflicting_blocks(
@@ -191,21 +206,14 @@ async fn race_conflicting_blocks(
     key: &PublicKey,
     level_round: LevelRound,
 ) {
-    let messages = [0, 1].map(|variant| {
-        cli::dev::message::consensus(
-            key.curve(),
-            Kind::Block,
-            crate::support::world::CHAIN,
-            level_round,
-            variant,
-        )
-    });
-    let [one, other] = clients;
-    let [message, theirs] = &messages;
+    let blocks =
+        [0, 1].map(|variant| consensus(key.curve(), Kind::Block, CHAIN, level_round, variant));
+
     let outcomes = tokio::join!(
-        insist(one, checker, key, message),
-        insist(other, checker, key, theirs)
+        insist(&clients[0], checker, key, &blocks[0]),
+        insist(&clients[1], checker, key, &blocks[1])
     );
+
     let exactly_one = matches!(
         outcomes,
         (Outcome::Signed(_), Outcome::Refused(409, _))

@@ -5,27 +5,31 @@ use std::sync::Arc;
 use tezos::Kind;
 use tokio::task::JoinSet;
 
-use crate::support::world::{CHAIN, CURVES, World, insist};
+use crate::support::world::{CHAIN, CURVES, World, attestation, insist};
 
 /// R14, R23. For each kind, 30 tasks send the same message to all nodes simultaneously. The checker
 /// compares the signatures.
 #[tokio::test]
 async fn thirty_simultaneous_requests_get_one_signature() {
     let mut world = World::with(&CURVES, "recorded", "").await;
+
     for curve in CURVES {
         let key = world.key(curve);
         for kind in [Kind::Block, Kind::Preattestation, Kind::Attestation] {
             let level_round = world.next_level_round();
             let message = cli::dev::message::consensus(curve, kind, CHAIN, level_round, 0);
+
             let mut tasks = JoinSet::new();
             for task in 0..30_u64 {
                 let client = world.client(&[task % 3 + 1]);
-                let (checker, key, message) =
-                    (Arc::clone(&world.checker), key.clone(), message.clone());
+                let checker = Arc::clone(&world.checker);
+                let key = key.clone();
+                let message = message.clone();
                 tasks.spawn(
                     async move { insist(&client, &checker, &key, &message).await.signature() },
                 );
             }
+
             let signatures = tasks.join_all().await;
             assert!(
                 signatures
@@ -35,10 +39,11 @@ async fn thirty_simultaneous_requests_get_one_signature() {
             );
         }
     }
+
     assert_eq!(world.checker.places(), 12);
 }
 
-/// R14. All nodes return the released signature again, also after the node that made it has died
+/// R14. Every node returns the released signature, even after the node that produced it has died
 /// and after all nodes have restarted.
 #[tokio::test]
 async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
@@ -47,10 +52,11 @@ async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
     let mut released = Vec::new();
     for curve in CURVES {
         let key = world.key(curve);
-        let message = crate::support::world::attestation(&key, level_round, 0);
+        let message = attestation(&key, level_round, 0);
         let signature = world.insist(&[1, 2, 3], &key, &message).await.signature();
         released.push((key, message, signature));
     }
+
     let leader = world.leader().await;
     world.kill(leader);
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -60,8 +66,13 @@ async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
             *signature
         );
     }
-    (1..=3).for_each(|id| world.kill(id));
-    (1..=3).for_each(|id| world.start(id));
+
+    for id in 1..=3 {
+        world.kill(id);
+    }
+    for id in 1..=3 {
+        world.start(id);
+    }
     world.ready().await;
     for (key, message, signature) in &released {
         for id in 1..=3 {

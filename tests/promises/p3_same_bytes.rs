@@ -1,4 +1,4 @@
-//! P3: a repeated request gets the same signature, or a refusal if a later message was signed.
+//! P3: a retried request gets the same signature, or a refusal if a later message was signed.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use tezos::Curve;
 use crate::support::raw;
 use crate::support::world::{CURVES, Outcome, World, attestation, post};
 
-/// R14. A load balancer repeats the request on another node, also after a failover and a restart.
+/// R14. A load balancer can retry on any node, even after a failover or a restart.
 #[tokio::test]
 async fn a_repeated_request_gets_the_same_signature_on_any_node() {
     let mut world = World::of(&CURVES).await;
+
     for curve in CURVES {
         let key = world.key(curve);
         let level_round = world.next_level_round();
@@ -22,6 +23,7 @@ async fn a_repeated_request_gets_the_same_signature_on_any_node() {
                 signature
             );
         }
+
         let leader = world.leader().await;
         world.kill(leader);
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -29,6 +31,7 @@ async fn a_repeated_request_gets_the_same_signature_on_any_node() {
             world.insist(&others, &key, &message).await.signature(),
             signature
         );
+
         world.start(leader);
         world.ready().await;
         assert_eq!(
@@ -42,7 +45,9 @@ async fn a_repeated_request_gets_the_same_signature_on_any_node() {
 async fn an_earlier_message_is_refused_after_a_later_one() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    let (earlier, later) = (world.next_level_round(), world.next_level_round());
+    let earlier = world.next_level_round();
+    let later = world.next_level_round();
+
     world
         .insist(&[1], &key, &attestation(&key, earlier, 0))
         .await
@@ -51,6 +56,7 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
         .insist(&[2], &key, &attestation(&key, later, 0))
         .await
         .signature();
+
     for id in 1..=3 {
         let error = world
             .insist(&[id], &key, &attestation(&key, earlier, 0))
@@ -60,18 +66,21 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
     }
 }
 
-/// R25. The command is committed before it returns, so all nodes refuse, also after a restart.
+/// R25. The command is committed before it returns, so every node refuses, even after a restart.
 #[tokio::test]
 async fn a_disabled_key_signs_nothing_new_after_a_restart() {
     let mut world = World::with(&[Curve::Ed25519, Curve::P256], "recorded", "").await;
-    let (key, other) = (world.key(Curve::Ed25519), world.key(Curve::P256));
+    let key = world.key(Curve::Ed25519);
+    let other = world.key(Curve::P256);
     let level_round = world.next_level_round();
     let message = attestation(&key, level_round, 0);
     let signature = world.insist(&[1], &key, &message).await.signature();
+
     let next = world.next_level_round();
     world
         .quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"])
         .await;
+
     for phase in ["before", "after"] {
         for id in 1..=3 {
             let error = world
@@ -79,6 +88,7 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
                 .await
                 .conflict();
             assert!(error.contains("disabled"), "{phase} the restart: {error}");
+
             // This signature was released before, so it may be released again.
             assert_eq!(
                 world.insist(&[id], &key, &message).await.signature(),
@@ -89,10 +99,16 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
                 .await
                 .signature();
         }
-        (1..=3).for_each(|id| world.kill(id));
-        (1..=3).for_each(|id| world.start(id));
+
+        for id in 1..=3 {
+            world.kill(id);
+        }
+        for id in 1..=3 {
+            world.start(id);
+        }
         world.ready().await;
     }
+
     world
         .quorate(2, &["key", "enable", &key.hash().to_string(), "--yes"])
         .await;
@@ -108,27 +124,36 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
 async fn a_request_continues_after_the_baker_disconnects() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
+
     let mut started = 0;
     for step in 0..9_u64 {
         let id = step % 3 + 1;
         let level_round = world.next_level_round();
-        let (message, conflicting) = (
-            attestation(&key, level_round, 0),
-            attestation(&key, level_round, 1),
-        );
+        let message = attestation(&key, level_round, 0);
+        let conflicting = attestation(&key, level_round, 1);
+
         let sent = raw::send(world.port(id), &post(&key, &message)).await;
-        // This does not wait for anything. Each round disconnects later.
+
+        // This sleep isn't synchronization. It moves the disconnect to a later point in the
+        // request.
         std::thread::sleep(Duration::from_millis(step * step));
         drop(sent);
+
         match world.insist(&[id], &key, &conflicting).await {
             Outcome::Refused(409, _) => {
                 started += 1;
                 world.insist(&[id], &key, &message).await.signature();
             }
-            Outcome::Signed(_) => drop(world.insist(&[id], &key, &message).await.conflict()),
+            Outcome::Signed(_) => {
+                world.insist(&[id], &key, &message).await.conflict();
+            }
             other => panic!("at step {step}: {other:?}"),
         }
     }
-    println!("{started} of 9 requests had begun when their baker hung up");
-    assert!(started > 0, "the last one had 64 ms to begin");
+
+    println!("{started} of 9 requests had started when the baker disconnected");
+    assert!(
+        started > 0,
+        "no request started, although the last had 64 ms"
+    );
 }

@@ -11,7 +11,7 @@ use crate::support::world::{
     CHAIN, CURVES, Outcome, World, attestation, level_round, post, quoted,
 };
 
-/// The deadline of a request is 2 s, but this machine may be busy.
+/// The request deadline is 2 s. The rest is a margin for busy machines.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// A request that must be refused, and the expected response.
@@ -20,15 +20,15 @@ struct Case {
     request: Vec<u8>,
     status: u16,
     /// A part of the expected error message.
-    words: &'static str,
+    error: &'static str,
 }
 
-fn case(name: &'static str, request: Vec<u8>, status: u16, words: &'static str) -> Case {
+fn case(name: &'static str, request: Vec<u8>, status: u16, error: &'static str) -> Case {
     Case {
         name,
         request,
         status,
-        words,
+        error,
     }
 }
 
@@ -45,6 +45,7 @@ async fn every_kind_of_bad_request_has_its_status_and_text() {
         unknown_keys(&valid),
         invalid_routes(&tz1),
     ];
+
     for case in table.iter().flatten() {
         for id in 1..=3 {
             let response = raw::exchange(world.port(id), &case.request).await;
@@ -53,14 +54,16 @@ async fn every_kind_of_bad_request_has_its_status_and_text() {
                 "{} at node {id}: {response:?}",
                 case.name
             );
-            let words = response.message();
+
+            let error = response.message();
             assert!(
-                words.contains(case.words),
-                "{} at node {id}: {words}",
+                error.contains(case.error),
+                "{} at node {id}: {error}",
                 case.name
             );
         }
     }
+
     // None of this has raised the watermark.
     world.insist(&[1], &tz1, &valid).await.signature();
 }
@@ -71,6 +74,7 @@ fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
     let digits = hex::encode(valid);
     let chunk_without_length =
         format!("POST {path} HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\nxyz\r\n");
+
     vec![
         case("no body", body(""), 400, "empty body"),
         case("empty string", body("\"\""), 400, "can't sign empty data"),
@@ -79,7 +83,7 @@ fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
         case("bare digits", body(&format!("x{digits}")), 400, "JSON"),
         case("no end quote", body(&format!("\"{digits}")), 400, "JSON"),
         case(
-            "behind the string",
+            "trailing data",
             body(&format!("\"{digits}\" 1")),
             400,
             "JSON",
@@ -91,7 +95,7 @@ fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
             "whole number of bytes",
         ),
         case(
-            "no digit",
+            "invalid hex digit",
             body(&format!("\"{digits}0g\"")),
             400,
             "invalid hexadecimal digit",
@@ -110,13 +114,13 @@ fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
             "request body",
         ),
         case(
-            "a version that is no number",
+            "non-numeric version",
             raw::post(&format!("{path}?version=new"), &quoted(valid)),
             400,
             "version",
         ),
         case(
-            "a parameter that nobody knows",
+            "unknown parameter",
             raw::post(&format!("{path}?vresion=3"), &quoted(valid)),
             400,
             "vresion",
@@ -131,6 +135,7 @@ fn invalid_messages(tz1: &PublicKey, tz4: &PublicKey, valid: &[u8]) -> Vec<Case>
     let mut level_overflow = valid.to_vec();
     level_overflow.splice(40..44, [0x80, 0, 0, 0]);
     let bls_vote = attestation(tz4, level_round(7, 0), 0);
+
     vec![
         case("one byte short", post(tz1, &truncated), 400, ""),
         case("one byte long", post(tz1, &longer), 400, ""),
@@ -209,13 +214,13 @@ fn unknown_keys(valid: &[u8]) -> Vec<Case> {
             "no keys for the source contract",
         ),
         case(
-            "its public key",
+            "the public key of an unknown address",
             raw::get(&format!("/keys/{}", unknown.hash())),
             404,
             "no keys for the source contract",
         ),
         case(
-            "no address",
+            "invalid address",
             raw::post("/keys/tz9nonsense", &quoted(valid)),
             400,
             "tz9nonsense",
@@ -228,21 +233,39 @@ fn invalid_routes(key: &PublicKey) -> Vec<Case> {
     let method = |method: &str, path: &str| {
         format!("{method} {path} HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n").into_bytes()
     };
+
+    let xml_request = format!(
+        "POST /keys/{hash} HTTP/1.1\r\nhost: a\r\ncontent-type: text/xml\r\ncontent-length: 2\r\n\r\n\"\""
+    );
     vec![
         case("no such path", raw::get("/mode/rpc"), 404, "no such path"),
-        case("a list that is off", raw::get("/known_keys"), 403, "List known keys request not allowed."),
         case(
-            "a proof that is off",
+            "key listing is disabled",
+            raw::get("/known_keys"),
+            403,
+            "List known keys request not allowed.",
+        ),
+        case(
+            "proof of possession is disabled",
             raw::get(&format!("/bls_prove_possession/{hash}")),
             403,
             "Request to prove possession is not allowed.",
         ),
-        case("another method", method("DELETE", &format!("/keys/{hash}")), 405, "use GET or POST"),
-        case("a POST to a list", method("POST", "/authorized_keys"), 405, "use GET"),
+        case(
+            "another method",
+            method("DELETE", &format!("/keys/{hash}")),
+            405,
+            "use GET or POST",
+        ),
+        case(
+            "a POST to a list",
+            method("POST", "/authorized_keys"),
+            405,
+            "use GET",
+        ),
         case(
             "another content type",
-            format!("POST /keys/{hash} HTTP/1.1\r\nhost: a\r\ncontent-type: text/xml\r\ncontent-length: 2\r\n\r\n\"\"")
-                .into_bytes(),
+            xml_request.into_bytes(),
             415,
             "application/json",
         ),
@@ -257,7 +280,8 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let hash = key.hash().to_string();
     let signed = attestation(&key, level_round(5_000, 2), 0);
     world.insist(&[1], &key, &signed).await.signature();
-    for (name, message, words) in [
+
+    for (name, message, expected) in [
         (
             "conflict",
             attestation(&key, level_round(5_000, 2), 1),
@@ -281,16 +305,19 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     ] {
         for id in 1..=3 {
             let error = world.insist(&[id], &key, &message).await.conflict();
-            assert!(error.contains(words), "{name} at node {id}: {error}");
+            assert!(error.contains(expected), "{name} at node {id}: {error}");
         }
     }
-    // Allow only another chain than that of these messages.
+
+    // Restrict the key to a different chain, which requires a first level.
     let other = ChainId([1, 2, 3, 4]);
-    let none = format!("{other}=0");
-    let words = ["key", "edit", &hash, "--chain", &none, "--yes"];
-    let (done, error) = world.said(1, &words).await;
+    let level_zero = format!("{other}=0");
+    let args = ["key", "edit", &hash, "--chain", &level_zero, "--yes"];
+    let (succeeded, error) = world.said(1, &args).await;
     let option = format!("--chain {other}=LEVEL");
-    assert!(!done && error.contains(&option), "no first level: {error}");
+    assert!(!succeeded, "level 0 was accepted: {error}");
+    assert!(error.contains(&option), "{error}");
+
     let listed = format!("{other}=1");
     world
         .quorate(1, &["key", "edit", &hash, "--chain", &listed, "--yes"])
@@ -298,7 +325,7 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let next = attestation(&key, level_round(5_001, 0), 0);
     for id in 1..=3 {
         let Outcome::Refused(403, error) = world.insist(&[id], &key, &next).await else {
-            panic!("chain {CHAIN} is no longer allowed");
+            panic!("expected 403, because chain {CHAIN} is no longer allowed");
         };
         assert!(error.contains(&CHAIN.to_string()), "{error}");
     }
@@ -308,9 +335,11 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
 #[tokio::test]
 async fn a_key_with_authorized_keys_refuses_other_clients() {
     let mut world = World::of(&[Curve::Ed25519, Curve::P256]).await;
-    let (key, open) = (world.key(Curve::Ed25519), world.key(Curve::P256));
-    let (baker, unknown) = (generate_secret(), generate_secret());
-    let words = [
+    let key = world.key(Curve::Ed25519);
+    let open = world.key(Curve::P256);
+    let baker = generate_secret();
+    let unknown = generate_secret();
+    let args = [
         "key",
         "edit",
         &key.hash().to_string(),
@@ -318,7 +347,8 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
         &baker.public_key().to_string(),
         "--yes",
     ];
-    world.quorate(3, &words).await;
+    world.quorate(3, &args).await;
+
     let next = world.next_level_round();
     let message = attestation(&key, next, 0);
     let listed = format!(
@@ -328,12 +358,13 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
     for id in 1..=3 {
         let outcome = world.insist(&[id], &key, &message).await;
         assert!(
-            matches!(&outcome, Outcome::Refused(401, words) if words.contains("missing authentication")),
+            matches!(&outcome, Outcome::Refused(401, error) if error.contains("missing authentication")),
             "{outcome:?}"
         );
         let response = raw::exchange(world.port(id), &raw::get("/authorized_keys")).await;
         assert_eq!(response.body.trim(), listed);
     }
+
     let error = authenticated_client(&world, unknown)
         .sign(&key, &message)
         .await
@@ -342,10 +373,13 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
         matches!(error, ClientError::ErrorResponse { status: 403, .. }),
         "{error}"
     );
+
     authenticated_client(&world, baker)
         .sign(&key, &message)
         .await
         .unwrap();
+
+    // The other key still needs no authentication.
     world
         .insist(&[1], &open, &attestation(&open, next, 0))
         .await
@@ -366,7 +400,7 @@ fn authenticated_client(world: &World, secret: SecretKey) -> Client {
     Client::new(nodes, options).unwrap()
 }
 
-/// R15. Without a majority, a node signs nothing and returns 502 within the deadline, never 409.
+/// R15. Without a quorum, a node signs nothing and returns 502 within the deadline, never 409.
 /// Read requests still work.
 #[tokio::test]
 async fn one_node_alone_signs_nothing_and_returns_502() {
@@ -377,14 +411,16 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
         .insist(&[1], &key, &attestation(&key, decided, 0))
         .await
         .signature();
+
     let requested = world.next_level_round();
     for survivor in 1..=3 {
         world
             .marked(survivor, &key, Kind::Attestation, decided)
             .await;
-        (1..=3)
-            .filter(|id| *id != survivor)
-            .for_each(|id| world.kill(id));
+        for id in (1..=3).filter(|id| *id != survivor) {
+            world.kill(id);
+        }
+
         for variant in 0..4 {
             let start = Instant::now();
             let request = post(&key, &attestation(&key, requested, variant));
@@ -393,26 +429,26 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
             assert!(!response.message().is_empty());
             assert!(start.elapsed() < RESPONSE_TIME_MAX, "{:?}", start.elapsed());
         }
-        let read = raw::exchange(
-            world.port(survivor),
-            &raw::get(&format!("/keys/{}", key.hash())),
-        )
-        .await;
+
+        let request = raw::get(&format!("/keys/{}", key.hash()));
+        let read = raw::exchange(world.port(survivor), &request).await;
         assert_eq!(read.status, 200, "{read:?}");
-        (1..=3)
-            .filter(|id| *id != survivor)
-            .for_each(|id| world.start(id));
+
+        for id in (1..=3).filter(|id| *id != survivor) {
+            world.start(id);
+        }
         world.ready().await;
     }
-    // The old entries may have been committed later. At most one message can be signed.
+
+    // A failed request may have been committed since. Either way, only one variant can be signed.
     let mut signed = 0;
     for variant in 0..4 {
-        match world
-            .insist(&[1, 2, 3], &key, &attestation(&key, requested, variant))
-            .await
-        {
+        let message = attestation(&key, requested, variant);
+        match world.insist(&[1, 2, 3], &key, &message).await {
             Outcome::Signed(_) => signed += 1,
-            outcome => drop(outcome.conflict()),
+            outcome => {
+                outcome.conflict();
+            }
         }
     }
     assert_eq!(signed, 1);

@@ -9,11 +9,10 @@ use status::NodeReport;
 use test_kit::wait_for;
 use tezos::{Curve, Kind, LevelRound, PublicKey};
 
-use crate::support::world::{Outcome, PATIENCE, World, attestation};
+use crate::support::world::{Outcome, PATIENCE, World, attestation, quorate};
 
-/// Runs a node that must exit, and waits for it.
 fn run_until_exit(world: &World, id: u64) -> Output {
-    let mut command = Command::new(crate::support::world::quorate());
+    let mut command = Command::new(quorate());
     let command = command.args(["node", "--config"]);
     command.arg(world.node(id).config()).output().unwrap()
 }
@@ -22,9 +21,10 @@ fn data_dir(world: &World, id: u64) -> PathBuf {
     world.node(id).data_dir()
 }
 
-/// Expects a node to refuse to run, with this exit code and a message that names the directory.
+/// Asserts that a node exits with `code` and an error that names its directory. Returns the error.
 fn assert_start_fails(world: &World, id: u64, code: i32) -> String {
     let output = run_until_exit(world, id);
+
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{stderr}");
     let directory = data_dir(world, id);
@@ -45,6 +45,7 @@ async fn sign_and_replicate(
     let level_round = world.next_level_round();
     let message = attestation(key, level_round, 0);
     world.insist(ids, key, &message).await.signature();
+
     for id in ids {
         world.marked(*id, key, Kind::Attestation, level_round).await;
     }
@@ -64,16 +65,16 @@ async fn a_node_needs_its_own_data_directory() {
     let stderr = assert_start_fails(&world, 3, 66);
     assert!(
         stderr.contains("quorate init"),
-        "the next command is not named: {stderr}"
+        "the error doesn't suggest `quorate init`: {stderr}"
     );
-    assert!(!directory.exists(), "a refusal makes no directory");
+    assert!(!directory.exists(), "the failed start created a directory");
 
     fs::create_dir(&directory).unwrap();
     assert_start_fails(&world, 3, 66);
     assert_eq!(
         fs::read_dir(&directory).unwrap().count(),
         0,
-        "a refusal writes nothing"
+        "the failed start wrote files"
     );
 
     fs::remove_dir(&directory).unwrap();
@@ -87,8 +88,7 @@ fn assert_second_process_fails(world: &World, id: u64) {
     let node = world.node(id);
     let ports = node.ports();
     let free = *Ports::plan(0, 1).unwrap().first().unwrap();
-    let config = fs::read_to_string(node.config()).unwrap();
-    let mut second = config;
+    let mut second = fs::read_to_string(node.config()).unwrap();
     for (taken, other) in [
         (ports.signer, free.signer),
         (ports.peers, free.peers),
@@ -98,13 +98,15 @@ fn assert_second_process_fails(world: &World, id: u64) {
     }
     let file = node.config().with_file_name("second.toml");
     fs::write(&file, second).unwrap();
-    let mut command = Command::new(crate::support::world::quorate());
+
+    let mut command = Command::new(quorate());
     let output = command
         .args(["node", "--config"])
         .arg(&file)
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+
     // Not 66: the directory is valid, and another process may release it soon.
     assert_eq!(output.status.code(), Some(74), "{stderr}");
     assert!(
@@ -121,17 +123,22 @@ async fn a_node_with_a_damaged_log_exits_65_and_names_the_file() {
     for _ in 0..20 {
         sign_and_replicate(&mut world, &key, &[1, 2, 3]).await;
     }
+
     world.kill(2);
     let directory = data_dir(&world, 2);
     let log = largest_log(&directory);
     let mut bytes = fs::read(&log).unwrap();
+
     // The rollback guard may not cover the last 250 ms before the kill, so damage an older part.
     let early = test_kit::wal::records(&log).len() / 16;
-    *bytes.get_mut(early).unwrap() ^= 0x10;
+    bytes[early] ^= 0x10;
     fs::write(&log, &bytes).unwrap();
+
     let stderr = assert_start_fails(&world, 2, 65);
     assert!(stderr.contains(&log.display().to_string()), "{stderr}");
-    *bytes.get_mut(early).unwrap() ^= 0x10;
+
+    // With the bit restored, the node starts again.
+    bytes[early] ^= 0x10;
     fs::write(&log, &bytes).unwrap();
     world.start(2);
     world.ready().await;
@@ -151,6 +158,7 @@ fn largest_log(directory: &Path) -> PathBuf {
             }
         }
     }
+
     logs.sort_by_key(|log| fs::metadata(log).unwrap().len());
     logs.pop().unwrap()
 }
@@ -164,7 +172,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
     let key = world.key(Curve::Ed25519);
     let followers = world.followers().await;
     let [lagging, wiped] = *followers.as_slice() else {
-        panic!("two followers")
+        panic!("expected two followers")
     };
     let stopped = 6 - lagging - wiped;
 
@@ -172,6 +180,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
     let (level_round, message) = sign_and_replicate(&mut world, &key, &[stopped, wiped]).await;
     world.kill(stopped);
     world.kill(wiped);
+
     let keys = data_dir(&world, wiped).join("keys");
     let kept = world.dir().join("kept");
     fs::rename(&keys, &kept).unwrap();
@@ -191,7 +200,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
         );
     }
 
-    // The stopped node has the watermark. With the node that is behind, it is a majority.
+    // The stopped node has the watermark, and forms a quorum with the lagging node.
     world.start(stopped);
     let both = [stopped, lagging];
     assert!(matches!(
@@ -208,16 +217,18 @@ async fn peers_reject_a_restored_data_directory() {
     let key = world.key(Curve::Ed25519);
     let followers = world.followers().await;
     let [restored, other] = *followers.as_slice() else {
-        panic!("two followers")
+        panic!("expected two followers")
     };
     let leader = 6 - restored - other;
     sign_and_replicate(&mut world, &key, &[1, 2, 3]).await;
+
     world.kill(restored);
     let copy = world.dir().join("copy");
     test_kit::copy(&data_dir(&world, restored), &copy);
     world.start(restored);
     world.ready().await;
-    // Peers can only notice the loss of a start that they have seen and trusted.
+
+    // Peers can detect the rollback only if they have seen and trusted the boot that it erases.
     for observer in [leader, other] {
         wait_for_report(&world, observer, restored, |report| {
             report.boot == Some(2) && report.untrusted_because.is_none()
@@ -230,6 +241,7 @@ async fn peers_reject_a_restored_data_directory() {
     fs::remove_dir_all(data_dir(&world, restored)).unwrap();
     fs::rename(&copy, data_dir(&world, restored)).unwrap();
     world.start(restored);
+
     // The first peer that notices it makes the node stop, so the other peer may never notice.
     let refused = |report: &NodeReport| {
         let reason = report.untrusted_because.as_deref().unwrap_or_default();
@@ -252,6 +264,7 @@ async fn peers_reject_a_restored_data_directory() {
             "{level_round}: {outcome:?}"
         );
     }
+
     world.start(other);
     world
         .insist(&[leader, other], &key, &attestation(&key, next, 0))
@@ -259,11 +272,11 @@ async fn peers_reject_a_restored_data_directory() {
         .signature();
 }
 
-/// Waits until the report of one node about another one meets a condition.
+/// Waits until `observer`'s report about `subject` meets a condition.
 async fn wait_for_report(
     world: &World,
     observer: u64,
-    of: u64,
+    subject: u64,
     condition: impl Fn(&NodeReport) -> bool,
 ) {
     let check = || async {
@@ -276,7 +289,7 @@ async fn wait_for_report(
             .facts
             .nodes
             .into_iter()
-            .find(|node| node.id == of)
+            .find(|node| node.id == subject)
             .unwrap();
         if condition(&report) {
             Ok(())
@@ -284,7 +297,8 @@ async fn wait_for_report(
             Err(format!("node {observer} sees {report:?}"))
         }
     };
-    wait_for("a node to be seen so", PATIENCE, check)
+
+    wait_for("the expected node report", PATIENCE, check)
         .await
         .unwrap();
 }

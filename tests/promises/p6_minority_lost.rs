@@ -10,21 +10,23 @@ use tezos::Curve;
 use tokio::time::Instant;
 
 use crate::support::raw;
-use crate::support::world::{Outcome, PATIENCE, World, attestation, more, post, rounds};
+use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, more, post, rounds};
 
-/// The maximum for the median of the measured times. It should be about a second on a quiet
-/// network, but this machine may be busy.
+/// The limit for the median failover time. Failover should take about a second, and the rest is a
+/// margin for busy machines.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[tokio::test]
 async fn a_request_is_signed_after_the_leader_is_killed() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
+
     let mut gaps = Vec::new();
     for _ in 0..3 {
         let level_round = world.next_level_round();
         let leader = world.leader().await;
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+
         world.kill(leader);
         let killed = Instant::now();
         world
@@ -32,9 +34,11 @@ async fn a_request_is_signed_after_the_leader_is_killed() {
             .await
             .signature();
         gaps.push(killed.elapsed());
+
         world.start(leader);
         world.ready().await;
     }
+
     println!("from kill -9 of the leader to the next signature: {gaps:?}");
     gaps.sort();
     assert!(gaps[1] < FAILOVER_TIME_MAX, "{gaps:?}");
@@ -49,6 +53,7 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
     let curves = [Curve::Ed25519, Curve::P256];
     let mut world = World::with(&curves, "deterministic", settings).await;
     let keys = curves.map(|curve| world.key(curve));
+
     // Node 1 has both keys, node 2 has one, and node 3 has none.
     for (id, removed) in [(2, &keys[1..]), (3, &keys[..])] {
         let directory = world.dir().join(format!("node{id}/data/keys"));
@@ -59,6 +64,7 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
         world.start(id);
         world.ready().await;
     }
+
     let leads = || async {
         match world.leader().await {
             1 => Ok(()),
@@ -66,6 +72,7 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
         }
     };
     wait_for("node 1 to lead", PATIENCE, leads).await.unwrap();
+
     world.kill(1);
     let killed = Instant::now();
     while killed.elapsed() < alive {
@@ -79,23 +86,20 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
 async fn a_killed_follower_delays_no_request() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
+
     for index in 0..2 {
         let follower = world.followers().await[index];
         let leader = world.leader().await;
         let other = 6 - leader - follower;
         world.kill(follower);
+
         for _ in 0..20 {
-            let level_round = world.next_level_round();
-            // Send each request only once, because no request may fail here.
-            world
-                .ask(&[leader], &key, &attestation(&key, level_round, 0))
-                .await
-                .signature();
-            world
-                .ask(&[other], &key, &attestation(&key, level_round, 0))
-                .await
-                .signature();
+            // Don't retry, because every request must succeed on its first attempt.
+            let message = attestation(&key, world.next_level_round(), 0);
+            world.ask(&[leader], &key, &message).await.signature();
+            world.ask(&[other], &key, &message).await.signature();
         }
+
         world.start(follower);
         world.ready().await;
     }
@@ -108,22 +112,17 @@ async fn a_killed_follower_delays_no_request() {
 async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
+
     for step in 0..6_u64 {
         let level_round = world.next_level_round();
-        let (message, conflicting) = (
-            attestation(&key, level_round, 0),
-            attestation(&key, level_round, 1),
-        );
+        let message = attestation(&key, level_round, 0);
+        let conflicting = attestation(&key, level_round, 1);
         let leader = world.leader().await;
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+
         let in_flight = raw::send(world.port(leader), &post(&key, &message)).await;
         std::thread::sleep(Duration::from_micros(step * 500));
-        world
-            .cluster
-            .node(leader)
-            .unwrap()
-            .signal(Signal::STOP)
-            .unwrap();
+        world.node(leader).signal(Signal::STOP).unwrap();
         let queued = raw::send(world.port(leader), &post(&key, &conflicting)).await;
 
         let outcome = world.insist(&others, &key, &conflicting).await;
@@ -132,12 +131,7 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
             .insist(&others, &key, &attestation(&key, next, 0))
             .await
             .signature();
-        world
-            .cluster
-            .node(leader)
-            .unwrap()
-            .signal(Signal::CONT)
-            .unwrap();
+        world.node(leader).signal(Signal::CONT).unwrap();
 
         let late = in_flight.answer().await;
         let later = queued.answer().await;
@@ -156,6 +150,7 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
             matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)),
             "at step {step}: {outcome:?}"
         );
+
         world.ready().await;
         world.insist(&[leader], &key, &conflicting).await.conflict();
     }
@@ -165,6 +160,7 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
 async fn all_nodes_keep_their_watermarks_after_a_kill() {
     let mut world = World::of(&[Curve::Ed25519, Curve::Bls12_381]).await;
     let keys = [world.key(Curve::Ed25519), world.key(Curve::Bls12_381)];
+
     for _ in 0..3 {
         let decided = world.next_level_round();
         for key in &keys {
@@ -173,9 +169,15 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
                 .await
                 .signature();
         }
-        (1..=3).for_each(|id| world.kill(id));
-        (1..=3).for_each(|id| world.start(id));
+
+        for id in 1..=3 {
+            world.kill(id);
+        }
+        for id in 1..=3 {
+            world.start(id);
+        }
         world.ready().await;
+
         for key in &keys {
             for id in 1..=3 {
                 world
@@ -197,46 +199,44 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
 async fn rolling_restart_loses_no_request() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    let (stop, signed) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicUsize::new(0)),
-    );
+    let stop = Arc::new(AtomicBool::new(false));
+    let signed = Arc::new(AtomicUsize::new(0));
+
     let baker = tokio::spawn({
-        let (client, checker) = (world.client(&[1, 2, 3]), Arc::clone(&world.checker));
-        let (key, stop, signed) = (key.clone(), Arc::clone(&stop), Arc::clone(&signed));
+        let client = world.client(&[1, 2, 3]);
+        let checker = Arc::clone(&world.checker);
+        let key = key.clone();
+        let stop = Arc::clone(&stop);
+        let signed = Arc::clone(&signed);
         async move {
             for level_round in rounds(1) {
                 if stop.load(Ordering::Relaxed) {
                     break;
                 }
                 let message = attestation(&key, level_round, 0);
-                crate::support::world::ask(&client, &checker, &key, &message)
-                    .await
-                    .signature();
+                ask(&client, &checker, &key, &message).await.signature();
                 signed.fetch_add(1, Ordering::Relaxed);
             }
         }
     });
+
     for id in 1..=3 {
         more(&signed, 20).await;
-        world
-            .cluster
-            .node(id)
-            .unwrap()
-            .signal(Signal::TERM)
-            .unwrap();
-        let exit_status = world
-            .cluster
-            .node(id)
-            .unwrap()
-            .wait_ended(PATIENCE)
-            .await
-            .unwrap();
-        assert_eq!(exit_status.code(), Some(0), "node {id} drains and exits 0");
+
+        let node = world.cluster.node(id).unwrap();
+        node.signal(Signal::TERM).unwrap();
+        let exit_status = node.wait_ended(PATIENCE).await.unwrap();
+        assert_eq!(
+            exit_status.code(),
+            Some(0),
+            "node {id} did not exit cleanly"
+        );
+
         more(&signed, 20).await;
         world.start(id);
         world.ready().await;
     }
+
     stop.store(true, Ordering::Relaxed);
     baker.await.unwrap();
 }

@@ -1,4 +1,5 @@
-//! The load balancer of `quorate connect` in front of three nodes, without systemd. `manual::moving_in` has the wallets.
+//! Tests the load balancer that `quorate connect` sets up, without systemd. Machine 5 is the baker
+//! host. Wallet migration is covered by `manual::moving_in`.
 
 use std::{fs, thread};
 
@@ -11,17 +12,18 @@ use crate::support::world::PATIENCE;
 
 const CONNECT: &str = "connect 10.0.0.1 --base-dir wallet --listen 10.0.0.10:6732";
 
-/// Stops the follower and the load balancers of machine 5.
+/// Kills `connect --follow` and the load balancers on machine 5 when dropped.
 struct BalancerGuard<'a>(&'a Site);
 
 impl Drop for BalancerGuard<'_> {
     fn drop(&mut self) {
         for file in ["follow.pid", "haproxy.pid", "haproxy-2.pid"] {
-            let pid = fs::read_to_string(self.0.path(5, file))
-                .ok()
-                .and_then(|pid| pid.trim().parse().ok());
-            pid.and_then(Pid::from_raw)
-                .map(|pid| kill_process(pid, Signal::KILL));
+            let Ok(text) = fs::read_to_string(self.0.path(5, file)) else {
+                continue;
+            };
+            if let Some(pid) = text.trim().parse().ok().and_then(Pid::from_raw) {
+                kill_process(pid, Signal::KILL).ok();
+            }
         }
     }
 }
@@ -41,6 +43,7 @@ fn write_wallet(site: &Site, dir: &str, key: &str, port: u16) {
             json!([{ "name": "baker", "value": baker }, { "name": "requests", "value": requests }]);
         site.write(5, &format!("{dir}/{file}"), &entries.to_string());
     }
+
     site.write(
         5,
         &format!("{dir}/config"),
@@ -67,6 +70,7 @@ fn start_other_cluster(site: &Site, machine: u8) {
         .unwrap();
 }
 
+/// Waits until a shell command succeeds on the baker host. A timeout shows `follow.log`.
 fn wait_until(site: &Site, condition: &str) {
     wait_for_blocking(condition, PATIENCE, || {
         site.sh(5, &format!("cat follow.log; {condition}"))
@@ -87,6 +91,7 @@ fn connect_tests_every_node_and_adds_a_replacement() {
             &format!("connect {address} --base-dir .tezos-client --listen 10.0.0.10:6732"),
         )
     };
+
     connect("10.0.0.9").exits_with(
         1,
         "... cannot reach 10.0.0.9 on port 7201. ... to any port 6732,7201",
@@ -96,32 +101,30 @@ fn connect_tests_every_node_and_adds_a_replacement() {
         "... 10.0.0.10:8732 is not a compatible Quorate node. ...",
     );
     assert!(!site.path(5, "haproxy.cfg").exists());
+
     connect("10.0.0.2:7101").exits_with(
         0,
         "... reachable node responds through the load balancer ... drill",
     );
     assert!(site.signs(10, 8_012_371));
 
-    // As behind a firewall: the other nodes reach n3, and this machine does not.
+    // Simulate a firewall: the other nodes can reach n3, but the baker host can't.
     site.sh(3, "sed -i s/10.0.0.3:7201/10.0.0.33:7201/ node.toml")
         .unwrap();
     site.kill(3);
     site.script(3, "setup --yes").unwrap();
     let position = site.wait_for_problem(5, "check", "port_blocked", "n3 (10.0.0.3) on port 7201");
     assert_eq!(position, 0);
+
     site.kill(3);
     site.wait_for_problem(5, "check", "node_unreachable", "n3 (10.0.0.3)");
 
-    site.script(
-        4,
-        &site
-            .script(1, "invite n3 --yes")
-            .unwrap()
-            .replace("quorate ", ""),
-    )
-    .unwrap();
+    let join_command = site.script(1, "invite n3 --yes").unwrap();
+    site.script(4, &join_command.replace("quorate ", ""))
+        .unwrap();
     site.wait_for_problem(5, "check", "balancer_outdated", "n4");
     connect("").exits_with(0, "...");
+
     site.kill(1);
     assert!(site.signs(10, 8_012_372));
     assert_eq!(
@@ -146,21 +149,24 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
         let replacing = scope.spawn(|| {
             for (old, inviter, new) in [(1, 2, 4), (2, 3, 6), (3, 4, 7)] {
                 site.wait_for_fault_tolerance(inviter, 1);
-                let line = site
+                let join_command = site
                     .script(inviter, &format!("invite n{old} --yes"))
                     .unwrap();
-                site.script(new, &line.replace("quorate ", "")).unwrap();
+                site.script(new, &join_command.replace("quorate ", ""))
+                    .unwrap();
             }
             wait_until(
                 &site,
                 "grep 'server n7 ' haproxy.cfg && ! grep 'server n[123] ' haproxy.cfg",
             );
         });
+
         // This retries server errors, but not a refused or dropped connection.
         while !replacing.is_finished() {
             assert!(site.signs(10, 8_012_371));
         }
     });
+
     assert!(site.signs(10, 8_012_372));
     site.wait_for_output(
         5,
@@ -205,6 +211,7 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
         "connect 10.0.0.2 --base-dir wallet",
         "forward to 10.0.0.2:6732 instead",
     );
+
     site.script(5, "connect 10.0.0.2 --base-dir wallet --yes")
         .unwrap();
     wait_until(&site, "grep 'following n2' follow.log");
@@ -221,8 +228,10 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
     let _balancer = start_balancer(&site);
+
     site.fails_with(5, "check --json", "baker_not_found");
     assert!(site.signs(10, 8_012_371));
+
     // No baker process runs here, so the signature passes the check but confirms no baker.
     site.run(5, "check")
         .exits_with(0, "... Not confirmed: the cluster signed for this host ...");
@@ -240,6 +249,7 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
         r#"[{ "name": "consensus", "value": "$OTHER_SECRET" }]"#,
     );
     site.script(1, "key rotate new --yes").unwrap();
+
     site.stub_rpc("chain_id", &json!("NetXdQprcVkpaWU"));
     let keys =
         json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] });
@@ -270,6 +280,7 @@ fn a_second_cluster_gets_its_own_load_balancer() {
         &format!("{connect} --listen 10.0.0.10:6732"),
         "another cluster's load balancer",
     );
+
     site.script(5, &format!("{connect} --listen 10.0.0.10:6733"))
         .unwrap();
     site.script(5, connect).unwrap();
@@ -278,6 +289,7 @@ fn a_second_cluster_gets_its_own_load_balancer() {
         "connect 2>&1",
         "HAProxy at http://10.0.0.10:6733 forwards to n2",
     );
+
     assert!(site.signs(10, 8_012_371));
     site.run(5, "check")
         .exits_with(1, "... http://10.0.0.10:6732 ... confirmed: the cluster signed for this host ... http://10.0.0.10:6733 ... Not connected yet: ...");
@@ -289,6 +301,7 @@ fn bad_input_leaves_the_load_balancer_running() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
     site.fails_with(5, "connect --follow", "no cluster to follow");
+
     let _balancer = start_balancer(&site);
     site.fails_with(
         5,
@@ -332,6 +345,7 @@ fn reloads_drop_no_request_and_a_stopped_load_balancer_is_restarted() {
     site.script(5, "connect --follow >follow.log 2>&1 &")
         .unwrap();
     wait_until(&site, "grep 'following n1' follow.log");
+
     site.sh(5, "cp haproxy.pid old.pid && kill $(cat old.pid)")
         .unwrap();
     wait_until(&site, "test -s haproxy.pid && ! cmp haproxy.pid old.pid");
@@ -466,6 +480,7 @@ fn rotation_warns_about_a_weak_password_and_a_copy_on_the_nodes_disk() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
     site.write(1, "words", "short");
+
     site.run(1, "key rotate new --generate --password-file words --yes")
         .exits_with(0, "... node's own disk, ... fewer than 12 characters ...");
 }
@@ -485,6 +500,7 @@ fn rotation_generates_keys_and_never_overwrites_their_copy() {
             .filter(|line| line.contains("octez-client set")),
     );
     assert_eq!(registrations.len(), 2, "{first}");
+
     assert_eq!(
         site.sh(1, "grep -c '\"encrypted:BLesk' usb/new/secret_keys")
             .unwrap(),

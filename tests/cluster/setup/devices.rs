@@ -1,4 +1,4 @@
-//! `setup` and `join` with keys in devices.
+//! Tests `setup` and `join` with keys that are held in hardware signers.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -18,10 +18,8 @@ const ENROLL: &str = " ... bypasses Quorate ... (yes/no): «yes» ... minutes.";
 
 /// Gives the baker a consensus key and a companion key that no other test has.
 fn site_with_bls_keys() -> (Site, Arc<[SecretKey]>) {
-    let (site, keys) = (
-        Site::new(),
-        [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap()),
-    );
+    let site = Site::new();
+    let keys = [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap());
     for (path, key) in ["$BAKER/consensus_key", "$BAKER/companion_key"]
         .into_iter()
         .zip(&keys)
@@ -60,6 +58,7 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
             .spawn()
             .expect("the mock signer is missing; run `cargo build -p test-kit`"),
     );
+
     let first = BufReader::new(process.0.stdout.take().unwrap())
         .lines()
         .next()
@@ -78,13 +77,11 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     let setup = site
         .run(1, "setup --octez-node 10.0.0.10 --baker $BAKER")
         .play(&[&found, AUTHORIZED_KEY, NO_DOWNGRADE, ENROLL, INVITE].concat());
+
     let join_command = setup.join_command();
-    assert!(
-        site.script(2, &join_command)
-            .unwrap_err()
-            .contains("--signer none")
-            && !site.path(2, "node.toml").exists()
-    );
+    site.fails_with(2, &join_command, "--signer none");
+    assert!(!site.path(2, "node.toml").exists());
+
     second.state().trouble = Some(Trouble::Locked);
     let typed = format!("«{}»", second.address);
     let join = site.run(2, &join_command).play(&format!(
@@ -92,27 +89,24 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     ));
     second.state().trouble = None;
     join.exits_with(0, &format!("{typed} Connected to the signer. ..."));
+
     site.run(3, &join_command)
         .exits_with(0, "... (yes/no): «no» This is a voting-only node. ...");
     setup
         .play("... receive a vote in the cluster. ... (yes/no): «yes»")
         .exits_with(0, READY);
 
-    assert!(
-        keys.iter()
-            .all(|key| site.signs_with(key.public_key(), 3, 8_012_371))
-    );
+    for key in keys.iter() {
+        assert!(site.signs_with(key.public_key(), 3, 8_012_371));
+    }
     site.wait_for_output(3, "check --all", "ok: the cluster reports no problems");
-    assert!(
-        site.script(1, "setup --signer none")
-            .unwrap_err()
-            .contains("may have keys")
-    );
+
+    site.fails_with(1, "setup --signer none", "may have keys");
+
     drop(process);
-    assert!(
-        keys.iter()
-            .all(|key| site.signs_with(key.public_key(), 3, 8_012_372))
-    );
+    for key in keys.iter() {
+        assert!(site.signs_with(key.public_key(), 3, 8_012_372));
+    }
     assert_eq!([1, 2].map(|machine| site.key_file_count(machine)), [0, 0]);
 }
 
@@ -127,23 +121,22 @@ fn voting_only_node_can_add_a_device_and_recovery_requests_no_fencing_order() {
             device.address
         )
     };
+
     let join_command = site.script(1, &setup(&devices[0])).unwrap();
+    let join = join_command.trim().strip_prefix("quorate ").unwrap();
     for machine in [2, 3] {
-        site.script(
-            machine,
-            &format!(
-                "{} --signer none",
-                join_command.trim().strip_prefix("quorate ").unwrap()
-            ),
-        )
-        .unwrap();
+        site.script(machine, &format!("{join} --signer none"))
+            .unwrap();
     }
     site.wait_for_problem(3, "check", "no_spare", "Only n1");
+
     site.script(2, &format!("setup --yes --signer {}", devices[1].address))
         .unwrap();
     site.wait_for_fault_tolerance(3, 1);
 
-    (1..=3).for_each(|machine| site.kill(machine));
+    for machine in 1..=3 {
+        site.kill(machine);
+    }
     site.script(4, &format!("{} --backup ../3/backups", setup(&devices[2])))
         .unwrap();
     site.wait_for_problem(4, "check", "old_node", "cannot stop it");
@@ -152,7 +145,9 @@ fn voting_only_node_can_add_a_device_and_recovery_requests_no_fencing_order() {
             .unwrap()
             .contains("n4  can sign")
     );
-    // An idle leader adds an entry every 1.5 s, and would ask for an order several times meanwhile.
+
+    // An idle leader appends an entry every 1.5 s. Two entries leave it enough time to request a
+    // fencing order several times.
     let applied = || {
         let status: serde_json::Value =
             serde_json::from_str(&site.script(4, "status --json").unwrap()).unwrap();
@@ -160,6 +155,7 @@ fn voting_only_node_can_add_a_device_and_recovery_requests_no_fencing_order() {
     };
     let before = applied();
     wait_for_blocking("two more log entries", PATIENCE, || applied() >= before + 2).unwrap();
-    // Each entry for an order would reach the device, which complains about it.
+
+    // The device would have recorded a complaint for each request to sign a fencing order.
     assert_eq!(devices[2].state().complaints, [""; 0]);
 }

@@ -1,4 +1,4 @@
-//! `quorate drill` beside a baker that attests a level in less than a second.
+//! Tests `quorate drill` with a mock baker that attests more than once per second.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -12,7 +12,8 @@ use tezos::SecretKey;
 use super::site::Site;
 use crate::support::world::PATIENCE;
 
-/// Runs `work` while the baker asks these nodes, the one that has answered last first. Returns the levels that it has lost.
+/// Runs `work` while a baker requests attestations from `nodes`, starting each level with the node
+/// that last responded. Returns the number of missed levels.
 fn while_baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
     struct StopOnDrop<'a>(&'a AtomicBool);
     impl Drop for StopOnDrop<'_> {
@@ -20,18 +21,25 @@ fn while_baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let (is_done, missed) = (AtomicBool::new(false), AtomicU32::new(0));
+
+    let is_done = AtomicBool::new(false);
+    let missed = AtomicU32::new(0);
     assert!(site.signs(1, 8_012_371));
+
     thread::scope(|scope| {
         scope.spawn(|| {
             for level in (8_012_372..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
                 match nodes.iter().position(|node| site.attests(*node, level)) {
                     Some(first) => nodes.rotate_left(first),
-                    None => drop(missed.fetch_add(1, Ordering::Relaxed)),
+                    None => {
+                        missed.fetch_add(1, Ordering::Relaxed);
+                    }
                 }
                 thread::sleep(Duration::from_millis(700));
             }
         });
+
+        // Stop the baker even if `work` panics, or the scope would wait forever.
         let _stop = StopOnDrop(&is_done);
         work();
     });
@@ -41,6 +49,7 @@ fn while_baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
 #[test]
 fn a_drill_passes_and_check_says_when() {
     let site = Site::of_three();
+
     let missed = while_baking(&site, vec![1, 2, 3], || {
         let passed = "
             This pauses n1 for three levels. ... Type yes to continue: «yes»
@@ -53,9 +62,11 @@ fn a_drill_passes_and_check_says_when() {
     });
     assert_eq!(missed, 0);
     site.wait_for_output(2, "check", "ago, n2 never and n3 never.");
+
     site.kill(1);
     site.run(2, "drill --yes")
         .exits_with(1, "quorate: ... no fault tolerance. Run: quorate status");
+
     site.script(1, "setup --yes").unwrap();
     site.wait_for_output(1, "check", "ago, n2 never and n3 never.");
 }
@@ -78,19 +89,20 @@ fn node_resumes_after_the_drill_command_is_killed() {
     let site = Site::of_three();
     let status = format!("/proc/{}/status", site.pid(2).as_raw_nonzero());
     let is_frozen = || fs::read_to_string(&status).unwrap().contains("State:\tT");
+
     while_baking(&site, vec![1, 3], || {
         for signal in ["INT", "KILL"] {
             site.wait_for_fault_tolerance(2, 1);
             let drill = site.run(2, "drill --yes").play("... paused.");
             let start = Instant::now();
             wait_for_blocking("the node to freeze", PATIENCE, is_frozen).unwrap();
-            assert!(
-                test_kit::command("pkill")
-                    .args(["--signal", signal, "-P", &drill.id().to_string()])
-                    .status()
-                    .unwrap()
-                    .success()
-            );
+
+            let pkill = test_kit::command("pkill")
+                .args(["--signal", signal, "-P", &drill.id().to_string()])
+                .status()
+                .unwrap();
+            assert!(pkill.success());
+
             // The drill would resume the node after 21 seconds anyway.
             let limit = Duration::from_secs(15).saturating_sub(start.elapsed());
             wait_for_blocking(

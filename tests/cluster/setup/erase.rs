@@ -1,4 +1,4 @@
-//! `quorate erase`, and the recovery of several keys.
+//! Tests `quorate erase`, and recovering a cluster that has several keys.
 
 use serde_json::json;
 
@@ -15,9 +15,11 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
         .play("... (edpk...):")
         .press_ctrl_c();
     site.write(1, "data/mine", "");
+
     let question = "This machine may have the only copy of $BAKER. ... (yes/no):";
     site.run(1, "erase")
         .exits_with(1, &format!("{question} «no» quorate: nothing was deleted."));
+
     let deleted = "
         «yes» Deleted: this machine's node.
         Deleted: the secret key or share of $BAKER. Deleted files can survive on SSDs and in backups.
@@ -28,6 +30,7 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
         site.sh(1, "find . -mindepth 1 | sort | xargs").unwrap(),
         "./data ./data/mine ./key ./node.log\n"
     );
+
     site.sh(1, "rm data/mine").unwrap();
     site.script(1, UNATTENDED_SETUP).unwrap();
 }
@@ -36,17 +39,16 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
 fn a_node_that_signs_is_not_erased() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));
+
     site.run(3, "erase --yes").exits_with(
         1,
         "quorate: ... signs with $BAKER, so nothing was deleted. ... invite n3` ...",
     );
+
     site.kill(3);
-    assert!(
-        site.script(3, "erase --yes")
-            .unwrap_err()
-            .contains("in a terminal")
-    );
+    site.fails_with(3, "erase --yes", "in a terminal");
     assert_eq!(site.key_file_count(3), 1);
+
     site.run(3, "erase --yes").exits_with(
         0,
         "... gone for good? (yes/no): «yes» ... Kept: the high watermarks in ...",
@@ -71,7 +73,10 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     site.write(1, "other", "$OTHER_SECRET");
     let added = site.run(1, "key add --baker $OTHER --secret-key-file other --yes");
     added.exits_with(0, "... Now connect your baker. On the baker host, run as root: quorate connect 10.0.0.1 --key $OTHER");
-    (1..=3).for_each(|machine| site.kill(machine));
+    for machine in 1..=3 {
+        site.kill(machine);
+    }
+
     let recovered = "
         ... The secret key of $BAKER (hidden): «$SECRET» The key matches.
         The backup also has $OTHER. Add its secret key now? (yes/no): «yes»
@@ -81,10 +86,7 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
         "setup --backup ../1/backups --octez-node 10.0.0.10 --baker $BAKER --heartbeat-url later";
     site.run(4, args).play(recovered).press_ctrl_c();
     site.script(4, "key check").unwrap();
+
     site.script(4, "cluster forget --all --yes").unwrap();
-    assert!(
-        site.script(4, "cluster forget --all --yes")
-            .unwrap_err()
-            .contains("no old nodes")
-    );
+    site.fails_with(4, "cluster forget --all --yes", "no old nodes");
 }

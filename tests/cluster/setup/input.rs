@@ -1,4 +1,5 @@
-//! What people paste and type: secrets with more lines than expected, and values with their labels.
+//! Tests how commands handle messy or untrusted input, such as a pasted secret with extra lines or
+//! a value that was copied together with its label.
 
 use std::os::unix::fs::{lchown, symlink};
 
@@ -11,15 +12,15 @@ use super::site::{Site, UNATTENDED_SETUP};
 const SECRET_PROMPT: &str = "Paste the secret key (input is hidden), then press Enter:";
 
 /// Returns a site whose first machine is a cluster with the baker's key.
-fn single_node_site() -> (Site, String) {
+fn single_node_site() -> Site {
     let site = Site::new();
-    let join_command = site.script(1, UNATTENDED_SETUP).unwrap();
-    (site, join_command.trim().to_owned())
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site
 }
 
 #[test]
 fn no_line_of_a_paste_is_left_for_the_shell_r32() {
-    let (site, _) = single_node_site();
+    let site = single_node_site();
     let encrypted = SecretKey::generate(Curve::P256)
         .unwrap()
         .encrypt(b"typed")
@@ -27,11 +28,9 @@ fn no_line_of_a_paste_is_left_for_the_shell_r32() {
     let two_keys = r#"[ { "name": "a", "value": "unencrypted:$SECRET" },
 
   { "name": "b", "value": "unencrypted:$OTHER_SECRET" } ]"#;
-    let (start, end) = site
-        .expand("$OTHER_SECRET")
-        .split_at_checked(40)
-        .map(|(a, b)| (a.to_owned(), b.to_owned()))
-        .unwrap();
+    let other_secret = site.expand("$OTHER_SECRET");
+    let (start, end) = other_secret.split_at(40);
+
     for (args, transcript) in [
         (
             "key import",
@@ -82,12 +81,13 @@ fn no_line_of_a_paste_is_left_for_the_shell_r32() {
 
 #[test]
 fn a_pasted_line_does_not_replace_the_password_file() {
-    let (site, _) = single_node_site();
+    let site = single_node_site();
     let encrypted = SecretKey::generate(Curve::P256)
         .unwrap()
         .encrypt(b"typed")
         .unwrap();
     site.write(1, "wrong", "another password");
+
     site.run(1, "key import --password-file wrong")
         .exits_with(77, &format!("{SECRET_PROMPT} «{encrypted}\ntyped» ..."));
 }
@@ -99,6 +99,7 @@ fn addresses_and_keys_are_extracted_from_pasted_text() {
                  --baker https://tzkt.io/$BAKER/operations --authorized-key 'Public Key: $CLIENT_KEY,'";
     let join_command = site.script(1, setup).unwrap().trim().to_owned();
     let code = join_command.rsplit(' ').next().unwrap();
+
     for (args, expected) in [
         (format!("join 10.0.0.1:7201 {code}"), "not a Quorate peer port"),
         (format!("join 10.0.0.1/status {code}"), "has a path"),
@@ -115,9 +116,11 @@ fn addresses_and_keys_are_extracted_from_pasted_text() {
         let output = site.script(2, &args).unwrap_err();
         assert!(output.contains(expected), "{args}: {output}");
     }
+
     site.script(2, &format!("join '$ {join_command}'")).unwrap();
     site.script(3, &format!("join http://root@10.0.0.1/ {code}"))
         .unwrap();
+
     site.script(1, "key edit 'Hash: $BAKER.' --authorized-key None --yes")
         .unwrap();
     assert_eq!(site.unauthenticated_status(8_012_371), "200");
@@ -125,7 +128,7 @@ fn addresses_and_keys_are_extracted_from_pasted_text() {
 
 #[test]
 fn address_change_updates_settings_regardless_of_quoting() {
-    let (site, _) = single_node_site();
+    let site = single_node_site();
     let file = site.sh(1, "cat node.toml").unwrap();
     let signer = site.expand("\"10.0.0.1:6732\"");
     let ops = site.expand("\"10.0.0.1:7201\"");
@@ -148,6 +151,7 @@ fn join_names_an_octez_node_that_was_not_sent() {
             &UNATTENDED_SETUP.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732"),
         )
         .unwrap();
+
     let join = site.run(2, join_command.trim().strip_prefix("quorate ").unwrap());
     join.exits_with(
         0,
@@ -157,27 +161,22 @@ fn join_names_an_octez_node_that_was_not_sent() {
 
 #[test]
 fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
-    let (site, _) = single_node_site();
+    let site = single_node_site();
     site.stub_rpc(
         "is_bootstrapped",
         &json!({ "bootstrapped": true, "sync_state": TEXT }),
     );
     site.wait_for_output(1, "check", "state: a MARK");
+
     let table = json!({ "keys": ["$BAKER"], "chain_ratchet": "dynamodb", "ddb_table": "a; id", "aws_region": TEXT });
     site.write(1, "keys.json", &table.to_string());
     let entry = json!({ "name": TEXT, "value": "ledger://" });
     site.write(1, "secret_keys", &json!([entry, entry]).to_string());
     site.sh(1, "echo x >'my password' && chmod 644 'my password'")
         .unwrap();
-    site.write(
-        1,
-        "encrypted",
-        &SecretKey::generate(Curve::P256)
-            .unwrap()
-            .encrypt(b"x")
-            .unwrap()
-            .to_string(),
-    );
+    let secret = SecretKey::generate(Curve::P256).unwrap();
+    site.write(1, "encrypted", &secret.encrypt(b"x").unwrap().to_string());
+
     for (args, expected) in [
         ("cluster status", "Fault tolerance"),
         (
@@ -205,22 +204,22 @@ fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
 
 #[test]
 fn a_wrong_field_of_a_backup_or_list_is_named() {
-    let (site, _) = single_node_site();
+    let site = single_node_site();
     let backup = site.script(1, "watermarks export").unwrap();
+
     for (from, to, expected) in [
         ("\"baker\"", "\"BAKER\"", "field `role`"),
         ("failing_noop", "fly", "field `operations[0]`"),
         ("\"role\"", "\"other\"", "earlier version"),
     ] {
         site.write(1, "backup.json", &backup.replace(from, to));
-        let output = site
-            .script(1, "cluster recover --watermarks backup.json")
-            .unwrap_err();
-        assert!(output.contains(expected), "{output}");
+        site.fails_with(1, "cluster recover --watermarks backup.json", expected);
     }
+
     let edit = "key edit $BAKER --yes --authorized-keys-file authorized_keys";
     site.write(1, "authorized_keys", "");
-    assert!(site.script(1, edit).unwrap_err().contains("is empty"));
+    site.fails_with(1, edit, "is empty");
+
     site.write(
         1,
         "authorized_keys",
@@ -233,36 +232,35 @@ fn a_wrong_field_of_a_backup_or_list_is_named() {
 #[ignore = "needs root"]
 fn root_follows_no_link_of_another_user() {
     test_kit::require_root();
-    let (site, _) = single_node_site();
+    let site = single_node_site();
     site.write(2, "of-root/file", "unchanged");
     let link = |name: &str, to: &str| {
         std::fs::remove_file(site.path(1, name)).ok();
         symlink(site.path(2, to), site.path(1, name)).unwrap();
         lchown(site.path(1, name), Some(65_534), None).unwrap();
     };
+
     site.write(1, "backups/marks.json", "");
     link("backups/marks.json.new", "of-root/file");
     site.script(1, "watermarks export --out backups").unwrap();
+
     link("out", "of-root");
     link("password-link", "of-root/file");
-    let refused = |args: &str| {
-        let output = site.script(1, args).unwrap_err();
-        assert!(
-            output.contains("so root does not follow it"),
-            "{args}: {output}"
-        );
-    };
+    let refused = |args: &str| site.fails_with(1, args, "so root does not follow it");
     for out in ["out/below", "out/", "out/."] {
         refused(&format!("watermarks export --out {out}"));
     }
     refused("key import --file key --password-file password-link");
+
     site.kill(1);
     link("data/admin.sock", "of-root/file");
     refused("status");
+
     site.sh(1, "rm data/admin.sock && mv data/keys keys-before")
         .unwrap();
     link("data/keys", "of-root");
     refused("key import --file key");
+
     assert_eq!(
         site.sh(2, "ls of-root && cat of-root/file").unwrap(),
         "file\nunchanged"

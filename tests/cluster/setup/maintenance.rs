@@ -1,4 +1,5 @@
-//! The conversations after the first day: a dead node, two dead nodes, a new address, a second key, and the check.
+//! Tests maintenance of an existing cluster: replacing and moving nodes, recovery, adding a key and
+//! propagating settings.
 
 use serde_json::json;
 
@@ -12,6 +13,7 @@ fn invite_and_join_replace_a_node() {
         1,
         "quorate: all nodes are reachable. ... quorate invite NAME",
     );
+
     site.kill(3);
     site.wait_for_problem(1, "cluster status", "node_silent", "n3");
     let invite = site.run(1, "invite").play(
@@ -20,6 +22,7 @@ fn invite_and_join_replace_a_node() {
             quorate join 10.0.0.1 *
         You can press Ctrl-C and resume later with `quorate invite`.",
     );
+
     site.run(2, &invite.join_command()).exits_with(
         0,
         "This machine has already joined as n2. Nothing was changed. Status page: *",
@@ -28,6 +31,7 @@ fn invite_and_join_replace_a_node() {
         0,
         "Connected to n1 as n4 at 10.0.0.4. Now return to n1 to confirm. Status page: *",
     );
+
     let replaced = "
           n4 at 10.0.0.4 has connected
         The new machine will receive your secret key and permanently replace n3.
@@ -42,14 +46,11 @@ fn invite_and_join_replace_a_node() {
     // The removed machine still has the key. An old script must not make it a second signer.
     site.script(3, UNATTENDED_SETUP).unwrap_err();
     assert!(!site.path(3, "data/old-node-1").exists());
-    site.sh(3, "rm -r data").unwrap();
-    assert!(
-        site.script(3, UNATTENDED_SETUP)
-            .unwrap_err()
-            .contains("its data is missing")
-    );
 
-    // The same machine again, invited by another node.
+    site.sh(3, "rm -r data").unwrap();
+    site.fails_with(3, UNATTENDED_SETUP, "its data is missing");
+
+    // Reuse machine 1, this time with an invitation from another node.
     site.kill(1);
     assert!(site.signs(4, 8_012_371));
     let invite = site.run(4, "invite 10.0.0.1").play("... resume later");
@@ -59,7 +60,8 @@ fn invite_and_join_replace_a_node() {
         0,
         "... (yes/no): «yes» ... --heartbeat-url URL Fault tolerance: 1 node.",
     );
-    assert!(site.path(1, "data/old-node-1/identity").exists() && site.signs(1, 8_012_372));
+    assert!(site.path(1, "data/old-node-1/identity").exists());
+    assert!(site.signs(1, 8_012_372));
 }
 
 #[test]
@@ -69,20 +71,23 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
         .script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap()
         .replace("quorate ", "");
+
     let needed = "
         quorate: this machine is n2 in another cluster, which still needs it. Nothing was changed.
         To move it anyway, run this on n1 first: quorate cluster remove n2 n3";
     site.run(2, &join_command).exits_with(1, needed);
+
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
-    assert_eq!(
-        site.wait_for_problem(2, "check", "removed", "cannot rejoin"),
-        0
-    );
+    let position = site.wait_for_problem(2, "check", "removed", "cannot rejoin");
+    assert_eq!(position, 0);
     site.wait_for_output(2, "check", "quorate erase");
+
     site.script(2, "erase --yes").unwrap();
-    assert!(site.key_file_count(1) == 1 && !site.path(2, "data/keys").exists());
+    assert_eq!(site.key_file_count(1), 1);
+    assert!(!site.path(2, "data/keys").exists());
     site.run(2, &join_command)
         .exits_with(0, "Connected to n4 as n2 ...");
+
     site.kill(1);
     site.run(1, &join_command).exits_with(
         1,
@@ -101,14 +106,12 @@ fn mistaken_commands_leave_a_healthy_node_in_place() {
         1,
         "n2 is running ... (yes/no): «no» quorate: ... left in place.",
     );
+
     site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
-    let refused = |words: &str, expected: &str| {
-        let output = site.script(2, words).unwrap_err();
-        assert!(output.contains(expected), "{output}");
-    };
+    let refused = |args: &str, expected: &str| site.fails_with(2, args, expected);
     refused("setup --baker $OTHER --yes", "quorate key add --baker");
     refused(
         "setup --baker tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU --yes",
@@ -140,20 +143,19 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
     site.kill(2);
     site.kill(3);
     site.wait_for_quorum_loss(1);
+
     let no_quorum = "
         No quorum: this node cannot reach n2 (10.0.0.2) or n3 (10.0.0.3), so it is not signing.
         Check those nodes first, because they may still be signing if only the network is down.
         If you can restart them, do that instead of a recovery, and signing will resume.
         Checking whether ... seconds.";
-    assert!(
-        site.script(1, UNATTENDED_SETUP)
-            .unwrap_err()
-            .contains("interactive confirmation")
-    );
+    site.fails_with(1, UNATTENDED_SETUP, "interactive confirmation");
+
     site.set_attested(true);
     site.run(1, "setup")
         .play(no_quorum)
         .exits_with(1, "quorate: no key was activated. Another signer ...");
+
     site.set_attested(false);
     let lost = "
         Recovery creates a new cluster in which this node signs alone.
@@ -169,6 +171,7 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         .play(lost)
         .play(INVITE);
     assert!(!site.signs(1, 8_012_372));
+
     for machine in [2, 3] {
         site.run(machine, &setup.join_command())
             .exits_with(0, "... permanently? (yes/no): «yes» The old node ...");
@@ -178,7 +181,9 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         "«yes» All 3 nodes have joined, but ... Signing starts at level 8012472, ...",
     );
 
-    (1..=3).for_each(|machine| site.kill(machine));
+    for machine in 1..=3 {
+        site.kill(machine);
+    }
     let setup = site
         .run(4, "setup --backup $(ls -t ../1/backups/* | head -n 1)")
         .play("... 10.0.0.4.")
@@ -200,11 +205,12 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         .script(1, "invite n3 --yes")
         .unwrap()
         .replace("quorate ", "");
-    let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
-    assert!(refused.is_ok() && site.signs(2, 8_012_371));
+    let join = format!("{} --address 10.0.0.8 --yes", for_n3.trim());
+    site.script(2, &join).unwrap();
+    assert!(site.signs(2, 8_012_371));
+
     site.kill(2);
-    let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
-    assert!(refused.unwrap_err().contains("still needs this node"));
+    site.fails_with(2, &join, "still needs this node");
 
     let moved = "
         Change this node's address from 10.0.0.8 to 10.0.0.7? (yes/no): «yes»
@@ -223,6 +229,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let add = site.run(3, "key add").play(
         "Address of your baker (tz...) [$BAKER]: «$OTHER» Consensus key: same as the manager key",
     );
+
     // The cluster already has an `auto` key, so the downgrade note is not repeated.
     let add = add
         .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
@@ -233,138 +240,14 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         1,
         "«no» Now connect your baker. ... --key $OTHER quorate: nothing was sent. ... quorate key send",
     );
-    assert!(
-        site.script(1, "key send --yes")
-            .unwrap_err()
-            .contains("this node lacks a key")
-    );
+
+    site.fails_with(1, "key send --yes", "this node lacks a key");
     assert_eq!([1, 2].map(|machine| site.key_file_count(machine)), [1, 1]);
+
     site.run(3, "key send")
         .play(question)
         .exits_with(0, "«yes» ... --heartbeat-url URL Fault tolerance: 1 node.");
     assert_eq!([1, 2].map(|machine| site.key_file_count(machine)), [2, 2]);
-}
-
-#[test]
-fn check_lists_the_most_severe_problem_first_r24() {
-    let site = Site::of_three();
-    let send_health_checks = |nodes: &str| {
-        site.sh(1, &format!("curl --noproxy '*' --interface 10.0.0.10 'http://10.0.0.{nodes}:7201/readyz?[1-10]'"))
-            .unwrap()
-    };
-    site.set_attested(true);
-    site.run(2, "doctor").exits_with(
-        1,
-        "... 1. [slashing risk] Another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...",
-    );
-    assert!(site.signs(1, 8_012_371));
-    send_health_checks("1");
-    let problems = "
-        ! Quorate is signing, but needs your attention
-          The last signature was * * ago.
-        1. [fix soon] The load balancer on 10.0.0.10 is not using n2 and n3. ... host:
-             quorate connect 10.0.0.1
-        ... Your baker $BAKER cannot vote. To allow voting and staking, run:
-             quorate key edit $BAKER --operation * --ballot yay,nay,pass
-        ... No alert is set up, ... quorate setup --heartbeat-url URL
-        Last successful `quorate drill`: n1 never, n2 never and n3 never.
-        * other checks passed. `quorate check --all` lists them.";
-    site.wait_for_problem(1, "check", "balancer", "n2 and n3");
-    site.run(1, "check").exits_with(1, problems);
-    site.wait_for_problem(2, "check", "balancer", "n2 and n3");
-    for removal in ["invite n1", "cluster remove n1"] {
-        let declined = "WARNING: this removes the last node that the load balancer on 10.0.0.10 knows. ... continue: «no» ...";
-        site.run(2, removal).exits_with(1, declined);
-    }
-    send_health_checks("[1-3]");
-    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
-        .unwrap();
-    // On a busy machine, one slow write is a warning until the next one.
-    let is_fine = |level| site.signs(1, level) && site.script(1, "check").is_ok();
-    assert!(
-        (8_012_372..8_012_430).any(is_fine),
-        "{:?}",
-        site.script(1, "check")
-    );
-
-    site.stub_rpc(
-        "$BAKER/consensus_key",
-        &json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] }),
-    );
-    site.wait_for_problem(
-        1,
-        "check",
-        "key_needed",
-        "cycle 9 on, your baker needs $OTHER, which is not enrolled",
-    );
-    site.kill(3);
-    site.write(3, "password", "another one");
-    site.script(3, "check").unwrap_err();
-    let positions = ["node_stopped", "secrets_unreadable"]
-        .map(|code| site.wait_for_problem(3, "check", code, ""));
-    assert_eq!(positions, [0, 1]);
-    site.wait_for_problem(1, "check", "node_silent", "n3 (10.0.0.3)");
-    check_on_baker_host(&site);
-}
-
-fn check_on_baker_host(site: &Site) {
-    site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
-    site.wait_for_problem(
-        5,
-        "check http://10.0.0.1:6732/$OTHER",
-        "key_not_enrolled",
-        "$OTHER",
-    );
-    site.wait_for_problem(5, "check 10.0.0.3:6732", "balancer_down", "10.0.0.3");
-    site.write(
-        5,
-        ".tezos-client/public_key_hashs",
-        r#"[{ "name": "b", "value": "$BAKER" }]"#,
-    );
-    site.write(
-        5,
-        ".tezos-client/secret_keys",
-        r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#,
-    );
-    site.wait_for_problem(5, "check 10.0.0.1:6732", "wallet_bypasses", "$BAKER");
-    let second = |file: &str, first: &str, second: &str| {
-        let entries = json!([{ "name": "new", "value": first }, { "name": "b", "value": second }]);
-        site.write(5, &format!(".tezos-client/{file}"), &entries.to_string());
-    };
-    second("public_key_hashs", "$BAKER", "$BAKER");
-    second(
-        "secret_keys",
-        "http://10.0.0.1:6732/$BAKER",
-        "unencrypted:$SECRET",
-    );
-    site.wait_for_problem(5, "check 10.0.0.1:6732", "wallet_bypasses", "alias \"b\"");
-    site.write(5, ".tezos-client/secret_keys", "[{");
-    let position = site.wait_for_problem(
-        5,
-        "check 10.0.0.1:6732",
-        "wallet_unreadable",
-        "$DIR/5/.tezos-client",
-    );
-    assert_eq!(position, 0);
-
-    let remote = r#"{ "name": "b", "value": "http://10.0.0.1:6732/$BAKER" }"#;
-    site.write(5, ".tezos-client/secret_keys", &format!("[{remote}]"));
-    site.wait_for_problem(
-        5,
-        "check 10.0.0.1:6732",
-        "no_authorized_key",
-        "$DIR/5/.tezos-client",
-    );
-    let hashes =
-        r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
-    site.write(5, ".tezos-client/public_key_hashs", hashes);
-    let requests = r#"{ "name": "r", "value": "unencrypted:$CLIENT_SECRET" }"#;
-    site.write(
-        5,
-        ".tezos-client/secret_keys",
-        &format!("[{remote}, {requests}]"),
-    );
-    site.script(5, "check 10.0.0.1:6732").unwrap();
 }
 
 #[test]
@@ -374,6 +257,7 @@ fn joining_node_inherits_the_cluster_timeouts() {
     site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml")
         .unwrap();
     site.kill(1);
+
     let join_command = site
         .script(1, UNATTENDED_SETUP)
         .unwrap()
@@ -381,6 +265,7 @@ fn joining_node_inherits_the_cluster_timeouts() {
     for machine in [2, 3] {
         site.script(machine, &join_command).unwrap();
     }
+
     let haproxy_config = site
         .sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg")
         .unwrap();
@@ -392,12 +277,8 @@ fn joining_node_inherits_the_cluster_timeouts() {
         haproxy_config.find("server n3") < haproxy_config.find("server n1"),
         "{haproxy_config}"
     );
-    assert!(
-        !site
-            .script(1, "cluster status")
-            .unwrap()
-            .contains("[times]")
-    );
+    let status = site.script(1, "cluster status").unwrap();
+    assert!(!status.contains("[times]"), "{status}");
 
     site.sh(3, "sed -i s/4000/3000/ node.toml").unwrap();
     site.kill(3);
@@ -420,15 +301,15 @@ fn ping_url_is_tested_and_copied_to_joining_nodes() {
             &format!("{UNATTENDED_SETUP} --heartbeat-url http://10.0.0.10:8732/ping/{path}"),
         )
     };
+
     let refused = setup_with_ping("typo").unwrap_err();
-    assert!(
-        refused.contains("with 500")
-            && !refused.contains("typo")
-            && !site.path(1, "node.toml").exists(),
-        "{refused}"
-    );
+    assert!(refused.contains("with 500"), "{refused}");
+    assert!(!refused.contains("typo"), "{refused}");
+    assert!(!site.path(1, "node.toml").exists());
+
     let join_command = setup_with_ping("secret").unwrap().replace("quorate ", "");
-    // This machine keeps its own file.
+
+    // Machine 3 already has a node.toml, which `join` keeps.
     site.script(3, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
     site.script(2, &join_command).unwrap();
@@ -440,6 +321,7 @@ fn ping_url_is_tested_and_copied_to_joining_nodes() {
         "settings_differ",
         "heartbeat_url is missing on n3",
     );
+
     site.script(
         3,
         "setup --heartbeat-url http://10.0.0.10:8732/ping/secret --yes",
@@ -454,27 +336,7 @@ fn ping_url_is_tested_and_copied_to_joining_nodes() {
             .unwrap(),
             "1\n640\n"
         );
-        assert!(
-            !site
-                .script(machine, "cluster status")
-                .unwrap()
-                .contains("heartbeat")
-        );
+        let status = site.script(machine, "cluster status").unwrap();
+        assert!(!status.contains("heartbeat"), "{status}");
     }
-}
-
-#[test]
-fn an_interrupted_setup_has_one_next_step() {
-    let site = Site::new();
-    site.run(1, "setup")
-        .play(super::GREETING)
-        .play(BAKER)
-        .play("... (hidden):")
-        .press_ctrl_c();
-    let next = "
-        ! This node is not signing yet
-        1. [not ready] This node is not in a cluster yet.
-           If this is your first node, run: quorate setup
-        * other checks passed. ...";
-    site.run(1, "check").exits_with(1, next);
 }

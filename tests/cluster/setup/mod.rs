@@ -1,5 +1,9 @@
-//! The first conversation with Quorate, and the mistakes in it, on real nodes.
+//! Tests the interactive commands on real nodes, starting with `quorate setup` and `quorate join`.
+//!
+//! The tests run commands on the simulated machines of a [`Site`] and compare their output with
+//! transcripts. See [`Terminal::play`] for the transcript syntax.
 
+mod check;
 mod connect;
 mod devices;
 mod drill;
@@ -119,13 +123,17 @@ fn join_both(site: &Site, join_command: &str) {
 fn three_commands_make_a_cluster() {
     let site = Site::new();
     let setup = setup_until_invitation(&site);
-    assert!(!site.signs(1, 8_012_370) && site.signs(1, 8_012_371));
+    assert!(!site.signs(1, 8_012_370));
+    assert!(site.signs(1, 8_012_371));
     assert_eq!(site.unauthenticated_status(8_012_372), "401");
-    // This is no answer to the question that comes later.
-    let (join_command, setup) = (setup.join_command(), setup.play("«no»"));
+
+    // Input that is typed early must not count as the answer to a later prompt.
+    let join_command = setup.join_command();
+    let setup = setup.play("«no»");
     join_both(&site, &join_command);
     setup.play(CONFIRM_NODES).play("«yes»").exits_with(0, READY);
 
+    // Both commands are safe to repeat.
     site.run(1, "setup").exits_with(0, READY);
     let keys = site.script(1, "key list --json").unwrap();
     assert!(keys.contains(r#""auto_signatures":"#), "{keys}");
@@ -133,6 +141,7 @@ fn three_commands_make_a_cluster() {
         0,
         "This machine has already joined as n2. Nothing was changed. Status page: *",
     );
+
     let haproxy_config = site
         .sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg")
         .unwrap();
@@ -144,10 +153,13 @@ fn three_commands_make_a_cluster() {
     let haproxy = test_kit::need("haproxy");
     site.sh(5, &format!("{} -c -f haproxy.cfg", haproxy.display()))
         .unwrap();
+
+    // The secret key must not appear in plain text in any node's files.
     assert_eq!(
         site.sh(1, "grep -rl $SECRET ../*/data ../*/node.*"),
         Err(String::new())
     );
+
     site.kill(1);
     assert!(site.signs(2, 8_012_372));
 }
@@ -178,11 +190,14 @@ fn invalid_answer_repeats_only_its_own_prompt() {
           Your baker signs with $BAKER.
           Paste that key, or press Ctrl-C and choose another baker with --baker.
         Your baker's secret key (hidden):";
+
     site.run(1, "setup")
         .play(GREETING)
         .play(mistakes)
         .press_ctrl_c();
     assert_eq!(site.key_file_count(1), 0);
+
+    // Setup resumes with the answers that it has already accepted.
     let setup = site
         .run(1, "setup")
         .play("Your baker is $BAKER. Consensus key: same as the manager key")
@@ -210,6 +225,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
     site.run(2, &parts[..4].join(" "))
         .exits_with(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole command again.");
     assert!(!site.path(2, "node.toml").exists());
+
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
     site.run(4, &join_command).exits_with(
         1,
@@ -222,6 +238,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
         "This machine has already joined as n2. Nothing was changed.
         Now return to n1 to confirm. Status page: *",
     );
+
     site.kill(1);
     let setup = site.run(1, "setup").play(INVITE);
     assert_eq!(setup.join_command(), join_command);
@@ -232,6 +249,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
 fn the_old_signer_runs_until_all_three_are_ready_r42() {
     let site = Site::new();
     site.set_attested(true);
+
     let setup = site.run(1, "setup").play(
         &[
             GREETING,
@@ -244,6 +262,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
         ]
         .concat(),
     );
+
     join_both(&site, &setup.join_command());
     let setup = setup.play(CONFIRM_NODES).play(
         "«yes» n2 and n3 are ready. Now stop your baker, and then permanently disable the old signer.
@@ -251,6 +270,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
         Waiting until the chain shows no signature for a minute.",
     );
     assert!(!site.signs(1, 8_012_371));
+
     site.set_attested(false);
     setup.play(ENROLL).exits_with(0, READY);
     assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [1, 1]);
@@ -264,6 +284,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"),
         "{missing}"
     );
+
     let join_command = setup_until_invitation(&site).join_command();
     site.set_attested(true);
     let second = site
@@ -282,19 +303,14 @@ fn setup_on_the_second_machine_enrolls_nothing() {
             .concat(),
         )
         .press_ctrl_c();
-    assert!(
-        site.script(3, UNATTENDED_SETUP)
-            .unwrap_err()
-            .contains("Another signer is using")
-    );
+
+    site.fails_with(3, UNATTENDED_SETUP, "Another signer is using");
+
     site.stub_rpc("operations/0", &json!("x".repeat(2 << 20)));
-    assert!(
-        site.script(3, UNATTENDED_SETUP)
-            .unwrap_err()
-            .contains("Cannot check the chain")
-    );
+    site.fails_with(3, UNATTENDED_SETUP, "Cannot check the chain");
     assert!(!site.signs(2, 8_012_371));
     site.wait_for_output(3, "status", "not in a cluster");
+
     let joins = "
         This node will be named n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
         The old node has been retired permanently. Its data is now in
@@ -320,14 +336,11 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         "$BAKER/companion_key",
         &json!({ "active": { "pkh": "$COMPANION" } }),
     );
-    let placeholders =
+
+    let hashes =
         json!([{ "name": "baker", "value": "$BAKER" }, { "name": "hot", "value": "$KEY" }]);
     let secrets = json!([{ "name": "baker", "value": "ledger://a" }, { "name": "hot", "value": key.encrypt(b"open").unwrap().to_string() }]);
-    site.write(
-        1,
-        ".tezos-client/public_key_hashs",
-        &placeholders.to_string(),
-    );
+    site.write(1, ".tezos-client/public_key_hashs", &hashes.to_string());
     site.write(1, ".tezos-client/secret_keys", &secrets.to_string());
     site.write(
         1,
@@ -336,6 +349,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
     );
     site.placeholders
         .push(("$PASTED", companion.encrypt(b"").unwrap().to_string()));
+
     let found = "
         Your octez-node is at http://10.0.0.10:8732.
           Mainnet, level 8012341
@@ -350,8 +364,10 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
           The key matches.";
     site.run(1, "setup")
         .play(&[GREETING, found, AUTHORIZED_KEY, NO_DOWNGRADE, ENROLL].concat());
+
     for key in [key.public_key(), companion.public_key()] {
-        assert!(!site.signs_with(key, 1, 8_012_370) && site.signs_with(key, 1, 8_012_371));
+        assert!(!site.signs_with(key, 1, 8_012_370));
+        assert!(site.signs_with(key, 1, 8_012_371));
     }
 }
 
@@ -367,6 +383,7 @@ fn copyable_key_is_transferred_between_hsms() {
         site.sh(machine, &format!("{token} --pin pin-{machine}"))
             .unwrap();
     }
+
     let hsm = |pin| {
         format!(
             "PKCS#11 library of your HSM (or Enter for none): «$MODULE» Token label: «t» PIN (hidden, or Enter for none): «pin-{pin}»"
@@ -383,18 +400,19 @@ fn copyable_key_is_transferred_between_hsms() {
         .play(&hsm(1))
         .play("The HSM does not have this key. ... (hidden):")
         .press_ctrl_c();
+
     let [copyable, locked] = ["a --copyable", "b"].map(|label| {
-        site.script(
-            1,
-            &format!("key generate p256 --keystore 2 --label {label}"),
-        )
-        .unwrap()[..36]
-            .to_owned()
+        let generate = format!("key generate p256 --keystore 2 --label {label}");
+        let output = site.script(1, &generate).unwrap();
+
+        // The output starts with the key's address.
+        output[..36].to_owned()
     });
     site.stub_rpc(
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": copyable } }),
     );
+
     let setup = site
         .run(1, "setup")
         .play("... Consensus key: *")
@@ -402,6 +420,7 @@ fn copyable_key_is_transferred_between_hsms() {
         .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
+
     for machine in [2, 3] {
         let join = site
             .run(machine, &setup.join_command())

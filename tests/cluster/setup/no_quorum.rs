@@ -1,4 +1,4 @@
-//! The causes of a missing quorum, and the remedy for each. A recovery is only the last of them.
+//! Tests the causes of a lost quorum and the remedy for each. Recovery is the last resort.
 
 use node::admin::WatermarkExport;
 use serde_json::json;
@@ -26,7 +26,9 @@ fn site_with_n1_replaced() -> Site {
 #[test]
 fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     let site = Site::of_three();
-    (1..=3).for_each(|machine| site.kill(machine));
+    for machine in 1..=3 {
+        site.kill(machine);
+    }
 
     site.fails_with(
         1,
@@ -120,6 +122,7 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
             "{command}: {output}"
         );
     }
+
     site.run(1, "erase")
         .exits_with(1, "... (yes/no): «no» quorate: nothing was deleted.");
     site.fails_with(1, "erase --yes", "in a terminal");
@@ -187,6 +190,7 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
     for machine in [2, 3] {
         site.script(machine, &join.replace("quorate ", "")).unwrap();
     }
+
     site.kill(2);
     site.kill(3);
     site.wait_for_quorum_loss(1);

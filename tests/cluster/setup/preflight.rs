@@ -1,4 +1,4 @@
-//! Every command that can activate a key, against every hazard of the preflight check (R42).
+//! Tests every command that can activate a key against every hazard in the preflight check (R42).
 
 use std::sync::Arc;
 
@@ -65,7 +65,8 @@ fn expect(site: &Site, command: &str, outcome: Outcome) {
     }
 }
 
-/// Tries all entry points on machine 1. `set_hazard` lifts the hazard for the preparations in between.
+/// Tries all entry points on machine 1. `set_hazard` lifts the hazard for the preparations in
+/// between.
 fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expected) {
     set_hazard(false);
     site.script(4, UNATTENDED_SETUP).unwrap();
@@ -115,7 +116,9 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
     test_kit::in_private_network(|| {
         let site = Site::new();
         let signer = start_old_signer(&site);
-        let set_hazard = |is_on: bool| signer.state().trouble = (!is_on).then_some(Trouble::Off);
+        let set_hazard = |is_on: bool| {
+            signer.state().trouble = if is_on { None } else { Some(Trouble::Off) };
+        };
 
         let refused = Refused("127.0.0.1:20090 is still serving");
         let expected = Expected {
@@ -215,7 +218,8 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
     };
     check_entry_points(&site, set_hazard, &expected);
 
-    // Those guided commands failed at their first request. The preflight check must also notice a later outage.
+    // Those guided commands failed at their first request. The preflight check must also notice a
+    // later outage.
     set_hazard(false);
     let setup = site
         .run(
@@ -252,7 +256,8 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
             "the node has left its cluster"
         );
 
-        // Starting a second node would restore the quorum, and the cluster would sign beside the old signer.
+        // Starting a second node would restore the quorum, and the cluster would sign beside the
+        // old signer.
         site.fails_with(2, "recover --yes", "127.0.0.1:20090 is still serving");
         site.fails_with(2, "status", "node is not running");
     });
@@ -263,7 +268,9 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
 fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
     test_kit::in_private_network(|| {
         let site = Site::of_three();
-        (1..=3).for_each(|machine| site.kill(machine));
+        for machine in 1..=3 {
+            site.kill(machine);
+        }
         let _signer = start_old_signer(&site);
 
         site.run(2, "setup").exits_with(
@@ -272,7 +279,8 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
         );
         site.fails_with(2, "status", "node is not running");
 
-        // A script starts the node, as it always has. It then fails only because the peers are unreachable.
+        // A script starts the node, as it always has. It then fails only because the peers are
+        // unreachable.
         site.fails_with(
             1,
             "setup --address 10.0.0.31 --yes",

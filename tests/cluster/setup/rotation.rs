@@ -1,4 +1,4 @@
-//! `quorate key rotate`. `manual::moving_in` follows the whole guide.
+//! Tests `quorate key rotate`. `manual::moving_in` covers the guide from start to finish.
 
 use node::admin::WatermarkExport;
 use serde_json::json;

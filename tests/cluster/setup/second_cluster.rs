@@ -1,4 +1,5 @@
-//! Ordinary commands beside a cluster that has the key. None of them may make a second signer (R12).
+//! Tests that ordinary commands can't create a second signer for a key that another cluster already
+//! holds (R12).
 
 use test_kit::wait_for_blocking;
 
@@ -17,13 +18,17 @@ impl Site {
         self.sh(machine, &curl).is_ok()
     }
 
-    /// Waits until a node reports that it isn't ready because of its keys. Health is evaluated periodically, so
-    /// `/readyz` can lag behind what the commands show.
+    /// Waits until a node reports that it isn't ready because of its keys. Health is evaluated
+    /// periodically, so `/readyz` can lag behind what the commands show.
     fn wait_for_keys_check_to_fail(&self, machine: u8) {
         let curl = format!("curl --noproxy '*' -sS http://10.0.0.{machine}:7201/readyz");
         let has_failed = || {
             let health = self.sh(machine, &curl)?;
-            health.contains(r#""keys""#).then_some(()).ok_or(health)
+            if health.contains(r#""keys""#) {
+                Ok(())
+            } else {
+                Err(health)
+            }
         };
         wait_for_blocking("the `keys` readiness check to fail", PATIENCE, has_failed).unwrap();
     }
@@ -34,7 +39,7 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
     let site = Site::of_three();
     assert!(site.signs(2, FIRST_LEVEL));
 
-    // A new system with the old data.
+    // Simulate a reinstalled OS that kept the old data directory.
     site.kill(1);
     site.sh(1, "rm node.toml").unwrap();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -50,7 +55,7 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
         "... WARNING: ... (yes/no): «no» quorate: no key was enrolled, ...",
     );
 
-    // By hand, it becomes a cluster that leaves the requests to the others.
+    // A manually created cluster stays unready, so that load balancers keep using the other nodes.
     site.script(1, "setup --no-key --yes").unwrap();
     site.wait_for_output(1, "cluster status", invite);
     site.wait_for_keys_check_to_fail(1);
@@ -85,6 +90,7 @@ fn node_restored_to_its_single_node_state_disables_its_key_r12() {
         .replace("quorate ", "");
     site.kill(1);
     site.sh(1, "cp -a data alone").unwrap();
+
     site.script(1, UNATTENDED_SETUP).unwrap();
     for machine in [2, 3] {
         site.script(machine, &join_command).unwrap();
@@ -95,6 +101,7 @@ fn node_restored_to_its_single_node_state_disables_its_key_r12() {
     site.sh(1, "rm -r data && mv alone data").unwrap();
     site.script(1, "setup --no-key --yes").ok();
     site.wait_for_output(1, "key list", "disabled");
+
     let report = site.script(1, "check").unwrap_err();
     assert!(
         report.starts_with("✕ Another signer is using your key\n\n1. "),
@@ -113,9 +120,11 @@ fn node_restored_to_its_single_node_state_disables_its_key_r12() {
 fn a_given_backup_is_recorded_or_refused_r12() {
     let site = Site::of_three();
     assert_eq!(site.copy_backup(1, &[1, 4, 5]).voters.len(), 3);
+
     site.fails_with(1, RECOVER, "still in the cluster");
     site.fails_with(4, RECOVER, "old cluster is still running");
     assert!(!site.is_ready(4));
+
     site.script(5, "setup --no-key --octez-node 10.0.0.10 --yes")
         .unwrap();
     site.fails_with(5, RECOVER, "old cluster is still running");
@@ -123,14 +132,16 @@ fn a_given_backup_is_recorded_or_refused_r12() {
     site.reinstall(5);
     site.sh(5, "rm -r recovering").unwrap();
 
-    // The advice of `check` continues the recovery.
-    (1..=3).for_each(|machine| site.kill(machine));
+    // Following the advice from `check` resumes the recovery.
+    for machine in 1..=3 {
+        site.kill(machine);
+    }
     site.fails_with(4, "check", "quorate setup");
     site.script(4, UNATTENDED_SETUP).unwrap();
     site.fails_with(4, "check", "quorate cluster forget 10.0.0.2:7101");
     site.kill(4);
 
-    // The backup is found only after a plain `setup`.
+    // The operator finds the backup only after running a plain `setup`.
     site.script(5, UNATTENDED_SETUP).unwrap();
     site.script(5, RECOVER).unwrap();
     site.fails_with(5, "check", "quorate cluster forget 10.0.0.2:7101");
@@ -143,6 +154,7 @@ fn a_cluster_is_recovered_only_once_r12() {
     site.kill(3);
     site.reinstall(1);
     site.reinstall(2);
+
     site.script(1, RECOVER).unwrap();
     site.fails_with(2, RECOVER, "is in another cluster that has $BAKER");
     assert!(!site.is_ready(2));
@@ -164,7 +176,8 @@ fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
 fn members_of_a_superseded_cluster_can_join_its_successor_r12() {
     let site = Site::of_three();
     site.script(1, "key disable $BAKER --yes").unwrap();
-    // The new cluster calls these addresses, but has no order for the nodes there.
+
+    // Alter the backup so that the new cluster connects to the old nodes but can't fence them.
     let mut backup = site.copy_backup(1, &[]);
     backup.keys[0].enrolled.enabled = true;
     backup.cluster_id = "00".repeat(16);
@@ -172,6 +185,7 @@ fn members_of_a_superseded_cluster_can_join_its_successor_r12() {
         voter.fingerprint.0.reverse();
     }
     site.write(4, "backup", &serde_json::to_string(&backup).unwrap());
+
     let join_command = site.script(4, RECOVER).unwrap().replace("quorate ", "");
     for machine in [1, 2] {
         site.wait_for_output(machine, "check", "run `quorate invite` there");
@@ -187,9 +201,11 @@ fn a_lost_cluster_does_not_recover_its_successor_r12() {
     site.script(1, UNATTENDED_SETUP).unwrap();
     site.copy_backup(1, &[2]);
     site.kill(1);
+
     site.script(2, RECOVER).unwrap();
     site.copy_backup(2, &[1]);
     site.kill(2);
+
     site.script(1, UNATTENDED_SETUP).unwrap();
     site.fails_with(
         1,
@@ -209,10 +225,12 @@ fn key_apply_and_edit_cannot_allow_past_levels_r12() {
     let keys =
         format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ NetXdQprcVkpaWU = 1000 }}\n");
     site.write(1, "keys.toml", &keys);
+
     for _ in 0..2 {
         site.script(1, "key apply keys.toml --yes").unwrap();
         assert!(!site.signs(1, 8_012_340));
     }
+
     let edit = |level: u32| format!("key edit $BAKER --chain NetXdQprcVkpaWU={level} --yes");
     site.script(1, &edit(9_000_000)).unwrap();
     site.fails_with(1, &edit(8_012_341), "is at level 8012341");

@@ -1,5 +1,8 @@
-//! Machines for `quorate setup`, which uses the usual ports. Each is a directory, and an address in a random part of
-//! the loopback network that transcripts call 10.0.0.x. A mock octez-node is at 10.0.0.10.
+//! Simulated machines for testing `quorate setup`, which uses the default ports.
+//!
+//! Each machine is a directory and an IP address. The addresses are in a random loopback subnet so
+//! that tests can run in parallel, but commands and transcripts write them as 10.0.0.x. A mock
+//! octez-node listens at 10.0.0.10.
 
 use std::fs;
 use std::net::TcpListener;
@@ -21,7 +24,8 @@ use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 use super::terminal::{Terminal, expand};
 use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
-/// Two accounts of octez's sandbox.
+/// Two well-known Octez sandbox accounts. `$OTHER_SECRET` must be expanded before its prefix
+/// `$OTHER`.
 const SANDBOX_ACCOUNTS: [(&str, &str); 4] = [
     (
         "$SECRET",
@@ -37,27 +41,20 @@ const SANDBOX_ACCOUNTS: [(&str, &str); 4] = [
 
 pub(super) const UNATTENDED_SETUP: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
+/// Seven machines, numbered from 1. Dropping the site kills their nodes.
 pub(super) struct Site {
     dir: TempDir,
     pub(super) placeholders: Vec<(&'static str, String)>,
     octez_node: MockOctezNode,
-    /// Signs the requests of the baker.
+    /// Authenticates the baker's requests.
     authorized_key: SecretKey,
 }
 
 impl Site {
     pub(super) fn new() -> Self {
-        let [_, _] = ["script", "curl"].map(test_kit::need);
-        let free = std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes())
-            .take(100)
-            .find_map(|[a, b, ..]| {
-                let network = format!("127.{}.{b}.", a | 128);
-                Some((
-                    TcpListener::bind(format!("{network}10:8732")).ok()?,
-                    network,
-                ))
-            });
-        let (listener, network) = free.unwrap();
+        test_kit::need("script");
+        test_kit::need("curl");
+        let (listener, network) = reserve_subnet();
 
         let mut facts = Facts::new(ChainId::MAINNET, 8_012_341);
         facts.unstubbed_status = Some(500);
@@ -66,7 +63,7 @@ impl Site {
 
         let dir = directory();
         let mut placeholders = SANDBOX_ACCOUNTS
-            .map(|(name, expand)| (name, expand.to_owned()))
+            .map(|(name, value)| (name, value.to_owned()))
             .to_vec();
         let authorized_key = SecretKey::generate(Curve::Ed25519).unwrap();
         placeholders.extend([
@@ -79,6 +76,7 @@ impl Site {
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
+
         let site = Self {
             dir,
             placeholders,
@@ -91,20 +89,24 @@ impl Site {
         );
         site.stub_rpc("pending_operations", &json!({}));
         site.set_attested(false);
+
         for machine in 1..=7 {
             site.write(machine, "key", "$SECRET");
-            site.write(machine, "node.log", ""); // so there is no remark about the missing service
+
+            // An existing log suppresses the note about the missing service.
+            site.write(machine, "node.log", "");
         }
         site
     }
 
-    /// Creates a cluster as a script does.
+    /// Creates a cluster on machines 1 to 3 without any prompts.
     pub(super) fn of_three() -> Self {
         let site = Self::new();
-        let line = site.script(1, UNATTENDED_SETUP).unwrap();
-        assert_eq!(line.split_whitespace().count(), 4, "{line}");
+        let join = site.script(1, UNATTENDED_SETUP).unwrap();
+        assert_eq!(join.split_whitespace().count(), 4, "{join}");
+
         for machine in [2, 3] {
-            site.script(machine, line.strip_prefix("quorate ").unwrap())
+            site.script(machine, join.strip_prefix("quorate ").unwrap())
                 .unwrap();
         }
         site
@@ -119,7 +121,7 @@ impl Site {
             .stub(&self.expand(path), self.expand(&response.to_string()));
     }
 
-    /// Sets whether the blocks have an attestation of the baker.
+    /// Sets whether the mock chain's blocks contain an attestation by the baker.
     pub(super) fn set_attested(&self, attested: bool) {
         let key = if attested {
             "$BAKER"
@@ -149,7 +151,8 @@ impl Site {
     }
 
     fn shell(&self, machine: u8) -> Command {
-        let (mut shell, home) = (Command::new("sh"), self.path(machine, ""));
+        let mut shell = Command::new("sh");
+        let home = self.path(machine, "");
         shell
             .arg("-c")
             .current_dir(&home)
@@ -159,21 +162,23 @@ impl Site {
         shell
     }
 
-    /// All these machines have one host name and the same addresses. `make test-install` has real ones.
+    /// Adds an address and a name where a command would detect them, because all these machines
+    /// share one host. `make test-install` covers the detection.
     fn command_line(machine: u8, args: &str) -> String {
-        let needs_place = ["setup", "recover", "join"]
+        let configures_node = ["setup", "recover", "join"]
             .iter()
-            .any(|command| args.starts_with(command))
-            && !args.contains("--address");
-        let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
-        format!(
-            "{} --config node.toml {} {}",
-            tezos::printed::shell(quorate()),
-            args.trim(),
-            place.unwrap_or_default()
-        )
+            .any(|command| args.starts_with(command));
+        let identity = if configures_node && !args.contains("--address") {
+            format!("--address 10.0.0.{machine} --name n{machine}")
+        } else {
+            String::new()
+        };
+
+        let program = tezos::printed::shell(quorate());
+        format!("{program} --config node.toml {} {identity}", args.trim())
     }
 
+    /// Starts a Quorate command in a terminal.
     pub(super) fn run(&self, machine: u8, args: &str) -> Terminal {
         Terminal::open(
             self.shell(machine),
@@ -182,7 +187,8 @@ impl Site {
         )
     }
 
-    /// Runs a command in a terminal, and then a shell that prints the first line that it gets.
+    /// Like [`Self::run`], but then prints the next line of input, to reveal what the command left
+    /// for the shell.
     pub(super) fn run_before_shell(&self, machine: u8, args: &str) -> Terminal {
         self.write(
             machine,
@@ -195,7 +201,7 @@ impl Site {
         Terminal::open(self.shell(machine), "sh then.sh", self.placeholders.clone())
     }
 
-    /// Runs a command of Quorate without a terminal.
+    /// Runs a Quorate command without a terminal.
     pub(super) fn script(&self, machine: u8, args: &str) -> Result<String, String> {
         self.sh(machine, &Self::command_line(machine, args))
     }
@@ -203,20 +209,25 @@ impl Site {
     /// Returns the standard output of a command, or all output if it fails.
     pub(super) fn sh(&self, machine: u8, line: &str) -> Result<String, String> {
         let output = self.shell(machine).arg(self.expand(line)).output().unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap()),
+        if !output.status.success() {
+            return Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
         }
+        Ok(String::from_utf8(output.stdout).unwrap())
     }
 
-    /// Repeats a command until it prints a text.
+    /// Retries a command until its output contains `text`, regardless of its exit code.
     #[track_caller]
     pub(super) fn wait_for_output(&self, machine: u8, args: &str, text: &str) {
         let expected = self.expand(text);
         let prints_text = || {
             let (Ok(output) | Err(output)) = self.script(machine, args);
-            output.contains(&expected).then_some(()).ok_or(output)
+            if output.contains(&expected) {
+                Ok(())
+            } else {
+                Err(output)
+            }
         };
+
         wait_for_blocking(
             &format!("`{args}` to print {text:?}"),
             PATIENCE,
@@ -248,6 +259,7 @@ impl Site {
                     .iter()
                     .any(|field| problem[field].as_str().unwrap().contains(&detail))
         };
+
         let find_problem = || {
             let output = self.json(machine, command)?;
             let problems = output
@@ -260,6 +272,7 @@ impl Site {
                 .position(is_expected)
                 .ok_or_else(|| problems.to_string())
         };
+
         wait_for_blocking(
             &format!("`{command}` to report {code} with {detail:?}"),
             PATIENCE,
@@ -280,10 +293,13 @@ impl Site {
             let status = self.json(machine, "cluster status")?;
             let nodes = status["nodes"].as_array().unwrap();
             let voters = nodes.iter().filter(|node| node["votes"] == true).count();
-            (voters == 3 && status["may_fail"] == failures)
-                .then_some(())
-                .ok_or_else(|| status.to_string())
+            if voters == 3 && status["may_fail"] == failures {
+                Ok(())
+            } else {
+                Err(status.to_string())
+            }
         };
+
         wait_for_blocking(
             &format!("a fault tolerance of {failures}"),
             PATIENCE,
@@ -292,15 +308,10 @@ impl Site {
         .unwrap();
     }
 
-    /// Returns whether a node signs an attestation of the baker, or refuses it.
+    /// Requests an attestation from 10.0.0.`address`, retrying failures. Returns false if it is
+    /// refused.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
-        self.signs_with(
-            SecretKey::parse(SANDBOX_ACCOUNTS[0].1)
-                .unwrap()
-                .public_key(),
-            address,
-            level,
-        )
+        self.signs_with(baker_key().public_key(), address, level)
     }
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
@@ -311,14 +322,14 @@ impl Site {
         status == "200"
     }
 
-    /// Asks once for an attestation of the baker. Returns whether it got one.
+    /// Like [`Self::signs`], but tries only once and also returns false for a failure.
     pub(super) fn attests(&self, address: u8, level: u32) -> bool {
-        let key = SecretKey::parse(SANDBOX_ACCOUNTS[0].1).unwrap();
+        let key = baker_key();
         self.request_attestation(key.public_key(), address, level, "--max-time 2.5")
             .is_ok_and(|status| status == "200")
     }
 
-    /// Returns the status of the response.
+    /// Sends an authenticated request with these curl options, and returns the HTTP status.
     fn request_attestation(
         &self,
         key: &PublicKey,
@@ -326,11 +337,13 @@ impl Site {
         level: u32,
         options: &str,
     ) -> Result<String, String> {
-        let (hash, at) = (key.hash(), level_round(level, 0));
+        let hash = key.hash();
+        let at = level_round(level, 0);
         let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
         let signature = self
             .authorized_key
             .sign(&authentication_message(&hash, &message));
+
         let request = format!(
             "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
             quoted(&message)
@@ -341,7 +354,7 @@ impl Site {
         )
     }
 
-    /// Returns the status of the response to a request for the baker's key that nobody has signed.
+    /// Requests an attestation from machine 1 without authentication, and returns the HTTP status.
     pub(super) fn unauthenticated_status(&self, level: u32) -> String {
         let message = consensus(
             Curve::Ed25519,
@@ -350,6 +363,7 @@ impl Site {
             level_round(level, 0),
             0,
         );
+
         let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
         let request = format!(
             "--json '{}' http://10.0.0.1:6732/keys/$BAKER",
@@ -359,9 +373,8 @@ impl Site {
     }
 
     pub(super) fn pid(&self, machine: u8) -> Pid {
-        socket_peercred(UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap())
-            .unwrap()
-            .pid
+        let socket = UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap();
+        socket_peercred(socket).unwrap().pid
     }
 
     pub(super) fn kill(&self, machine: u8) {
@@ -393,7 +406,7 @@ impl Site {
         self.sh(machine, "rm -r data node.toml password").unwrap();
     }
 
-    /// Gives the newest backup of one machine to others.
+    /// Copies a machine's newest backup to the file `backup` on other machines, and returns it.
     pub(super) fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
         let files = fs::read_dir(self.path(from, "backups"))
             .unwrap()
@@ -402,6 +415,7 @@ impl Site {
             .filter(|file| file.extension().unwrap() == "json")
             .max();
         let text = fs::read_to_string(newest.unwrap()).unwrap();
+
         for machine in to {
             self.write(*machine, "backup", &text);
         }
@@ -411,12 +425,31 @@ impl Site {
     #[track_caller]
     pub(super) fn fails_with(&self, machine: u8, args: &str, text: &str) {
         let output = self.script(machine, args).unwrap_err();
-        assert!(output.contains(&self.expand(text)), "{output}");
+        assert!(output.contains(&self.expand(text)), "{args}: {output}");
     }
 }
 
 impl Drop for Site {
     fn drop(&mut self) {
-        (1..=7).for_each(|machine| self.kill(machine));
+        for machine in 1..=7 {
+            self.kill(machine);
+        }
     }
+}
+
+/// Claims a random loopback subnet by binding the mock octez-node's port in it. Returns the
+/// listener and the subnet's prefix, such as `127.200.7.`.
+fn reserve_subnet() -> (TcpListener, String) {
+    for _ in 0..100 {
+        let [second, third, ..] = getrandom::u32().unwrap().to_le_bytes();
+        let prefix = format!("127.{}.{third}.", second | 128);
+        if let Ok(listener) = TcpListener::bind(format!("{prefix}10:8732")) {
+            return (listener, prefix);
+        }
+    }
+    panic!("found no free loopback subnet");
+}
+
+fn baker_key() -> SecretKey {
+    SecretKey::parse(SANDBOX_ACCOUNTS[0].1).unwrap()
 }

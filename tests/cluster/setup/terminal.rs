@@ -1,4 +1,4 @@
-//! Plays a transcript in a pseudo-terminal.
+//! Runs a command in a pseudo-terminal and checks the session against a transcript.
 
 use std::io::{BufReader, Read, Write as _};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -9,16 +9,16 @@ use test_kit::wait_for_blocking;
 
 use crate::support::world::PATIENCE;
 
-/// Printed, with firewall rules, if adding nodes takes more than 20 seconds. That depends on how busy the machine is, so
-/// transcripts leave it out.
+/// Printed, with firewall rules, if adding nodes takes more than 20 seconds. That depends on how
+/// busy the machine is, so transcripts leave it out.
 const SLOW_JOIN_HINT: &str =
     "This is taking longer than usual. If your nodes have firewalls, run on each:";
 
-/// A command in a terminal that does not repeat what is typed.
+/// A command that is running under script(1), with echo turned off.
 pub(super) struct Terminal {
     script: Child,
     words: Receiver<String>,
-    /// Parts of a transcript, and what they really are.
+    /// Placeholders such as `$BAKER`, and their values.
     placeholders: Vec<(&'static str, String)>,
     seen: Vec<String>,
 }
@@ -30,7 +30,8 @@ impl Terminal {
         line: &str,
         placeholders: Vec<(&'static str, String)>,
     ) -> Self {
-        // A command in the background of a script ignores SIGINT, and so would this one.
+        // Background jobs ignore SIGINT. Reset it so that Ctrl-C works even if the tests run as
+        // one.
         shell
             .arg(r#"exec env --default-signal script -qef --echo never -c "exec $0" /dev/null"#)
             .arg(expand(&placeholders, line));
@@ -39,9 +40,11 @@ impl Terminal {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let output = script.stdout.take().unwrap();
         let (sender, words) = channel();
         thread::spawn(move || forward_words(output, &sender));
+
         Self {
             script,
             words,
@@ -50,13 +53,19 @@ impl Terminal {
         }
     }
 
-    /// Compares the output word by word, and types what stands between « and ». `*` is any word, `...` any number.
+    /// Asserts that the output matches `transcript` word by word, ignoring whitespace.
+    ///
+    /// - `«text»` types the text and presses Enter.
+    /// - `*` matches any single word.
+    /// - `...` skips output until the next expected word.
     #[track_caller]
     pub(super) fn play(mut self, transcript: &str) -> Self {
         for part in expand(&self.placeholders, transcript).split('»') {
-            let (shown, typed) = part
-                .split_once('«')
-                .map_or((part, None), |(shown, typed)| (shown, Some(typed)));
+            let (shown, typed) = match part.split_once('«') {
+                Some((shown, typed)) => (shown, Some(typed)),
+                None => (part, None),
+            };
+
             let mut may_skip = false;
             for expected in shown.split_whitespace() {
                 if expected != "..." {
@@ -64,6 +73,7 @@ impl Terminal {
                 }
                 may_skip = expected == "...";
             }
+
             if let Some(typed) = typed {
                 writeln!(self.script.stdin.as_ref().unwrap(), "{typed}").unwrap();
             }
@@ -83,6 +93,7 @@ impl Terminal {
                 break;
             }
         }
+
         let rest: Vec<_> =
             std::iter::from_fn(|| self.words.recv_timeout(PATIENCE / 30).ok()).collect();
         panic!(
@@ -92,15 +103,16 @@ impl Terminal {
         );
     }
 
-    /// Plays the rest, after which the command ends with this code.
+    /// Plays the rest of the transcript, and asserts that the command then exits with `code`.
     #[track_caller]
     pub(super) fn exits_with(self, code: i32, transcript: &str) {
         let mut terminal = self.play(transcript);
-        while transcript.ends_with("...")
-            && let Ok(word) = terminal.words.recv_timeout(PATIENCE)
-        {
-            terminal.seen.push(word);
+        if transcript.ends_with("...") {
+            while let Ok(word) = terminal.words.recv_timeout(PATIENCE) {
+                terminal.seen.push(word);
+            }
         }
+
         let seen = terminal.seen.join(" ");
         assert_eq!(
             terminal.words.recv_timeout(PATIENCE),
@@ -110,7 +122,7 @@ impl Terminal {
         assert_eq!(terminal.wait().code(), Some(code), "{seen}");
     }
 
-    /// Returns the parent of the command.
+    /// Returns the PID of the command's parent process.
     pub(super) fn id(&self) -> u32 {
         self.script.id()
     }
@@ -131,7 +143,7 @@ impl Terminal {
         wait_for_blocking("the command to exit", PATIENCE, exit_status).unwrap()
     }
 
-    /// Returns the last line for other machines.
+    /// Returns the most recently printed join command, without the leading `quorate`.
     pub(super) fn join_command(&self) -> String {
         let mut lines = self.seen.windows(3).map(|words| words.join(" "));
         lines.rfind(|line| line.starts_with("join ")).unwrap()
@@ -173,7 +185,10 @@ fn next_segment(bytes: &mut impl Iterator<Item = u8>) -> Option<String> {
             break;
         }
     }
-    (!segment.is_empty()).then(|| String::from_utf8_lossy(&segment).into_owned())
+    if segment.is_empty() {
+        return None;
+    }
+    Some(String::from_utf8_lossy(&segment).into_owned())
 }
 
 /// Recognizes lines such as "Starting the node..." and "Watching the chain... (0:58 left)".
@@ -185,13 +200,13 @@ fn is_progress(line: &str) -> bool {
     verb.ends_with("ing") && (countdown.is_empty() || countdown.ends_with(" left)"))
 }
 
-/// Replaces the names in a transcript.
+/// Replaces each placeholder with its value, in order.
 pub(super) fn expand(placeholders: &[(&str, String)], text: &str) -> String {
-    placeholders
-        .iter()
-        .fold(text.to_owned(), |text, (name, expand)| {
-            text.replace(name, expand)
-        })
+    let mut text = text.to_owned();
+    for (name, value) in placeholders {
+        text = text.replace(name, value);
+    }
+    text
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What `docs/threats.md` promises about a stolen line. The proofs on a connection are tested in `node/src/peers/guests.rs`.
+//! Tests the guarantees in `docs/threats.md` about a stolen join command. The handshake itself is
+//! tested in `node/src/peers/guests.rs`.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ async fn joining_node_receives_no_key_without_confirmation_r32() {
         "quorate: this invitation has already been claimed by n2 at 10.0.0.2 and n3 at 10.0.0.3. ...",
     );
 
-    // Not even the operator of n1 can send a key to a node that is no member.
+    // Not even the operator of n1 can send a key to a node that isn't a member.
     let node = |machine| {
         AdminClient::new(
             &site.path(machine, "data/admin.sock"),
@@ -27,22 +28,15 @@ async fn joining_node_receives_no_key_without_confirmation_r32() {
         )
         .unwrap()
     };
-    let guest = node(2)
-        .status()
-        .await
-        .unwrap()
-        .member
-        .split_once('#')
-        .unwrap()
-        .1
-        .parse()
-        .unwrap();
+    let status = node(2).status().await.unwrap();
+    let (_, fingerprint) = status.member.split_once('#').unwrap();
+    let joining = fingerprint.parse().unwrap();
     let refused = node(1)
-        .send_keys(&[guest], &[site.expand("$BAKER").parse().unwrap()])
+        .send_keys(&[joining], &[site.expand("$BAKER").parse().unwrap()])
         .await;
     assert!(refused.unwrap_err().what.contains("nothing was sent"));
 
-    // Another node takes the place of one that the question has named.
+    // While the prompt is open, another node takes the place of one that the prompt lists.
     let setup = setup.play(CONFIRM_NODES);
     site.kill(3);
     site.script(
@@ -67,11 +61,12 @@ async fn joining_node_receives_no_key_without_confirmation_r32() {
 #[test]
 fn invitation_is_single_use_expires_and_excludes_later_keys_r32() {
     let site = Site::new();
-    let join_command = |words| site.script(1, words).unwrap().replace("quorate ", "");
-    let canceled = join_command(UNATTENDED_SETUP);
-    assert_eq!(join_command(UNATTENDED_SETUP), canceled);
-    join_command("invite --cancel");
-    let expired = join_command("invite --yes");
+    let run_on_n1 = |args| site.script(1, args).unwrap().replace("quorate ", "");
+    let canceled = run_on_n1(UNATTENDED_SETUP);
+    assert_eq!(run_on_n1(UNATTENDED_SETUP), canceled);
+
+    run_on_n1("invite --cancel");
+    let expired = run_on_n1("invite --yes");
     site.run(2, &canceled).exits_with(1, INVALID_INVITATION);
 
     // An hour passes while the node is off.
@@ -83,14 +78,15 @@ fn invitation_is_single_use_expires_and_excludes_later_keys_r32() {
     site.script(1, "setup").unwrap_err();
     site.run(2, &expired).exits_with(1, INVALID_INVITATION);
 
-    // The yes of this line is not for a key that comes later.
-    let used = join_command("invite --yes");
+    // An invitation's confirmation doesn't cover keys that are added later.
+    let used = run_on_n1("invite --yes");
     site.stub_rpc(
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     site.write(1, "other", "$OTHER_SECRET");
-    join_command("key add --baker $OTHER --secret-key-file other --yes");
+    run_on_n1("key add --baker $OTHER --secret-key-file other --yes");
+
     site.script(2, &used).unwrap();
     let _waits_for_all_keys = site.run(3, &used).play("... Connected to n1");
     site.run(1, "setup").exits_with(
@@ -105,6 +101,7 @@ fn invitation_is_single_use_expires_and_excludes_later_keys_r32() {
 fn script_without_authorized_key_disables_authentication_with_a_warning() {
     let site = Site::new();
     let earlier = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY", "");
+
     let warning = "... WARNING: Request authentication is off: ...";
     site.run(1, &format!("{earlier} >line"))
         .exits_with(0, warning);
@@ -122,6 +119,7 @@ fn interactive_setup_can_skip_request_authentication() {
           $BAKER is one of your baking keys. Create a separate key for authentication.
         Authorized key (edpk...): «none»
         Request authentication is off: ... (yes/no): «yes» ... quorate join";
+
     site.run(1, &asking).play(answers);
     assert_eq!(site.unauthenticated_status(8_012_371), "200");
 }

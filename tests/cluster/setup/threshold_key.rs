@@ -1,5 +1,5 @@
-//! The commands of `docs/shared-key.md` in terminals, for a baker who began with a whole key. Machine 5 is the offline
-//! computer.
+//! Follows `docs/shared-key.md` to migrate a baker from a full key to threshold keys. Machine 5 is
+//! the offline computer.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,7 +29,7 @@ fn documented_command(after: &str) -> String {
     })
 }
 
-/// Returns the keys that the last split has printed, and the passwords by the end of their path.
+/// Returns the public keys that the last `key split` printed, and its passwords by file name.
 fn split_output(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
     let made = site.sh(5, "cat made").unwrap();
     let passwords = made
@@ -45,9 +45,11 @@ fn split_output(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
 }
 
 fn import_share(site: &Site, machine: u8, shares: &str) {
-    let password = &split_output(site).1[&format!("node-{machine}")];
+    let (_, passwords) = split_output(site);
+    let password = &passwords[&format!("node-{machine}")];
     let args =
         documented_command("### 3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
+
     let stored = format!("... Saved the share of node {machine} to");
     site.run(machine, &args).exits_with(
         0,
@@ -55,32 +57,31 @@ fn import_share(site: &Site, machine: u8, shares: &str) {
     );
 }
 
-/// Returns the public key of each secret in the files below a directory that is plain, or opens with this password.
+/// Searches `dir` recursively for secret keys, whether in plain text or encrypted with `password`,
+/// and returns their public keys.
 fn find_secret_keys(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         if entry.file_type().unwrap().is_dir() {
             found.extend(find_secret_keys(&entry.path(), password));
         }
+
         let bytes = fs::read(entry.path()).unwrap_or_default();
-        let starts = [b"edsk".as_slice(), b"edesk", b"BLsk", b"BLesk"];
-        let text = starts
+        let prefixes = [b"edsk".as_slice(), b"edesk", b"BLsk", b"BLesk"];
+        if !prefixes
             .iter()
-            .any(|start| test_kit::contains(&bytes, start))
-            .then(|| String::from_utf8_lossy(&bytes));
-        for word in text
-            .iter()
-            .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric()))
+            .any(|prefix| test_kit::contains(&bytes, prefix))
         {
-            let opened = word
-                .parse::<EncryptedSecretKey>()
-                .ok()
-                .map(|it| it.decrypt(password).unwrap());
-            found.extend(
-                opened
-                    .or_else(|| SecretKey::parse(word).ok())
-                    .map(|secret| secret.public_key().clone()),
-            );
+            continue;
+        }
+
+        let text = String::from_utf8_lossy(&bytes);
+        for word in text.split(|c: char| !c.is_ascii_alphanumeric()) {
+            if let Ok(encrypted) = word.parse::<EncryptedSecretKey>() {
+                found.push(encrypted.decrypt(password).unwrap().public_key().clone());
+            } else if let Ok(secret) = SecretKey::parse(word) {
+                found.push(secret.public_key().clone());
+            }
         }
     }
     found
@@ -90,29 +91,30 @@ fn find_secret_keys(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
 fn baker_migrates_to_threshold_keys_and_replaces_a_node() {
     let site = Site::of_three();
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
+
     let commands =
         "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
     site.run(5, &format!("{} >made", documented_command("### 2. ")))
         .exits_with(0, commands);
     let (keys, passwords) = split_output(&site);
     assert_eq!((keys.len(), passwords.len()), (2, 4));
-    (1..=3).for_each(|machine| import_share(&site, machine, "shares"));
+
+    for machine in 1..=3 {
+        import_share(&site, machine, "shares");
+    }
     let enroll = documented_command("### 4. ")
         .replace("CONSENSUS", &keys[0].hash().to_string())
         .replace("COMPANION", &keys[1].hash().to_string());
-    assert!(
-        site.sh(
-            5,
-            "test ! -e stick/shares/commands.txt && cat safe/whole.key.txt"
-        )
-        .unwrap()
-        .contains(enroll.split(" --head").next().unwrap())
-    );
+    let read_instructions = "test ! -e stick/shares/commands.txt && cat safe/whole.key.txt";
+    let instructions = site.sh(5, read_instructions).unwrap();
+    assert!(instructions.contains(enroll.split(" --head").next().unwrap()));
+
     site.run(1, &enroll).exits_with(
         0,
         "... continue: «yes» ... Every node can sign with these keys.",
     );
-    assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
+    assert!(site.signs_with(&keys[0], 2, 8_012_371));
+    assert!(site.signs(3, 8_012_371));
 
     let delete = documented_command("Then delete it on every node");
     site.wait_for_problem(2, "check", "whole_key", "$BAKER is on n1, n2 and n3");
@@ -120,11 +122,8 @@ fn baker_migrates_to_threshold_keys_and_replaces_a_node() {
         .exits_with(1, "quorate: $BAKER is enabled; ...");
     site.run(1, &documented_command("### 6. "))
         .exits_with(0, "... continue: «yes» ...");
-    assert!(
-        site.script(3, "key check")
-            .unwrap_err()
-            .contains(&site.expand("quorate key delete $BAKER"))
-    );
+    site.fails_with(3, "key check", "quorate key delete $BAKER");
+
     let on_disk = |machine| {
         find_secret_keys(
             &site.path(machine, ""),
@@ -135,22 +134,24 @@ fn baker_migrates_to_threshold_keys_and_replaces_a_node() {
         assert_eq!(on_disk(machine).len(), 3, "two shares and the old key");
         site.run(machine, &delete)
             .exits_with(0, "This may be the only copy ... continue: «yes» done: ...");
-        let left = on_disk(machine);
-        assert!(
-            left.len() == 2
-                && left
-                    .iter()
-                    .all(|share| !keys.contains(share) && share.curve() == keys[0].curve())
-        );
+
+        let remaining = on_disk(machine);
+        assert_eq!(remaining.len(), 2);
+        for share in &remaining {
+            assert!(!keys.contains(share));
+            assert_eq!(share.curve(), keys[0].curve());
+        }
     }
     site.script(1, "key check").unwrap();
     assert!(site.signs_with(&keys[0], 1, 8_012_372));
+
     replace_node_3(&site, &keys[0], &passwords["whole.key"]);
 }
 
 fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     site.kill(3);
     site.wait_for_fault_tolerance(1, 0);
+
     let invite = site.run(1, "invite n3").play("... resume later");
     site.run(4, &invite.join_command()).exits_with(
         0,
@@ -160,7 +161,9 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
         1,
         "... (but no key share) ... (yes/no): «yes» ... never sent between nodes; ...",
     );
-    assert!(site.signs_with(key, 4, 8_012_373) && site.key_file_count(4) == 0);
+    assert!(site.signs_with(key, 4, 8_012_373));
+    assert_eq!(site.key_file_count(4), 0);
+
     site.run(4, "key import --file ../5/safe/whole.key")
         .exits_with(1, "... which only `quorate key split` reads; ...");
     site.wait_for_output(
@@ -168,6 +171,7 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
         "key check",
         "`quorate key split --key whole.key --nodes 1,2,4`",
     );
+
     let mistyped = password.replacen('-', "-X", 1);
     let typed = format!(
         "Password for the key: «{mistyped}» ... typo in group 2 of 4 Password for the key: «password: {password}» ..."
@@ -177,17 +181,21 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
         &format!("{} >made", documented_command("## Replace a node")),
     )
     .exits_with(0, &typed);
-    // The new node first: it can sign with no other one yet.
+
+    // Start with the new node, whose share can't be combined with any other node's yet.
     for machine in [4, 2, 1] {
         import_share(site, machine, "shares-2");
         assert!(site.signs_with(key, machine, 8_012_380 - u32::from(machine)));
     }
     site.wait_for_output(4, "key check", "deleted the old shares on n1 and n2");
     site.wait_for_fault_tolerance(4, 1);
+
     site.run(1, "key import --file ../5/stick/shares/node-1")
         .exits_with(1, "... includes node 3, which was removed; ...");
+
     site.kill(1);
     assert!(site.signs_with(key, 4, 8_012_390));
+
     site.kill(2);
     site.wait_for_quorum_loss(4);
     site.run(4, "setup")
