@@ -17,6 +17,7 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
             secret.public_key().to_string()
         })
         .collect();
+
     let file = world.dir().join("keys.toml");
     let write = |keys: &[String]| {
         let mut text = String::new();
@@ -45,11 +46,10 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
 }
 
 async fn enrolled(world: &World) -> usize {
-    let reports = world
-        .cluster
-        .key_reports(world.leader().await)
-        .await
-        .unwrap()
-        .into_iter();
-    reports.filter(|report| report.enrolled.is_some()).count()
+    let leader = world.leader().await;
+    let reports = world.cluster.key_reports(leader).await.unwrap();
+    reports
+        .iter()
+        .filter(|report| report.enrolled.is_some())
+        .count()
 }

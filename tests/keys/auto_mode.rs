@@ -20,15 +20,10 @@ async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
     let existing = world.key(Curve::Ed25519);
     let enrolled = imported(&world, Curve::P256).await;
     let applied = imported(&world, Curve::Ed25519).await;
+
     world.kill(3);
-    world
-        .insist(
-            &[1],
-            &existing,
-            &attestation(&existing, level_round(1, 0), 0),
-        )
-        .await
-        .signature();
+    let message = attestation(&existing, level_round(1, 0), 0);
+    world.insist(&[1], &existing, &message).await.signature();
 
     enroll(&world, &enrolled).await;
     let file = world.dir().join("keys.toml");
@@ -68,13 +63,11 @@ async fn a_recovered_key_stays_automatic_r39() {
             &["watermarks", "export", "--out", backups.to_str().unwrap()],
         )
         .await;
-    let backup = fs::read_dir(backups)
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
-    (1..=3).for_each(|id| world.kill(id));
+    let mut entries = fs::read_dir(backups).unwrap();
+    let backup = entries.next().unwrap().unwrap().path();
+    for id in 1..=3 {
+        world.kill(id);
+    }
 
     let new = NewNode::start(11, world.dir(), &world.node(1).data_dir().join("keys"), &[]).await;
     new.runs(&["cluster", "bootstrap", "--single", &new.member])
@@ -102,13 +95,8 @@ async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
 
     let [first, second] = Baker::two(&world, Curve::Ed25519).await;
     first.ask(Kind::Attestation, (1, 0), 0).await.signature();
-    assert!(
-        second
-            .ask(Kind::Preattestation, (1, 1), 1)
-            .await
-            .conflict()
-            .contains("waits for baker")
-    );
+    let refusal = second.ask(Kind::Preattestation, (1, 1), 1).await.conflict();
+    assert!(refusal.contains("waits for baker"));
     shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
 
     enroll(&world, &imported(&world, Curve::P256).await).await;
@@ -120,19 +108,15 @@ async fn a_refused_command_activates_no_log_format_r36() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::P256).await.to_string();
 
-    let (succeeded, output) = world
-        .said(
-            1,
-            &[
-                "key",
-                "enroll",
-                &key,
-                "--any-chain-from=0",
-                "--generation=5",
-                "--yes",
-            ],
-        )
-        .await;
+    let stale_enroll = [
+        "key",
+        "enroll",
+        &key,
+        "--any-chain-from=0",
+        "--generation=5",
+        "--yes",
+    ];
+    let (succeeded, output) = world.said(1, &stale_enroll).await;
     assert!(!succeeded && output.contains("refused"), "{output}");
     shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
 }
@@ -147,17 +131,13 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
     .await;
     let existing = world.key(Curve::Ed25519);
     let key = imported(&world, Curve::P256).await;
+
+    // Restarting node 1 makes it forget which version node 3 runs.
     world.kill(3);
     world.kill(1);
     world.start(1);
-    world
-        .insist(
-            &[1],
-            &existing,
-            &attestation(&existing, level_round(1, 0), 0),
-        )
-        .await
-        .signature();
+    let message = attestation(&existing, level_round(1, 0), 0);
+    world.insist(&[1], &existing, &message).await.signature();
 
     enroll(&world, &key).await;
     assert_eq!(
@@ -195,6 +175,7 @@ async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
         ..plan(&[Curve::Ed25519])
     };
     let mut world = World::create(plan, |_node| {}).await;
+
     let secret = SecretKey::generate(Curve::P256).unwrap();
     let key = secret.public_key();
     let file = world.dir().join("secret");
@@ -216,32 +197,29 @@ async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
 
     let level = AtomicU32::new(1);
     sign_until(&world, key, &level, SignatureMode::Deterministic).await;
+
+    // Move the key from its file into the token, one node at a time.
     for id in 1..=3 {
         world.quorate(id, &import("2")).await;
-        fs::remove_file(
-            world
-                .node(id)
-                .data_dir()
-                .join(format!("keys/{}.key", key.hash())),
-        )
-        .unwrap();
+        let data_dir = world.node(id).data_dir();
+        fs::remove_file(data_dir.join(format!("keys/{}.key", key.hash()))).unwrap();
+
         world.kill(id);
         world.start(id);
         world.ready().await;
         world.can_sign(id, std::slice::from_ref(key)).await;
         sign_until(&world, key, &level, SignatureMode::Recorded).await;
     }
+
     assert_eq!(report(&world, key).await.generation, 1);
 }
 
-/// Signs new levels until one is granted in `mode`. Every node must return the same signature for each.
+/// Signs new levels until one is granted in `mode`. Every node must return the same signature for
+/// each.
 async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: SignatureMode) {
     let sign = || async {
-        let message = attestation(
-            key,
-            level_round(level.fetch_add(1, Ordering::Relaxed), 0),
-            0,
-        );
+        let next_level = level.fetch_add(1, Ordering::Relaxed);
+        let message = attestation(key, level_round(next_level, 0), 0);
         let signature = world.insist(&[1], key, &message).await.signature();
         for id in [2, 3] {
             assert_eq!(
@@ -266,19 +244,9 @@ async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: Sig
 }
 
 async fn enroll(world: &World, key: &PublicKey) {
-    world
-        .quorate(
-            1,
-            &[
-                "key",
-                "enroll",
-                &key.to_string(),
-                "--any-chain-from",
-                "0",
-                "--yes",
-            ],
-        )
-        .await;
+    let key = key.to_string();
+    let args = ["key", "enroll", &key, "--any-chain-from", "0", "--yes"];
+    world.quorate(1, &args).await;
 }
 
 async fn report(world: &World, key: &PublicKey) -> KeyPolicyReport {

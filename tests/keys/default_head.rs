@@ -82,7 +82,7 @@ async fn enroll(world: &World, key: &PublicKey, options: &[&str]) -> Result<(), 
     let hash = key.hash().to_string();
     let command = [&["key", "enroll", &hash, "--yes"], options].concat();
     let (succeeded, output) = world.said(1, &command).await;
-    succeeded.then_some(()).ok_or(output)
+    if succeeded { Ok(()) } else { Err(output) }
 }
 
 async fn first_level(world: &World, key: &PublicKey) -> Option<u32> {

@@ -1,6 +1,7 @@
-//! P2 with tokens, which make a different signature each time. The leader dies at each point of a
-//! request, and the baker repeats it. Then the baker gets a signature, and only one signature of
-//! the message is released.
+//! Leader crashes with keys in an HSM, which can sign the same message differently each time.
+//!
+//! The leader is killed at each stage of a request, and the baker retries. The baker must receive
+//! a signature, and the cluster must never release a second one for the message (guarantee P2).
 
 use rustix::process::Signal;
 use shim_faults::{FaultAction, FaultRule};
@@ -11,14 +12,14 @@ use crate::support::raw;
 use crate::support::shimmed::{CURVES, Shimmed};
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, post};
 
-/// Where the leader is when it dies.
+/// How far a request has progressed when the leader is killed.
 #[derive(Clone, Copy, Debug)]
 enum Point {
     /// The grant is committed, and the token has the request but has not signed.
     BeforeTheToken,
     /// The token has signed, but the node does not have the signature yet.
     AfterTheToken,
-    /// The node has the signature, but there is no majority to record it.
+    /// The node has the signature, but there is no quorum to record it.
     BeforeRecord,
     /// The signature is recorded, but the baker has not read it.
     AfterRecord,
@@ -38,7 +39,7 @@ async fn one_signature_is_released_wherever_the_leader_dies_r31() {
     every_point(&mut shimmed).await;
 }
 
-/// While keys move from files to tokens: two nodes have them in tokens, one still in files.
+/// Models a migration to HSMs: two nodes use tokens, while the third still uses key files.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn one_signature_is_released_with_tokens_and_key_files_r31() {
@@ -58,24 +59,29 @@ fn deterministic(hash: &str) -> [&str; 6] {
     ]
 }
 
-/// A token would sign a retry differently. So a key in the token of any node cannot be
-/// `deterministic`, whichever node runs the command.
+/// A token would sign a retry differently, so a key that is in any node's token can't be
+/// `deterministic`. It doesn't matter which node runs the command.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
     let shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
     let world = &shimmed.world;
+
     for curve in CURVES {
         let key = world.key(curve);
-        let (hash, public_key) = (key.hash().to_string(), key.to_string());
+        let hash = key.hash().to_string();
+        let public_key = key.to_string();
         let enroll = [
             "key",
             "enroll",
             &public_key,
             "--signatures",
             "deterministic",
+            "--any-chain-from",
+            "0",
+            "--yes",
         ];
-        let enroll = [&enroll[..], &["--any-chain-from", "0", "--yes"]].concat();
+
         for asked in [1, 2] {
             for words in [&deterministic(&hash)[..], &enroll] {
                 let (done, said) = world.said(asked, words).await;
@@ -86,8 +92,8 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
     }
 }
 
-/// If a node has such a key anyway, it does not sign with it and says why. The nodes with files
-/// lead and sign.
+/// A node that ends up with such a key anyway reports the problem instead of signing, and leaves
+/// leadership to the nodes with key files.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
@@ -97,40 +103,52 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
         .iter()
         .map(|curve| world.key(*curve).hash().to_string())
         .collect();
-    // The nodes do not know the keys of a missing token.
+
+    // The edit is accepted while the token is missing, because no node knows which keys it holds.
     world.pull(1, true);
     let (done, said) = world.said(1, &["key", "reload"]).await;
     assert!(!done && said.contains("token with label"), "{said}");
     for hash in &hashes {
         world.quorate(2, &deterministic(hash)).await;
     }
+
     world.pull(1, false);
-    // The command returns when the token is open.
+    // `key reload` waits until the token is open.
     let (done, said) = world.said(1, &["key", "reload"]).await;
     assert!(done && said.contains("keys loaded: 3"), "{said}");
+
     for asked in [1, 2] {
-        let compared = || async {
+        let reason = format!("  n1: {} is set to `deterministic`", hashes[0]);
+        let reports_reason = || async {
             let (done, said) = world.said(asked, &["key", "check"]).await;
-            let why = format!("  n1: {} is set to `deterministic`", hashes[0]);
-            match !done && said.contains(&why) && said.contains("n2  can sign") {
-                true => Ok(()),
-                false => Err(said),
+            if !done && said.contains(&reason) && said.contains("n2  can sign") {
+                Ok(())
+            } else {
+                Err(said)
             }
         };
-        wait_for("the reason of node 1", PATIENCE, compared)
-            .await
-            .unwrap();
+        wait_for(
+            "node 1 to report why it cannot sign",
+            PATIENCE,
+            reports_reason,
+        )
+        .await
+        .unwrap();
     }
-    let elsewhere = wait_for("a leader that can sign", PATIENCE, || async {
+
+    let leader_can_sign = || async {
         match world.leader().await {
-            1 => Err("a node that can sign nothing leads".to_owned()),
+            1 => Err("node 1 is the leader, but cannot sign".to_owned()),
             _ => Ok(()),
         }
-    });
-    elsewhere.await.unwrap();
+    };
+    wait_for("a leader that can sign", PATIENCE, leader_can_sign)
+        .await
+        .unwrap();
+
     for curve in CURVES {
-        let (key, level_round) = (world.key(curve), world.next_level_round());
-        let message = attestation(&key, level_round, 0);
+        let key = world.key(curve);
+        let message = attestation(&key, world.next_level_round(), 0);
         for asked in 1..=3 {
             world.insist(&[asked], &key, &message).await.signature();
         }
@@ -144,18 +162,22 @@ async fn every_point(shimmed: &mut Shimmed) {
             let key = shimmed.world.key(curve);
             let level_round = shimmed.world.next_level_round();
             let message = attestation(&key, level_round, 0);
+
             let sent = die_at(shimmed, point, leader, &key, level_round, &message).await;
             let world = &mut shimmed.world;
-            // A signature that reached the baker was released.
+
+            // If the response arrived before the crash, its signature counts as released.
             if let Some(answer) = sent.answer().await.filter(|answer| answer.status == 200) {
                 let signature = tezos::Signature::parse(curve, &answer.signature()).unwrap();
                 world.checker.saw(key.hash(), &message, &signature);
             }
+
             let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
             for other in &others {
                 let again = world.insist(&[*other], &key, &message).await;
                 again.signature();
             }
+
             world.start(leader);
             world.ready().await;
             let again = world.insist(&[leader], &key, &message).await;
@@ -163,12 +185,14 @@ async fn every_point(shimmed: &mut Shimmed) {
             println!("{curve}, the leader {leader} died at {point:?}");
         }
     }
+
     assert_eq!(shimmed.world.checker.places(), CURVES.len() * POINTS.len());
     shimmed.check_rules();
 }
 
-/// Sends a request to the leader and kills it at this point. A node with files signs too fast for
-/// that, so it is killed immediately.
+/// Sends a request to the leader and kills the leader at `point`. A node with key files signs too
+/// quickly to be caught partway through, so it is killed immediately unless the point is
+/// `AfterRecord`.
 async fn die_at(
     shimmed: &mut Shimmed,
     point: Point,
@@ -182,6 +206,7 @@ async fn die_at(
     let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config())
         .unwrap()
         .contains("pkcs11");
+
     let before = faults.calls("C_Sign");
     let act = match point {
         Point::BeforeTheToken => Some(FaultAction::Hang),
@@ -191,14 +216,16 @@ async fn die_at(
     if let Some(act) = act.clone() {
         faults.add("point", &FaultRule::new("C_Sign", act).times(1));
     }
+
     let sent = raw::send(world.port(leader), &post(key, message)).await;
     if has_token && act.is_some() {
-        wait_for("the token to be asked", PATIENCE, async || {
+        wait_for("the request to reach the token", PATIENCE, async || {
             faults.used("point") == 1
         })
         .await
         .unwrap();
     }
+
     let signed = async || faults.calls("C_Sign") > before;
     match point {
         Point::AfterTheToken if has_token => {
@@ -213,7 +240,7 @@ async fn die_at(
             wait_for("the token to have signed", PATIENCE, signed)
                 .await
                 .unwrap();
-            // The leader has no majority, so it can commit nothing, however long this takes.
+            // Without a quorum the leader can't commit, so oversleeping is harmless.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             world.kill(leader);
             signal(world, &others, Signal::CONT);
@@ -221,6 +248,7 @@ async fn die_at(
         Point::AfterRecord => recorded(world, leader, key, level_round).await,
         Point::BeforeTheToken | Point::AfterTheToken | Point::BeforeRecord => {}
     }
+
     world.kill(leader);
     faults.remove("point");
     sent
@@ -245,6 +273,7 @@ async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: Leve
         let watermarks = report
             .and_then(|report| report.enrolled)
             .map(|key| key.watermarks);
+
         let recorded = watermarks.iter().flatten().any(|watermark| {
             (watermark.chain, watermark.kind) == (CHAIN, Kind::Attestation)
                 && LevelRound::new(watermark.level, watermark.round) == level_round

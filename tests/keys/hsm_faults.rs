@@ -1,4 +1,5 @@
-//! Tokens that fail on three real nodes: the node reconnects, or another node signs.
+//! HSM failures in a three-node cluster. Either the affected node reconnects to its token, or
+//! another node takes over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,7 +14,7 @@ use crate::support::raw;
 use crate::support::shimmed::{CURVES, Shimmed};
 use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, more, post, rounds};
 
-/// More than the deadline of a request, 2 s.
+/// A generous margin over the request deadline of two seconds.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Another node becomes leader. When the token returns, it is used again without a restart.
@@ -25,14 +26,15 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
     let keys: Vec<PublicKey> = CURVES.iter().map(|curve| world.key(*curve)).collect();
     let leader = world.leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
-    let (stop, signed) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicUsize::new(0)),
-    );
+
+    let stop = Arc::new(AtomicBool::new(false));
+    let signed = Arc::new(AtomicUsize::new(0));
     let mut bakers = JoinSet::new();
     for key in keys.clone() {
-        let (client, checker) = (world.client(&[follower]), Arc::clone(&world.checker));
-        let (stop, signed) = (Arc::clone(&stop), Arc::clone(&signed));
+        let client = world.client(&[follower]);
+        let checker = Arc::clone(&world.checker);
+        let stop = Arc::clone(&stop);
+        let signed = Arc::clone(&signed);
         bakers.spawn(async move {
             for level_round in rounds(1) {
                 if stop.load(Ordering::Relaxed) {
@@ -45,17 +47,19 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
         });
     }
     more(&signed, 20).await;
+
     world.pull(leader, true);
     let moved = || async {
-        match world.leader().await {
-            other if other != leader => Ok(()),
-            _ => Err("the node without its token leads".to_owned()),
+        if world.leader().await == leader {
+            return Err("the node without a token is still the leader".to_owned());
         }
+        Ok(())
     };
     wait_for("another leader", PATIENCE, moved).await.unwrap();
     more(&signed, 20).await;
     stop.store(true, Ordering::Relaxed);
     bakers.join_all().await;
+
     world.pull(leader, false);
     world.can_sign(leader, &keys).await;
 }
@@ -68,15 +72,19 @@ async fn a_request_gets_an_answer_while_its_token_hangs_r30() {
     let key = shimmed.world.key(Curve::P256);
     let hang = FaultRule::new("C_Sign", FaultAction::DelayMs(60_000));
     let a_follower = |leader| if leader == 1 { 2 } else { 1 };
+
     let met = shimmed.meet("hang", &hang, &key, a_follower).await;
     met.outcome.signature();
     println!(
         "answered after {:?} while the leader's token hung",
         met.took
     );
-    let (leader, faults) = (met.leader, shimmed.faults(met.leader));
-    // The new process hangs too, because each key signs a challenge.
+
+    let leader = met.leader;
+    let faults = shimmed.faults(leader);
+    // The restarted module process hangs too, because it tests each key by signing a challenge.
     assert_ne!(shimmed.world.leader().await, leader);
+
     faults.remove("hang");
     shimmed.world.can_sign(leader, &[key]).await;
     shimmed.check_rules();
@@ -106,22 +114,28 @@ async fn one_module_failure_only_delays_a_request_r28() {
             FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into()),
         ),
     ];
+
     for (name, action) in failures {
         for curve in CURVES {
             let key = shimmed.world.key(curve);
             let rule = FaultRule::new("C_Sign", action.clone()).times(1);
             let met = shimmed.meet(name, &rule, &key, |leader| leader).await;
             met.outcome.signature();
-            let (world, message) = (&shimmed.world, met.message);
+
             for id in 1..=3 {
-                world.insist(&[id], &key, &message).await.signature();
+                shimmed
+                    .world
+                    .insist(&[id], &key, &met.message)
+                    .await
+                    .signature();
             }
         }
     }
+
     shimmed.check_rules();
 }
 
-/// The next leader signs, or the same token after its keys have signed a challenge.
+/// The retry is signed by the next leader, or by the same token once it has passed a challenge.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn an_invalid_signature_is_never_released_r29() {
@@ -131,6 +145,7 @@ async fn an_invalid_signature_is_never_released_r29() {
         // The client and the checker verify all signatures.
         let wrong = FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1);
         let met = shimmed.meet("wrong", &wrong, &key, |leader| leader).await;
+
         let message = met.message;
         let signed = wait_for("the signature", PATIENCE, || async {
             match shimmed.world.ask(&[1, 2, 3], &key, &message).await {
@@ -140,11 +155,12 @@ async fn an_invalid_signature_is_never_released_r29() {
         });
         signed.await.unwrap();
     }
+
     shimmed.check_rules();
 }
 
-/// It tries the wrong PIN once, even after restarts. When the PIN is corrected, it signs again
-/// without a restart.
+/// The node tries a wrong PIN only once, even across restarts, so that it can't lock the token.
+/// Once the PIN is corrected, the node signs again without a restart.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
@@ -155,10 +171,12 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     let right = std::fs::read_to_string(&pin).unwrap();
     shimmed.world.kill(3);
     std::fs::write(&pin, "not-the-pin").unwrap();
+
     let before = faults.calls("C_Login");
     for start in 0..3 {
         shimmed.world.start(3);
         wait_for_pin_error(&shimmed.world, start).await;
+
         // It still votes, stores entries and forwards requests.
         let level_round = shimmed.world.next_level_round();
         let message = attestation(&key, level_round, 0);
@@ -170,15 +188,16 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     assert_eq!(
         faults.calls("C_Login"),
         before + 1,
-        "one try in three starts"
+        "three starts must cause only one login attempt"
     );
+
     std::fs::write(&pin, right).unwrap();
     shimmed.world.can_sign(3, &[key]).await;
     assert_eq!(faults.calls("C_Login"), before + 2);
     shimmed.check_rules();
 }
 
-/// Waits until node 3 has logged that its token rejects the PIN, in this start.
+/// Waits until node 3 has logged the rejected PIN for start number `start`, counting from zero.
 async fn wait_for_pin_error(world: &World, start: usize) {
     let log = world.dir().join("node3").join("node.log");
     wait_for("the error in the log", PATIENCE, || async {
@@ -194,7 +213,7 @@ async fn wait_for_pin_error(world: &World, start: usize) {
     .unwrap();
 }
 
-/// For example, a network HSM that starts late. The node repeats the connection, but not the PIN.
+/// A network HSM can come up after the node. The node keeps reconnecting, but logs in only once.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_node_waits_for_a_token_that_starts_late_r28() {
@@ -202,9 +221,11 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
     let key = shimmed.world.key(Curve::P256);
     shimmed.world.kill(3);
     shimmed.world.pull(3, true);
+
     let faults = shimmed.faults(3);
     let before = faults.calls("C_Login");
     let tries = faults.calls("C_Initialize");
+
     shimmed.world.start(3);
     shimmed.world.ready().await;
     wait_for("several tries", PATIENCE, || async {
@@ -215,22 +236,27 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
     })
     .await
     .unwrap();
-    assert_eq!(faults.calls("C_Login"), before, "no token, no PIN");
+    assert_eq!(
+        faults.calls("C_Login"),
+        before,
+        "the node logged in without a token"
+    );
+
     shimmed.world.pull(3, false);
     shimmed.world.can_sign(3, &[key]).await;
     assert_eq!(faults.calls("C_Login"), before + 1);
 }
 
-/// For example, all nodes share an HSM that restarts. octez repeats a request only after 502.
+/// This happens when all nodes share an HSM. The status must be 502, the only one that Octez
+/// retries.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_restart_of_all_tokens_loses_no_request_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
-    let (key, level_round) = (
-        shimmed.world.key(Curve::P256),
-        shimmed.world.next_level_round(),
-    );
+    let key = shimmed.world.key(Curve::P256);
+    let level_round = shimmed.world.next_level_round();
     let world = &shimmed.world;
+
     for id in 1..=3 {
         world.pull(id, true);
     }
@@ -247,9 +273,11 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
     })
     .await
     .unwrap();
+
     let message = attestation(&key, level_round, 0);
     let answer = raw::exchange(world.port(1), &post(&key, &message)).await;
     assert_eq!(answer.status, 502, "{answer:?}");
+
     for id in 1..=3 {
         world.pull(id, false);
     }
@@ -268,14 +296,16 @@ async fn a_request_fails_with_a_reason_if_no_token_is_left() {
     for id in 1..=3 {
         shimmed.world.pull(id, true);
     }
+
     let level_round = shimmed.world.next_level_round();
     let message = attestation(&key, level_round, 0);
     let words = wait_for("the failure", PATIENCE, || async {
         let asked = Instant::now();
         let outcome = shimmed.world.ask(&[1], &key, &message).await;
         assert!(asked.elapsed() < ANSWERED_WITHIN, "{outcome:?}");
+
         match outcome {
-            // Another error comes first while the node still tries to open the token.
+            // The error is less specific while the node is still trying to open the token.
             Outcome::Refused(500, words)
                 if words.contains("was not found") || words.contains("CKR_") =>
             {
@@ -286,6 +316,7 @@ async fn a_request_fails_with_a_reason_if_no_token_is_left() {
     });
     let words = words.await.unwrap();
     assert!(words.contains("quorate key check"), "{words}");
+
     for id in 1..=3 {
         shimmed.world.pull(id, false);
     }

@@ -1,4 +1,4 @@
-//! The PIN is in no argument, in no environment of a child process, and in no log (R32).
+//! The HSM PIN must not leak through command lines, the environment of child processes or logs.
 
 use std::path::PathBuf;
 
@@ -14,12 +14,14 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
     let settings = "log.level = \"trace\"";
     let mut shimmed = Shimmed::with(&[1, 2, 3], &[Curve::P256], "recorded", settings).await;
     let world = &mut shimmed.world;
-    // From a variable, which child processes could inherit.
+
+    // Pass the PIN in an environment variable, which child processes could inherit.
     let mut pins = Vec::new();
     for id in 1..=3 {
         let dir = world.dir().join(format!("node{id}"));
         let pin = std::fs::read_to_string(dir.join("pin")).unwrap();
         world.kill(id);
+
         let config = dir.join("node.toml");
         let text = std::fs::read_to_string(&config).unwrap();
         let from_variable = text.replace("pin_file = \"pin\"", "pin_variable = \"TOKEN_PIN\"");
@@ -31,11 +33,14 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
             .unwrap()
             .env("TOKEN_PIN", pin.clone());
         std::fs::remove_file(dir.join("pin")).unwrap();
+
         world.start(id);
         pins.push(pin);
     }
     world.ready().await;
-    let (key, level_round) = (world.key(Curve::P256), world.next_level_round());
+
+    let key = world.key(Curve::P256);
+    let level_round = world.next_level_round();
     for id in 1..=3 {
         let keys = std::slice::from_ref(&key);
         world.can_sign(id, keys).await;
@@ -59,8 +64,9 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
         children += own.len();
     }
     assert!(children >= 3, "each node has a process for its module");
+
+    // This includes the token's own files, because SoftHSM doesn't store the PIN in plaintext.
     for path in files(world.dir()) {
-        // SoftHSM encrypts it in its own files.
         let content = std::fs::read(&path).unwrap_or_default();
         assert!(!holds(&content, &pins), "{}", path.display());
     }
@@ -78,24 +84,25 @@ fn proc(process: u32, file: &str) -> Vec<u8> {
 /// Returns the child processes of all threads of a process.
 fn children_of(process: u32) -> Vec<u32> {
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap();
-    let lists = threads.flatten().map(|thread| {
-        let list = std::fs::read_to_string(thread.path().join("children"));
-        list.unwrap_or_default()
-    });
-    let words: String = lists.collect::<Vec<_>>().join(" ");
-    words
-        .split_whitespace()
-        .map(|pid| pid.parse().unwrap())
-        .collect()
+
+    let mut children = Vec::new();
+    for thread in threads.flatten() {
+        let list = std::fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        for pid in list.split_whitespace() {
+            children.push(pid.parse().unwrap());
+        }
+    }
+    children
 }
 
 fn files(dir: &std::path::Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap().flatten() {
         let path = entry.path();
-        match path.is_dir() {
-            true => all.extend(files(&path)),
-            false => all.push(path),
+        if path.is_dir() {
+            all.extend(files(&path));
+        } else {
+            all.push(path);
         }
     }
     all

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use cli::dev::message::consensus;
-use cli::dev::process::NodeProcess;
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey};
 use tokio::process::Command;
@@ -13,7 +12,6 @@ use crate::support::ceremony::{Ceremony, PASSWORD, PIN};
 use crate::support::stopped_node::softhsm;
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, quorate};
 
-/// Gets a signature from each node.
 async fn sign_everywhere(world: &mut World, key: &PublicKey) {
     for id in 1..=3 {
         let level_round = world.next_level_round();
@@ -25,9 +23,10 @@ async fn sign_everywhere(world: &mut World, key: &PublicKey) {
 fn files(dir: &Path, all: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => files(&path, all),
-            false => all.push(path),
+        if path.is_dir() {
+            files(&path, all);
+        } else {
+            all.push(path);
         }
     }
 }
@@ -48,21 +47,28 @@ async fn three_nodes_with_hsms_get_four_keys() {
         .unwrap()
         .public_key;
     assert_eq!(copied.curve(), Curve::P256);
+
     let companion = ceremony.companion.public_key().clone();
-    let mut keys = vec![copied, companion.clone()];
-    keys.push(ceremony.offline.public_key().clone());
-    keys.push(ceremony.consensus.public_key().clone());
+    let keys = [
+        copied,
+        companion.clone(),
+        ceremony.offline.public_key().clone(),
+        ceremony.consensus.public_key().clone(),
+    ];
     for key in &keys {
         sign_everywhere(&mut world, key).await;
     }
+
     let hash = ceremony.consensus.public_key().hash().to_string();
     let proof = world.quorate(2, &["key", "prove-possession", &hash]).await;
     assert!(proof.starts_with("BLsig"), "{proof}");
+
     // Secret keys are in locked memory.
     let pid = world.cluster.nodes()[0].pid().unwrap();
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let locked = status.lines().find(|line| line.starts_with("VmLck:"));
     assert!(!locked.unwrap().ends_with("\t       0 kB"), "{status}");
+
     // A companion key signs attestations only.
     let level_round = world.next_level_round();
     let block = consensus(Curve::Bls12_381, Kind::Block, CHAIN, level_round, 0);
@@ -74,11 +80,6 @@ async fn three_nodes_with_hsms_get_four_keys() {
     start_before_the_token(&mut world, &keys).await;
 }
 
-fn node(world: &World, id: u64) -> &NodeProcess {
-    let mut nodes = world.cluster.nodes().iter();
-    nodes.find(|node| node.id() == id).unwrap()
-}
-
 /// Checks that no PIN and no secret was printed, and that no secret is on the disk (R32).
 fn check_secrets(world: &World, ceremony: &Ceremony) {
     let output = ceremony.output();
@@ -86,6 +87,7 @@ fn check_secrets(world: &World, ceremony: &Ceremony) {
         !output.contains(PASSWORD) && !output.contains(PIN),
         "{output}"
     );
+
     let mut all = Vec::new();
     files(world.dir(), &mut all);
     for path in all {
@@ -103,21 +105,22 @@ fn check_secrets(world: &World, ceremony: &Ceremony) {
     }
 }
 
-/// Checks that the sealed file of another node cannot be opened, and that the other keys sign
+/// Checks that a node can't open another node's sealed file, but still signs with its other keys
 /// (R41).
 async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion: &PublicKey) {
     let sealed = |id: u64| {
-        let node = node(world, id).config();
+        let config = world.node(id).config();
         let name = format!("{}.sealed", companion.hash());
-        node.parent().unwrap().join("hsm/sealed").join(name)
+        config.parent().unwrap().join("hsm/sealed").join(name)
     };
     fs::copy(sealed(3), sealed(2)).unwrap();
     world.kill(2);
     world.start(2);
     able(world, 2, keys, [true, false, true, true]).await;
+
     let compared = Command::new(quorate())
         .args(["key", "check", "--config"])
-        .arg(node(world, 2).config())
+        .arg(world.node(2).config())
         .output()
         .await
         .unwrap();
@@ -126,38 +129,39 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
         !compared.status.success() && rows.contains("n2  cannot sign"),
         "{rows}"
     );
-    // Every node shows the reason.
-    let compared = || async {
-        let (_done, said) = world.said(1, &["key", "check"]).await;
-        let file = format!("{}.sealed: decryption", companion.hash());
-        match said.contains("  n2: ") && said.contains(&file) {
-            true => Ok(()),
-            false => Err(said),
+
+    // The other nodes report the reason too.
+    let reason = format!("{}.sealed: decryption", companion.hash());
+    let reports_reason = || async {
+        let (_, said) = world.said(1, &["key", "check"]).await;
+        if said.contains("  n2: ") && said.contains(&reason) {
+            Ok(())
+        } else {
+            Err(said)
         }
     };
-    wait_for("the reason of node 2", PATIENCE, compared)
-        .await
-        .unwrap();
+    wait_for(
+        "node 2 to report why it cannot sign",
+        PATIENCE,
+        reports_reason,
+    )
+    .await
+    .unwrap();
 }
 
 /// Checks that a node opens the sealed keys when its HSM starts late (R28).
 async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
-    let tokens = node(world, 3).config();
-    let tokens = tokens.parent().unwrap().join("hsm/tokens");
+    let config = world.node(3).config();
+    let tokens = config.parent().unwrap().join("hsm/tokens");
     let away = tokens.with_file_name("away");
     world.kill(3);
     fs::rename(&tokens, &away).unwrap();
     world.start(3);
-    let log = node(world, 3).log();
+
+    let log = world.node(3).log();
     let tried = || async {
-        let said = fs::read_to_string(&log).unwrap_or_default();
-        match said
-            .matches("cannot open the sealed keys; trying again")
-            .count()
-        {
-            0 => Err("the node has not tried yet".to_owned()),
-            _ => Ok(()),
-        }
+        let text = fs::read_to_string(&log).unwrap_or_default();
+        text.contains("cannot open the sealed keys; trying again")
     };
     wait_for(
         "the first attempt to open the sealed files",
@@ -167,11 +171,12 @@ async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
     .await
     .unwrap();
     able(world, 3, keys, [false; 4]).await;
+
     fs::rename(&away, &tokens).unwrap();
     able(world, 3, keys, [true; 4]).await;
 }
 
-/// Waits until a node reports for each key whether it can sign.
+/// Waits until a node's ability to sign with each of `keys` matches `expected`.
 async fn able(world: &World, id: u64, keys: &[PublicKey], wanted: [bool; 4]) {
     let look = || async {
         let status = world
@@ -180,14 +185,16 @@ async fn able(world: &World, id: u64, keys: &[PublicKey], wanted: [bool; 4]) {
             .await
             .map_err(|fault| fault.to_string())?;
         let own = status.nodes.iter().find(|node| node.id == id).unwrap();
-        let able: Vec<bool> = keys
+        let can_sign: Vec<bool> = keys
             .iter()
             .map(|key| own.can_sign.get(&key.hash()).copied().unwrap_or_default())
             .collect();
+
         // A node that has not opened its state reports no keys.
-        match able == wanted && own.can_sign.len() == 5 {
-            true => Ok(()),
-            false => Err(format!("node {id} can sign: {able:?}")),
+        if can_sign == wanted && own.can_sign.len() == 5 {
+            Ok(())
+        } else {
+            Err(format!("node {id} can sign: {can_sign:?}"))
         }
     };
     wait_for("the keys of the node", PATIENCE, look)

@@ -1,4 +1,5 @@
-//! Imports and exports the watermarks of other signers (R42).
+//! Migration from and to other signers: watermark import and export, and the checks that keep a key
+//! from being enrolled unsafely (R42).
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -21,6 +22,7 @@ pub(crate) async fn imported(world: &World, curve: Curve) -> PublicKey {
     let secret = tezos::SecretKey::generate(curve).unwrap();
     let file = world.dir().join("secret");
     fs::write(&file, &*secret.reveal()).unwrap();
+
     for id in 1..=3 {
         world
             .quorate(id, &["key", "import", "--file", file.to_str().unwrap()])
@@ -57,7 +59,8 @@ async fn refused(world: &World, words: &[&str]) -> String {
     said.unwrap_err().to_string()
 }
 
-/// R42, R25. Imports the files of octez-signer, signs, exports, and imports the exported files again.
+/// Imports octez-signer's watermarks, signs, exports, and imports the export again. Also covers
+/// R25.
 #[tokio::test]
 async fn watermarks_move_from_octez_signer_and_back_r42() {
     move_watermarks_and_back(false).await;
@@ -71,8 +74,10 @@ async fn a_recorded_signature_moves_back_to_octez_signer_r42() {
 async fn move_watermarks_and_back(is_recorded: bool) {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::Ed25519).await;
-    let (old, hash) = (crate::support::world::directory(), key.hash().to_string());
-    let old = old.path();
+    let hash = key.hash().to_string();
+
+    let old_signer_dir = crate::support::world::directory();
+    let old = old_signer_dir.path();
     for kind in ["block", "preattestation", "attestation"] {
         let watermark = json!({ "level": 500, "round": 1, "hash": "24".repeat(32) });
         let file = json!({ CHAIN.to_string(): { &hash: watermark } });
@@ -83,7 +88,9 @@ async fn move_watermarks_and_back(is_recorded: bool) {
         .unwrap();
     }
     fs::write(old.join("authorized_keys"), "[]").unwrap();
-    let (public_key, files) = (key.to_string(), format!("octez:{}", old.display()));
+
+    let public_key = key.to_string();
+    let files = format!("octez:{}", old.display());
     let mut enroll = vec![
         "key",
         "enroll",
@@ -92,21 +99,23 @@ async fn move_watermarks_and_back(is_recorded: bool) {
         &files,
         "--yes",
     ];
-    enroll.extend(is_recorded.then_some("--signatures=recorded"));
+    if is_recorded {
+        enroll.push("--signatures=recorded");
+    }
+
+    // Each of the three watermark files was modified too recently.
     let said = refused(&world, &enroll).await;
     assert_eq!(
         said.matches("the old signer may still be running").count(),
         3
     );
+
     a_minute_passes(old);
     let (_, said) = world.said(1, &enroll).await;
     assert!(said.contains("add `--authorized-keys-file"), "{said}");
-    assert!(
-        world
-            .quorate(1, &enroll)
-            .await
-            .contains("nothing to change")
-    );
+    let said = world.quorate(1, &enroll).await;
+    assert!(said.contains("nothing to change"));
+
     attest(&world, &key, 500, 1).await.conflict();
     attest(&world, &key, 500, 2).await.signature();
     let last = attest(&world, &key, 501, 0).await.signature();
@@ -122,13 +131,14 @@ async fn move_watermarks_and_back(is_recorded: bool) {
         out,
     ];
     world.quorate(1, &export).await;
+
     let vote = octez_mark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
     assert_eq!(vote["signature"], json!(is_recorded.then_some(last)));
     let block = octez_mark(old, "block_high_watermarks", &key);
     assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
 
-    // The same levels and rounds are closed in a new cluster.
+    // A new cluster that imports the export has the same watermarks, but can't serve retries.
     let watermarks = async |world: World| {
         let mut reports = world.cluster.key_reports(1).await.unwrap().into_iter();
         let report = reports.find(|report| report.public_key == key).unwrap();
@@ -136,8 +146,11 @@ async fn move_watermarks_and_back(is_recorded: bool) {
     };
     let mut expected = watermarks(world).await;
     for watermark in &mut expected {
-        (watermark.closed, watermark.digest, watermark.signature) = (true, None, None);
+        watermark.closed = true;
+        watermark.digest = None;
+        watermark.signature = None;
     }
+
     let world = World::of(&[Curve::Ed25519]).await;
     a_minute_passes(old);
     world.quorate(1, &enroll).await;
@@ -148,28 +161,27 @@ async fn move_watermarks_and_back(is_recorded: bool) {
 async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::Ed25519).await;
-    let (hash, chain) = (key.hash().to_string(), format!("{CHAIN}=7"));
+    let hash = key.hash().to_string();
+    let chain = format!("{CHAIN}=7");
+
     let answer = Json(json!({ "public_key": key }));
     let has = serve(Router::new().route(&format!("/a/keys/{hash}"), get(answer))).await;
     let locked = serve(Router::new().fallback(StatusCode::UNAUTHORIZED)).await;
     let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let enroll = async |old: &str| {
-        world
-            .said(
-                1,
-                &[
-                    "key",
-                    "enroll",
-                    &hash,
-                    "--chain",
-                    &chain,
-                    "--yes",
-                    "--old-signer",
-                    old,
-                ],
-            )
-            .await
+        let args = [
+            "key",
+            "enroll",
+            &hash,
+            "--chain",
+            &chain,
+            "--yes",
+            "--old-signer",
+            old,
+        ];
+        world.said(1, &args).await
     };
+
     for (old, expected) in [
         (format!("{has}/a"), "still serving"),
         (format!("{has}/a/{hash}"), "still serving"),
@@ -184,7 +196,9 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
         assert!(!done && said.contains(expected), "{old}: {said}");
         assert!(!said.contains("hunter2"), "{said}");
     }
-    // A signer for other keys may stay, and this cluster may have the old port.
+
+    // A signer that doesn't serve the key can keep running, and this cluster can reuse the old
+    // port.
     for old in [has, format!("http://127.0.0.1:{}", world.port(1))] {
         let (done, said) = enroll(&old).await;
         assert!(done, "{said}");
@@ -212,7 +226,7 @@ pub(crate) fn octez_node(header: Value, sync_state: &str) -> String {
     node.url
 }
 
-/// Starts a server that sends every client to HTTPS. Returns its address.
+/// Starts a server that redirects every request to HTTPS, and returns its URL.
 pub(crate) async fn redirect() -> String {
     serve(Router::new().fallback(Redirect::permanent("https://127.0.0.1:1/a"))).await
 }
@@ -229,6 +243,7 @@ async fn a_key_without_watermarks_starts_above_the_head() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
+
     let synced = octez_node(header("now"), "synced");
     let behind = octez_node(header("now"), "unsynced");
     let old = octez_node(header("2 minutes ago"), "synced");
@@ -237,6 +252,7 @@ async fn a_key_without_watermarks_starts_above_the_head() {
     endless["context"] = "0".repeat(1 << 20).into();
     let endless = octez_node(endless, "synced");
     let no_node = format!("http://127.0.0.1:{}", world.port(1));
+
     for (head, expected) in [
         (synced.clone(), "is on chain"),
         (format!("{CHAIN}={behind}"), "is not synced"),
@@ -250,31 +266,35 @@ async fn a_key_without_watermarks_starts_above_the_head() {
         let said = refused(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
         assert!(said.contains(expected), "{said}");
     }
+
     let head = format!("{CHAIN}={synced}");
     world
         .quorate(1, &["key", "enroll", &hash, "--head", &head, "--yes"])
         .await;
-    let words = attest(&world, &key, 529, 0).await.conflict();
-    assert!(words.contains("530"), "{words}");
+    let refusal = attest(&world, &key, 529, 0).await.conflict();
+    assert!(refusal.contains("530"), "{refusal}");
     attest(&world, &key, 530, 0).await.signature();
 }
 
-/// R42. An export from a follower contains everything that the leader has committed. Keys that are
-/// still enabled are not exported for octez-signer.
+/// An export from a follower contains everything that the leader has committed. Exporting for
+/// octez-signer is refused while a key is enabled, because both signers could then sign with it.
 #[tokio::test]
 async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
     let mut world = World::with(&[Curve::P256], "recorded", "").await;
     let key = world.key(Curve::P256);
+
     for _ in 0..5 {
         let at = world.next_level_round();
         let signature = world
             .insist(&[1], &key, &attestation(&key, at, 0))
             .await
             .signature();
+
         for id in 1..=3 {
             let text = world.quorate(id, &["watermarks", "export"]).await;
             let watermarks: WatermarkExport = serde_json::from_str(&text).unwrap();
             assert!(watermarks.confirmed);
+
             let [one] = &watermarks.keys[..] else {
                 panic!("{text}")
             };
@@ -289,11 +309,13 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
             assert_eq!(watermark.signature.as_ref(), Some(&signature), "node {id}");
         }
     }
+
     let out = world.dir().join("out").display().to_string();
     let octez = ["watermarks", "export", "--format", "octez", "--out", &out];
     let said = refused(&world, &octez).await;
     assert!(said.contains("still enabled"), "{said}");
     assert!(!Path::new(&out).exists());
+
     world
         .quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"])
         .await;

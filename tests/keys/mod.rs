@@ -1,4 +1,4 @@
-//! Keys, their keystores, and the commands for them.
+//! Tests of key management: the `quorate key` commands, keystores, HSMs and hardware signers.
 
 mod apply;
 mod auto_mode;

@@ -1,4 +1,4 @@
-//! `quorate key` with the token of a node that does not run.
+//! The `quorate key` commands that access an HSM directly, run while the node is stopped.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -30,15 +30,18 @@ fn read(path: &Path) -> Vec<u8> {
 async fn a_command_does_not_try_a_rejected_pin_again_r28() {
     let node = StoppedNode::new().await;
     let generate = ["key", "generate", "p256", "--keystore", "2"];
+
     node.write("pin", "another");
     let refused = node.run(&generate, "").await;
     assert_eq!(refused.exit, 77, "{refused:?}");
     assert!(refused.err.contains("CKR_PIN_INCORRECT"), "{refused:?}");
+
     let again = node.run(&generate, "").await;
     assert_eq!(again.exit, 77, "{again:?}");
     assert!(again.err.contains("not tried again"), "{again:?}");
     assert!(!again.err.contains("CKR_"), "{again:?}");
     assert!(!(refused.err + &again.err).contains("another\n"));
+
     node.write("pin", PIN);
     let right = node.run(&generate, "").await;
     assert_eq!(right.exit, 0, "{right:?}");
@@ -50,14 +53,15 @@ async fn a_command_does_not_try_a_rejected_pin_again_r28() {
 async fn simultaneous_commands_try_a_wrong_pin_once_r28() {
     let node = StoppedNode::new().await;
     node.write("pin", "another");
+
     let generate = ["key", "generate", "p256", "--keystore", "2"];
     let run = || node.run(&generate, "");
-    let all = tokio::join!(run(), run(), run(), run());
-    let said: [CommandOutput; 4] = all.into();
-    let tried = said.iter().filter(|said| said.err.contains("CKR_"));
-    assert_eq!(tried.count(), 1, "{said:?}");
-    let refused = |said: &CommandOutput| said.exit == 77 && said.out.is_empty();
-    assert!(said.iter().all(refused), "{said:?}");
+    let outputs: [CommandOutput; 4] = tokio::join!(run(), run(), run(), run()).into();
+
+    let attempts = outputs.iter().filter(|output| output.err.contains("CKR_"));
+    assert_eq!(attempts.count(), 1, "{outputs:?}");
+    let refused = |output: &CommandOutput| output.exit == 77 && output.out.is_empty();
+    assert!(outputs.iter().all(refused), "{outputs:?}");
 }
 
 #[tokio::test]
@@ -66,6 +70,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let node = StoppedNode::new().await;
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let seal = ["key", "seal"];
+
     let first = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
     assert!(first.err.contains("Created the sealing key"), "{first:?}");
@@ -74,6 +79,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
         fs::metadata(&path).unwrap().permissions().mode() & 0o777,
         0o600
     );
+
     let before = read(&path);
     let again = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
@@ -82,7 +88,8 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
 
     // A file that does not open may be the only copy of a key.
     let text = String::from_utf8(read(&path)).unwrap();
-    let digit = text.find("\"ciphertext\": \"").unwrap() + 15;
+    let field = "\"ciphertext\": \"";
+    let digit = text.find(field).unwrap() + field.len();
     let mut altered = text.into_bytes();
     altered[digit] = if altered[digit] == b'0' { b'1' } else { b'0' };
     fs::remove_file(&path).unwrap();
@@ -90,6 +97,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
         path.to_str().unwrap(),
         std::str::from_utf8(&altered).unwrap(),
     );
+
     let refused = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
     assert!(refused.err.contains("move it away"), "{refused:?}");
@@ -104,11 +112,13 @@ async fn a_failed_seal_keeps_the_old_sealed_file() {
     let first = node.run(&["key", "seal"], &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
     let before = read(&node.sealed(&secret));
+
     // The old file opens, but the new one does not.
     let mut rule = FaultRule::new("C_Decrypt", FaultAction::Return("CKR_GENERAL_ERROR".into()));
     rule.skip = 1;
     let faults = node.shim();
     faults.add("unsealed", &rule);
+
     let refused = node.run(&["key", "seal"], &spelt(&secret)).await;
     assert!(faults.used("unsealed") > 0, "{refused:?}");
     assert_eq!(refused.exit, 1, "{refused:?}");
@@ -123,6 +133,7 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
     let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256]
         .map(|curve| SecretKey::generate(curve).unwrap());
     let [one, two, three] = secrets.each_ref().map(spelt);
+
     let seal = |input| node.run(&["key", "seal"], input);
     let all: [CommandOutput; 3] = tokio::join!(seal(&one), seal(&two), seal(&three)).into();
     assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
@@ -130,7 +141,8 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
         .iter()
         .filter(|said| said.err.contains("Created the sealing key"));
     assert_eq!(made.count(), 1, "{all:?}");
-    // With two keys of that name, this would fail.
+
+    // This would fail if the token had two keys with the same label.
     let again = node.run(&["key", "seal"], &one).await;
     assert_eq!(again.exit, 0, "{again:?}");
 }
@@ -141,10 +153,12 @@ async fn simultaneous_imports_create_one_key() {
     let node = StoppedNode::new().await;
     let secret = spelt(&SecretKey::generate(Curve::P256).unwrap());
     let import = ["key", "import", "--keystore", "2", "--label", "baker"];
+
     let run = || node.run(&import, &secret);
     let all: [CommandOutput; 3] = tokio::join!(run(), run(), run()).into();
     assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
-    // With two keys of that name, this would fail.
+
+    // This would fail if the token had two keys with the same label.
     let again = node.run(&import, &secret).await;
     assert_eq!(again.exit, 0, "{again:?}");
 }
@@ -157,10 +171,12 @@ async fn the_same_command_finishes_an_import_that_was_killed() {
     let mut rule = FaultRule::new("C_CreateObject", FaultAction::Crash).times(1);
     rule.skip = 1;
     faults.add("crash", &rule);
+
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let import = ["key", "import", "--keystore", "2", "--label", "baker"];
     let died = node.run(&import, &spelt(&secret)).await;
     assert_eq!(died.exit, 74, "{died:?}");
+
     faults.remove("crash");
     let again = node.run(&import, &spelt(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
@@ -175,8 +191,10 @@ async fn a_wrong_token_gets_no_sealing_key_beside_old_files() {
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let first = node.run(&["key", "seal"], &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
+
     node.initialize("two").await;
     node.configure("two");
+
     let other = SecretKey::generate(Curve::Ed25519).unwrap();
     let refused = node.run(&["key", "seal"], &spelt(&other)).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
@@ -191,8 +209,11 @@ async fn a_replaced_copy_request_gets_no_key() {
     let generate = ["key", "generate", "p256", "--keystore", "2", "--copyable"];
     let made = node.run(&generate, "").await;
     let key = made.out.split(' ').next().unwrap().to_owned();
+
     let request = ["key", "copy", "request", "--keystore", "2"];
-    let (own, other) = (node.run(&request, "").await, node.run(&request, "").await);
+    let own = node.run(&request, "").await;
+    let other = node.run(&request, "").await;
+
     let fingerprint = printed_fingerprint(&own);
     let by_phone = fingerprint.to_uppercase().replace('-', " ");
     let send = [
@@ -205,14 +226,17 @@ async fn a_replaced_copy_request_gets_no_key() {
         "--fingerprint",
         &by_phone,
     ];
+
     let refused = node.run(&send, &other.out).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
     assert!(
         refused.out.is_empty() && refused.err.contains("nothing was sent"),
         "{refused:?}"
     );
+    // Printing the other fingerprint would invite the operator to paste it without verifying it.
     let passes = printed_fingerprint(&other);
     assert!(!refused.err.contains(passes), "{refused:?}");
+
     let sent = node.run(&send, &own.out).await;
     assert_eq!(sent.exit, 0, "{sent:?}");
 }
@@ -222,6 +246,7 @@ async fn a_replaced_copy_request_gets_no_key() {
 async fn token_options_are_an_error_without_a_token() {
     let node = StoppedNode::new().await;
     let secret = spelt(&SecretKey::generate(Curve::Bls12_381).unwrap());
+
     for (words, exit, says) in [
         (
             &["key", "generate", "p256", "--copyable"][..],
@@ -258,7 +283,7 @@ async fn token_options_are_an_error_without_a_token() {
     }
 }
 
-/// R34. OpenSSL writes this file, so the test fails if format 2 changes.
+/// OpenSSL writes the sealed file independently, so this test fails if format 2 ever changes.
 #[tokio::test]
 #[ignore = "needs SoftHSM, openssl and pkcs11-tool"]
 async fn a_sealed_file_of_format_2_opens_r34() {
@@ -266,10 +291,12 @@ async fn a_sealed_file_of_format_2_opens_r34() {
     let no_aes = FaultAction::Return("CKR_FUNCTION_FAILED".into());
     node.shim()
         .add("no-aes", &FaultRule::new("C_GenerateKey", no_aes));
+
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let key = secret.public_key();
     let text = secret.reveal();
     assert_eq!(node.run(&["key", "seal"], &text).await.exit, 0);
+
     let script = r#"
         pkcs11-tool --module "$1" --read-object --type pubkey --label quorate-seal --output-file rsa.der >&2
         { printf 'quorate sealed 2 %s' "$2" | openssl dgst -sha256 -binary; printf %s "$3"; } |
@@ -282,14 +309,17 @@ async fn a_sealed_file_of_format_2_opens_r34() {
         .env("SOFTHSM2_CONF", node.path("softhsm2.conf"))
         .current_dir(node.path(""))
         .output();
+
     let mut golden = serde_json::json!({
         "format": 2, "public_key": key, "sealing_key": "quorate-seal", "mechanism": "rsa-oaep", "iv": "",
         "ciphertext": hex::encode(encrypted.unwrap().stdout),
     });
     fs::write(node.sealed(&secret), golden.to_string()).unwrap();
+
     // The command replaces only a file that opens.
     let again = node.run(&["key", "seal"], &text).await;
     assert_eq!(again.exit, 0, "{again:?}");
+
     let written: serde_json::Value =
         serde_json::from_slice(&fs::read(node.sealed(&secret)).unwrap()).unwrap();
     golden["ciphertext"] = written["ciphertext"].clone();

@@ -1,4 +1,4 @@
-//! Two clients with separate request keys bake through real nodes.
+//! Two redundant bakers, each with its own authorized key, bake through the same cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) struct Baker {
 }
 
 impl Baker {
-    /// Authorizes two bakers, which ask different nodes first.
+    /// Creates and authorizes two bakers, which try the nodes in opposite orders.
     pub(crate) async fn two(world: &World, curve: Curve) -> [Self; 2] {
         let bakers = Self::unauthorized_pair(world, curve);
         Self::authorize(world, &bakers.each_ref()).await;
@@ -36,17 +36,14 @@ impl Baker {
     pub(crate) fn unauthorized_pair(world: &World, curve: Curve) -> [Self; 2] {
         [[1, 2, 3], [3, 2, 1]].map(|ids| {
             let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-            let (request_key, nodes) = (
-                secret.public_key().clone(),
-                ids.map(|id| world.node(id).signer_url().parse().unwrap()),
-            );
-            let client = Client::new(
-                nodes.into(),
-                Options {
-                    authentication: Some(secret),
-                    ..Options::default()
-                },
-            );
+            let request_key = secret.public_key().clone();
+            let nodes = ids.map(|id| world.node(id).signer_url().parse().unwrap());
+            let options = Options {
+                authentication: Some(secret),
+                ..Options::default()
+            };
+            let client = Client::new(nodes.into(), options);
+
             Self {
                 request_key,
                 key: world.key(curve),
@@ -63,6 +60,7 @@ impl Baker {
             .iter()
             .map(|baker| format!("--authorized-key={}", baker.request_key))
             .collect();
+
         let mut command = vec!["key", "edit", &hash, "--yes"];
         command.extend(options.iter().map(String::as_str));
         world.quorate(1, &command).await;
@@ -84,15 +82,19 @@ impl Baker {
         insist(&self.client, &self.checker, &self.key, &message).await
     }
 
-    /// Asks for everything in one round, as octez does. Returns the result for the attestation.
+    /// Requests every message of a round, as Octez does, and returns the attestation's outcome.
     async fn bake(self, at: (u32, u32), block: u64) -> Outcome {
+        // Each baker proposes its own block, but both vote for the same payload.
+        let (_, round) = at;
+        let payload = u64::from(round);
+
         self.ask(Block, at, block).await;
-        self.ask(Preattestation, at, at.1.into()).await;
-        self.ask(Attestation, at, at.1.into()).await
+        self.ask(Preattestation, at, payload).await;
+        self.ask(Attestation, at, payload).await
     }
 }
 
-/// Waits until a page of a node has a text, and returns the page.
+/// Waits until the page at `path` on a node's ops port contains `text`, and returns the page.
 pub(crate) async fn shows(world: &World, id: u64, path: &str, text: &str) -> String {
     let look = || async {
         let body = raw::exchange(world.node(id).ports().ops, &raw::get(path))
@@ -117,19 +119,22 @@ async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
 #[tokio::test]
 async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
     for signatures in ["deterministic", "recorded"] {
-        let ((mut world, bakers), mut random) =
-            (start(signatures).await, ChaCha8Rng::seed_from_u64(1));
-        let (mut leaders, mut killed) = (BTreeSet::new(), 0);
+        let (mut world, bakers) = start(signatures).await;
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        let mut leaders = BTreeSet::new();
+        let mut killed = 0;
+
         for level in 1..=40 {
             for round in 0..random.random_range(1..=3) {
                 let leader = world.leader().await;
                 leaders.insert(leader);
-                let mut tasks = Vec::from_iter(
-                    bakers
-                        .iter()
-                        .zip(0..)
-                        .map(|(it, block)| tokio::spawn(it.clone().bake((level, round), block))),
-                );
+
+                let mut tasks = Vec::new();
+                for (baker, block) in bakers.iter().zip(0..) {
+                    tasks.push(tokio::spawn(baker.clone().bake((level, round), block)));
+                }
+
+                // Kill one baker partway through the round, and sometimes the leader too.
                 sleep(Duration::from_micros(random.random_range(0..20_000))).await;
                 let victim = tasks.remove(random.random_range(0..2));
                 victim.abort();
@@ -137,23 +142,25 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
                 if loses_leader {
                     world.kill(leader);
                 }
-                tasks.remove(0).await.unwrap().signature();
-                killed += usize::from(victim.await.is_err_and(|it| it.is_cancelled()));
+
+                let survivor = tasks.remove(0);
+                survivor.await.unwrap().signature();
+                let victim_result = victim.await;
+                if victim_result.is_err_and(|error| error.is_cancelled()) {
+                    killed += 1;
+                }
+
                 if loses_leader {
                     world.start(leader);
                     world.ready().await;
                 }
             }
         }
+
         assert!(leaders.len() > 1 && killed > 0, "{leaders:?} {killed}");
+        let no_conflicts = "quorate_refusals_total{reason=\"conflict\"} 0";
         for id in 1..=3 {
-            shows(
-                &world,
-                id,
-                "/metrics",
-                "quorate_refusals_total{reason=\"conflict\"} 0",
-            )
-            .await;
+            shows(&world, id, "/metrics", no_conflicts).await;
         }
     }
 }
@@ -166,36 +173,34 @@ async fn a_new_leader_knows_who_may_be_locked_r47() {
         b.ask(Attestation, (1, 0), 0).await.signature()
     );
     b.ask(Preattestation, (1, 1), 1).await.conflict();
-    let (leader, follower) = (world.leader().await, world.followers().await[0]);
+
+    let leader = world.leader().await;
+    let follower = world.followers().await[0];
     world.kill(leader);
+
     a.ask(Preattestation, (1, 1), 1).await.signature();
     let text = b.ask(Preattestation, (1, 2), 2).await.conflict();
     assert!(
         text.contains(&format!("waits for baker {}", a.request_key.hash())),
         "{text}"
     );
-    let advice = text
-        .split('`')
-        .nth(1)
-        .unwrap()
-        .split(' ')
-        .skip(1)
-        .chain(["--yes"]);
-    world.quorate(follower, &Vec::from_iter(advice)).await;
+
+    // The command that the refusal suggests must unblock the baker.
+    let suggestion = text.split('`').nth(1).unwrap();
+    let mut args: Vec<_> = suggestion.split(' ').skip(1).collect();
+    args.push("--yes");
+    world.quorate(follower, &args).await;
     b.ask(Preattestation, (1, 2), 2).await.signature();
 }
 
 #[tokio::test]
 async fn each_node_shows_both_bakers_and_no_false_alarm() {
     let (world, [a, b]) = start("deterministic").await;
+
     a.clone().bake((1, 0), 0).await.signature();
     b.clone().bake((1, 0), 1).await.signature();
-    assert!(
-        b.ask(Block, (1, 0), 1)
-            .await
-            .conflict()
-            .ends_with("went to your other baker; no action is needed")
-    );
+    let refusal = b.ask(Block, (1, 0), 1).await.conflict();
+    assert!(refusal.ends_with("went to your other baker; no action is needed"));
     for id in 1..=3 {
         shows(&world, id, "/", "2 of 2 bakers active").await;
         let status = world.cluster.status(id).await.unwrap();
@@ -204,6 +209,8 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
             "{status:?}"
         );
     }
+
+    // The second baker falls behind.
     for level in [60, 61] {
         a.clone().bake((level, 0), 0).await.signature();
     }
@@ -217,12 +224,9 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
         shows(&world, id, "/metrics", &gauge).await;
         assert_eq!(world.cluster.status(id).await.unwrap().not_baking, None);
     }
-    // A second machine with the same request key.
-    assert!(
-        a.ask(Block, (61, 0), 1)
-            .await
-            .conflict()
-            .contains("already signed with different data")
-    );
+
+    // A conflict under the same authorized key is a real alarm: another host is using that key.
+    let refusal = a.ask(Block, (61, 0), 1).await.conflict();
+    assert!(refusal.contains("already signed with different data"));
     shows(&world, 2, "/baking", "conflicting block").await;
 }

@@ -1,4 +1,5 @@
-//! Three nodes, of which the first ones have a device.
+//! A three-node cluster with mock hardware signers. Devices are assigned in node order, and any
+//! remaining nodes are voting-only.
 
 use std::fs;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use tezos::{Curve, PublicKey, SecretKey};
 
 use crate::support::world::{Outcome, PATIENCE, World, attestation, plan};
 
-/// Times with which a busy machine causes no election and no late answer, for tests that count requests.
+/// Timeouts for tests that count requests, long enough that a busy machine causes no elections or
+/// late responses.
 pub(super) const PATIENT: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
                                   hello_interval_ms = 1000\nheartbeat_ms = 400\nelection_min_ms = 900\nsign_timeout_ms = 5000\ndeadline_ms = 8000";
 
-/// The same, but a device has its usual time.
+/// Long election timeouts, but the default timeout for a device.
 pub(super) const NO_ELECTION: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
                                       hello_interval_ms = 1000\ndeadline_ms = 8000";
 
@@ -32,6 +34,7 @@ impl Bakery {
             .iter()
             .map(|curve| SecretKey::generate(*curve).unwrap())
             .collect();
+
         let sockets = tempfile::tempdir_in("/var/tmp").unwrap();
         let devices = Vec::from_iter(models.iter().enumerate().map(|(index, model)| {
             let address = match model {
@@ -43,7 +46,12 @@ impl Bakery {
             };
             Device::start(*model, &address, Arc::clone(&secrets))
         }));
-        let keys = Vec::from_iter(secrets.iter().map(|it| it.public_key().to_string())).join("\n");
+
+        let public_keys: Vec<_> = secrets
+            .iter()
+            .map(|secret| secret.public_key().to_string())
+            .collect();
+        let keys = public_keys.join("\n");
         let plan = Plan {
             signatures: "recorded",
             settings,
@@ -53,24 +61,23 @@ impl Bakery {
             write_atomically(&dir.join("public-keys"), &[keys.as_bytes()]).unwrap()
         })
         .await;
+
         for (index, node) in world.cluster.nodes().iter().enumerate() {
             let mut text = fs::read_to_string(node.config()).unwrap();
             text.truncate(text.find("[[keystore]]").unwrap());
-            // One table for each key, as `quorate key add` writes them.
-            for (device, key) in devices
-                .get(index)
-                .into_iter()
-                .cycle()
-                .zip(world.cluster.keys())
-            {
-                text += &format!(
-                    "[[keystore]]\nbackend = 'signer'\naddress = '{}'\nkeys = ['{}']\n",
-                    device.address,
-                    key.hash()
-                );
+            if let Some(device) = devices.get(index) {
+                // One table for each key, as `quorate key add` writes them.
+                for key in world.cluster.keys() {
+                    text += &format!(
+                        "[[keystore]]\nbackend = 'signer'\naddress = '{}'\nkeys = ['{}']\n",
+                        device.address,
+                        key.hash()
+                    );
+                }
             }
             write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
         }
+
         world.cluster.start().await.unwrap();
         let bakery = Self {
             world,
@@ -90,21 +97,24 @@ impl Bakery {
     }
 
     pub(super) fn set_all(&self, trouble: Option<Trouble>) {
-        self.devices
-            .iter()
-            .for_each(|device| device.state().trouble = trouble);
+        for device in &self.devices {
+            device.state().trouble = trouble;
+        }
     }
 
-    /// Runs `key reload` on each node, and waits until all know which devices work, and one of those leads.
+    /// Runs `key reload` on each node, then waits until every node knows which devices work and
+    /// the leader is a node with a working device.
     pub(super) async fn reload(&self) {
         let works = |id: u64| {
             (1..)
                 .zip(&self.devices)
                 .any(|(node, device)| node == id && device.state().trouble.is_none())
         };
+
         for id in 1..=3 {
             self.world.said(id, &["key", "reload"]).await;
         }
+
         for id in 1..=3 {
             let knows = async || {
                 let status = self.world.cluster.status(id).await.unwrap();
@@ -120,16 +130,14 @@ impl Bakery {
         }
     }
 
-    /// Asks node 3 for the next attestation, and repeats that after 502.
+    /// Requests the next attestation from node 3, retrying after a 502. Also returns the message.
     pub(super) async fn try_next(&mut self) -> (Vec<u8>, Outcome) {
         let message = attestation(&self.key(), self.world.next_level_round(), 0);
-        (
-            message.clone(),
-            self.world.insist(&[3], &self.key(), &message).await,
-        )
+        let outcome = self.world.insist(&[3], &self.key(), &message).await;
+        (message, outcome)
     }
 
-    /// The same, but it must be signed.
+    /// Requests the next attestation, asserts that it is signed, and returns the message.
     pub(super) async fn attest(&mut self) -> Vec<u8> {
         let (message, outcome) = self.try_next().await;
         outcome.signature();
@@ -140,24 +148,25 @@ impl Bakery {
     pub(super) async fn signing(&mut self) -> u64 {
         let message = self.attest().await;
         let leader = self.world.leader().await;
+
+        // If both devices signed, prefer the leader's.
         (1..=2)
             .max_by_key(|id| {
-                (
-                    self.device(*id).state().signed.contains(&message),
-                    *id == leader,
-                )
+                let has_signed = self.device(*id).state().signed.contains(&message);
+                (has_signed, *id == leader)
             })
             .unwrap()
     }
 
-    /// Waits until the status of node 3 has a text.
+    /// Waits until the cluster status on node 3 contains `text`.
     pub(super) async fn shows(&self, text: &str) {
         let look = || async {
             let screen = self.world.cluster.status(3).await.unwrap().cluster_screen();
             if screen.contains(text) {
                 return Ok(());
             }
-            // Some wait for half a minute, beside tests that need the processor.
+
+            // Poll slowly, because this can take half a minute and other tests need the CPU.
             tokio::time::sleep(PATIENCE / 150).await;
             Err(screen)
         };

@@ -1,4 +1,4 @@
-//! Mistakes and losses in a cluster that signs with a shared key.
+//! Operator mistakes and disaster recovery in a cluster that signs with a threshold key.
 
 use super::*;
 use crate::support::world::{directory, level_round};
@@ -25,27 +25,24 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     let mut world = start(&[]).await;
     let split = Split::run(&world, "split", &[]).await;
     let whole = split.whole(&world);
-    // Before anything is shared, this is a key like any other.
-    assert!(import_whole(&world, 3, &whole).await.0);
+
+    // Until a share is imported, the cluster can't tell that this is a threshold key.
+    let (stored, said) = import_whole(&world, 3, &whole).await;
+    assert!(stored, "{said}");
+
     split.import(&world, &[1]).await;
     split.enroll(&world, &[]).await;
-    check_finds(
+    let subject = format!("{} is on n3", split.hash());
+    check_finds(&world, 2, Code::WholeKey, &subject).await;
+    fails_with(
         &world,
-        2,
-        Code::WholeKey,
-        &format!("{} is on n3", split.hash()),
+        3,
+        &["key", "send", "--yes"],
+        "shares are never sent",
     )
     .await;
-    assert!(
-        !says(
-            &world,
-            3,
-            &["key", "send", "--yes"],
-            "shares are never sent"
-        )
-        .await
-    );
-    // The other node refuses it too.
+
+    // The receiving node also refuses the key if the CLI's check is bypassed.
     let admin =
         cli::local::AdminClient::new(&world.node(3).data_dir().join("admin.sock"), PATIENCE)
             .unwrap();
@@ -55,6 +52,7 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
         admin.send_keys(&[to], &[whole.public_key().hash()]).await
     );
     assert!(sent.contains("threshold key are never sent"), "{sent}");
+
     says(
         &world,
         2,
@@ -62,40 +60,33 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
         r#""shared":true,"splits":{"newest":{"number":1,"#,
     )
     .await;
-    (1..=3).for_each(|node| world.kill(node));
+
+    // Node 2 has no share, but still knows about the split while it is stopped.
+    for node in 1..=3 {
+        world.kill(node);
+    }
     let (stored, said) = import_whole(&world, 2, &whole).await;
     assert!(
         !stored && said.contains("full key of the threshold key"),
         "{said}"
     );
     assert_eq!([1, 2].map(|node| files(&world, node, "keys")), [1, 0]);
-    let disk = world
-        .quorate(
-            2,
-            &[
-                "watermarks",
-                "export",
-                "--data-dir",
-                text(&world.node(2).data_dir()),
-            ],
-        )
-        .await;
-    assert!(disk.contains(r#""shared":true"#), "{disk}");
+
+    let data_dir = world.node(2).data_dir();
+    let args = ["watermarks", "export", "--data-dir", text(&data_dir)];
+    let export = world.quorate(2, &args).await;
+    assert!(export.contains(r#""shared":true"#), "{export}");
 }
 
 #[tokio::test]
 async fn a_retired_split_cannot_return() {
     let world = start(&[]).await;
-    // A key in octez's format has no place for a number, as in version 0.6.0.
+    // A key in the Octez format has no split counter, so its splits are unnumbered, as they were in
+    // version 0.6.0.
     let key = world.dir().join("secret_keys");
-    disk::write_atomically(
-        &key,
-        &[SecretKey::generate(Curve::Bls12_381)
-            .unwrap()
-            .reveal()
-            .as_bytes()],
-    )
-    .unwrap();
+    let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
+    disk::write_atomically(&key, &[secret.reveal().as_bytes()]).unwrap();
+
     let split = async |out, more: &[&str]| {
         Split::run(&world, out, &[&["--key", text(&key)], more].concat()).await
     };
@@ -103,11 +94,13 @@ async fn a_retired_split_cannot_return() {
         let (stored, said) = split.give(&world, "import", node, node).await;
         !stored && said.contains("retired split")
     };
-    let (first, second) = (split("a", &[]).await, split("b", &[]).await);
+
+    let first = split("a", &[]).await;
+    let second = split("b", &[]).await;
     first.import(&world, &[1, 2, 3]).await;
     first.enroll(&world, &[]).await;
     second.import(&world, &[1, 2, 3]).await;
-    assert!(says(&world, 1, &["key", "check"], "deleted the old shares").await);
+    succeeds_with(&world, 1, &["key", "check"], "deleted the old shares").await;
     assert!(is_refused(&first, 1).await);
 
     let numbered = [
@@ -115,17 +108,19 @@ async fn a_retired_split_cannot_return() {
         split("d", &["--number", "8"]).await,
     ];
     numbered[1].import(&world, &[1]).await;
-    // The others have it from the hellos.
+    // The other nodes learn about the newer split from peer status messages.
     check_finds(&world, 1, Code::RetiredShare, "On n2 and n3,").await;
     for other in [
         &numbered[0],
         &split("e", &["--number", "8"]).await,
         &split("f", &[]).await,
     ] {
-        assert!(is_refused(other, 1).await && is_refused(other, 2).await);
+        assert!(is_refused(other, 1).await);
+        assert!(is_refused(other, 2).await);
     }
+
     numbered[1].import(&world, &[2, 3]).await;
-    assert!(says(&world, 1, &["key", "check"], "deleted the old shares").await);
+    succeeds_with(&world, 1, &["key", "check"], "deleted the old shares").await;
 }
 
 #[tokio::test]
@@ -137,6 +132,7 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
         .unwrap()
         .replace(BAKER, &other.public_key().to_string());
     disk::write_atomically(&config, &[wrong.as_bytes()]).unwrap();
+
     world.kill(3);
     world.start(3);
     says(
@@ -146,10 +142,10 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
         "does not trust the authorized key",
     )
     .await;
-    let status = ["cluster", "status"];
-    says(&world, 3, &status, "Fault tolerance: 0 nodes. Another").await;
+    wait_for_status(&world, 3, "Fault tolerance: 0 nodes. Another").await;
+
     world.kill(1);
-    says(&world, 2, &status, "Quorate is not signing: ").await;
+    wait_for_status(&world, 2, "Quorate is not signing: ").await;
 }
 
 #[tokio::test]
@@ -160,18 +156,22 @@ async fn old_shares_of_a_disabled_key_are_not_forgotten() {
         .await;
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
     let check = ["key", "check"];
+
     new.import(&world, &[1, 2]).await;
-    assert!(!says(&world, 1, &check, "n3: needs its share").await);
+    fails_with(&world, 1, &check, "n3: needs its share").await;
+
     new.import(&world, &[3]).await;
-    assert!(says(&world, 1, &check, "deleted the old shares").await);
+    succeeds_with(&world, 1, &check, "deleted the old shares").await;
 }
 
 #[tokio::test]
 async fn a_lost_cluster_is_recovered_without_the_whole_key() {
     let (mut lost, old) = enrolled().await;
-    let (whole, safe) = (old.whole(&lost), directory());
+    let whole = old.whole(&lost);
+    let safe = directory();
     let dir = safe.path().join("backup");
     let key = old.dir.join("whole.key");
+
     let retired = Split::run(
         &lost,
         text(&safe.path().join("retired")),
@@ -183,6 +183,7 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
         .import(&lost, &[1, 2, 3])
         .await;
     signs(&mut lost, &whole).await;
+
     lost.quorate(2, &["watermarks", "export", "--out", text(&dir)])
         .await;
     let backup = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
@@ -196,6 +197,7 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
         !began && said.contains("Keep the full key offline"),
         "{said}"
     );
+
     let first = format!("--first-level={CHAIN}=5000");
     let recover = [
         "cluster",
@@ -205,13 +207,16 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
         "--watermarks",
         text(&backup),
     ];
-    assert!(import_whole(&world, 3, &whole).await.0);
-    assert!(!says(&world, 1, &recover, "n3 holds the full key").await);
+    let (stored, said) = import_whole(&world, 3, &whole).await;
+    assert!(stored, "{said}");
+    fails_with(&world, 1, &recover, "n3 holds the full key").await;
     world
         .quorate(3, &["key", "delete", new.hash(), "--yes"])
         .await;
+
     retired.import(&world, &[1]).await;
-    assert!(!says(&world, 1, &recover, "retired split").await);
+    fails_with(&world, 1, &recover, "retired split").await;
+
     new.import(&world, &[1, 2, 3]).await;
     let (recovered, said) = world.said(1, &recover).await;
     assert!(
@@ -221,12 +226,11 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
         "{said}"
     );
     assert!(said.contains("last copy of a key"), "{said}");
+
     let key = whole.public_key();
     let [below, first] = [4_999, 5_000].map(|level| attestation(key, level_round(level, 0), 0));
-    assert!(matches!(
-        ask(&world, key, &below).await,
-        Outcome::Refused(..)
-    ));
+    let outcome = ask(&world, key, &below).await;
+    assert!(matches!(outcome, Outcome::Refused(..)));
     assert_eq!(
         ask(&world, key, &first).await.signature(),
         whole.sign(&first)

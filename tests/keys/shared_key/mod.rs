@@ -1,4 +1,4 @@
-//! Three real nodes sign for a tz4 baker whose keys none of them has.
+//! Threshold keys: three nodes sign for a tz4 baker, although each holds only a share of the key.
 
 mod mistakes;
 mod requests;
@@ -18,7 +18,7 @@ use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
 
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, attestation, insist, plan};
 
-/// An account of octez's sandbox signs the requests.
+/// The baker's authorized key, which is one of the Octez sandbox accounts.
 const BAKER_SECRET: &str = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
 const BAKER: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
 const SETTINGS: &str = "signer.bakers = ['edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav']";
@@ -26,13 +26,16 @@ const SETTINGS: &str = "signer.bakers = ['edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbw
 /// The files of one `quorate key split`.
 struct Split {
     dir: PathBuf,
+    /// The command's JSON output.
     made: Value,
 }
 
 impl Split {
-    /// Runs the command as a script for version 0.6.0 does, with the password of the cluster for the whole key.
+    /// Splits a key with the options that a script written for version 0.6.0 would use. The full
+    /// key is encrypted with the cluster's password.
     async fn run(world: &World, out: &str, options: &[&str]) -> Self {
-        let (dir, password) = (world.dir().join(out), world.dir().join("password"));
+        let dir = world.dir().join(out);
+        let password = world.dir().join("password");
         let words = [
             "key",
             "split",
@@ -46,14 +49,13 @@ impl Split {
         ];
         let made = world.quorate(1, &[&words, options].concat()).await;
         let made: Value = serde_json::from_str(&made).unwrap();
+
         for share in made["shares"].as_array().unwrap() {
             let password = share["password"].as_str().unwrap().as_bytes();
-            disk::write_atomically(
-                &dir.join(format!("password-{}", share["node"])),
-                &[password],
-            )
-            .unwrap();
+            let file = dir.join(format!("password-{}", share["node"]));
+            disk::write_atomically(&file, &[password]).unwrap();
         }
+
         Self { dir, made }
     }
 
@@ -66,18 +68,13 @@ impl Split {
             serde_json::from_slice(&fs::read(self.dir.join("whole.key")).unwrap()).unwrap();
         let encrypted: EncryptedSecretKey =
             file["keys"][0]["locked"].as_str().unwrap().parse().unwrap();
-        encrypted
-            .decrypt(
-                &[
-                    b"whole key:".as_slice(),
-                    &fs::read(world.dir().join("password")).unwrap(),
-                ]
-                .concat(),
-            )
-            .unwrap()
+
+        let password = fs::read(world.dir().join("password")).unwrap();
+        let prefixed_password = [b"whole key:".as_slice(), &password].concat();
+        encrypted.decrypt(&prefixed_password).unwrap()
     }
 
-    /// Gives a node the share of `holder`, with `key import` or `key seal`.
+    /// Stores the share that belongs to `holder` on `node`. `command` is `import` or `seal`.
     async fn give(&self, world: &World, command: &str, node: u64, holder: u64) -> (bool, String) {
         let file = self.dir.join(format!("node-{holder}.share"));
         let password = self.dir.join(format!("password-{holder}"));
@@ -128,16 +125,12 @@ async fn ask_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) -> 
         authentication: SecretKey::parse(baker).ok(),
         ..Options::default()
     };
-    insist(
-        &Client::new(urls.collect(), options).unwrap(),
-        &world.checker,
-        key,
-        message,
-    )
-    .await
+    let client = Client::new(urls.collect(), options).unwrap();
+
+    insist(&client, &world.checker, key, message).await
 }
 
-/// Checks that the cluster signs the next level, exactly as the whole key does.
+/// Asserts that the cluster's signature for the next level is identical to the full key's.
 async fn signs(world: &mut World, whole: &SecretKey) {
     let message = attestation(whole.public_key(), world.next_level_round(), 0);
     assert_eq!(
@@ -146,13 +139,31 @@ async fn signs(world: &mut World, whole: &SecretKey) {
     );
 }
 
-/// Waits until a command on a node prints a text. Returns whether it has succeeded.
+/// Reruns a command until it prints `expected`, and returns whether that run succeeded.
 async fn says(world: &World, node: u64, words: &[&str], expected: &str) -> bool {
     let look = || async {
         let (succeeded, said) = world.said(node, words).await;
-        said.contains(expected).then_some(succeeded).ok_or(said)
+        if said.contains(expected) {
+            Ok(succeeded)
+        } else {
+            Err(said)
+        }
     };
     wait_for(expected, PATIENCE, look).await.unwrap()
+}
+
+async fn succeeds_with(world: &World, node: u64, args: &[&str], expected: &str) {
+    let succeeded = says(world, node, args, expected).await;
+    assert!(succeeded, "{args:?} printed {expected:?}, but failed");
+}
+
+async fn fails_with(world: &World, node: u64, args: &[&str], expected: &str) {
+    let succeeded = says(world, node, args, expected).await;
+    assert!(!succeeded, "{args:?} printed {expected:?}, but succeeded");
+}
+
+async fn wait_for_status(world: &World, node: u64, expected: &str) {
+    says(world, node, &["cluster", "status"], expected).await;
 }
 
 /// Waits until `quorate check` has a finding with this code that mentions `subject`.
@@ -167,7 +178,7 @@ async fn check_finds(world: &World, node: u64, code: Code, subject: &str) {
         let found = findings
             .iter()
             .any(|finding| finding["code"] == json!(code) && finding.to_string().contains(subject));
-        found.then_some(()).ok_or(output)
+        if found { Ok(()) } else { Err(output) }
     };
     wait_for(&format!("{code:?}"), PATIENCE, look)
         .await
@@ -180,11 +191,12 @@ fn files(world: &World, node: u64, dir: &str) -> usize {
         .count()
 }
 
-/// Not even the key's policy lets a share sign an operation.
 async fn refuses_strangers_and_operations(world: &mut World, key: &PublicKey) {
     let unsigned = attestation(key, world.next_level_round(), 0);
     let refused = world.insist(&[1], key, &unsigned).await;
     assert!(matches!(refused, Outcome::Refused(401, _)), "{refused:?}");
+
+    // A share never signs an operation, even if the key's policy allows it.
     let edit = format!("key edit {} --operation drain_delegate --yes", key.hash());
     world.quorate(1, &edit.split(' ').collect::<Vec<_>>()).await;
     let drain = [&[3], [7; 32].as_slice(), &[9], &[0; 63]].concat();
@@ -198,27 +210,26 @@ async fn refuses_strangers_and_operations(world: &mut World, key: &PublicKey) {
 #[tokio::test]
 async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
     let mut world = start(&[]).await;
-    let (first, second) = (
-        Split::run(&world, "a", &[]).await,
-        Split::run(&world, "b", &[]).await,
-    );
+    let first = Split::run(&world, "a", &[]).await;
+    let second = Split::run(&world, "b", &[]).await;
+
     let (stored, said) = first.give(&world, "import", 1, 2).await;
     assert!(
         !stored && said.contains("belongs to node 2, but n1 is node 1"),
         "{said}"
     );
+
     first.import(&world, &[1, 2, 3]).await;
     second.import(&world, &[1, 2, 3]).await;
     first.enroll(&world, &["--companion", second.hash()]).await;
-    assert!(
-        says(
-            &world,
-            2,
-            &["key", "check"],
-            "n1  can sign\n  n2  can sign\n  n3  can sign"
-        )
-        .await
-    );
+    succeeds_with(
+        &world,
+        2,
+        &["key", "check"],
+        "n1  can sign\n  n2  can sign\n  n3  can sign",
+    )
+    .await;
+
     let list = world.quorate(3, &["key", "list"]).await;
     for line in [
         "share on this node (any 2 of nodes 1, 2 and 3 can sign)",
@@ -228,19 +239,25 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
     ] {
         assert!(list.contains(line), "{list}");
     }
+
     for split in [&first, &second] {
         let proof = world
             .quorate(2, &["key", "prove-possession", split.hash()])
             .await;
         assert_eq!(proof.trim(), split.made["proof_of_possession"]);
-        let (key, proof): (_, Signature) = (split.whole(&world), proof.trim().parse().unwrap());
+
+        let key = split.whole(&world);
+        let proof: Signature = proof.trim().parse().unwrap();
         key.public_key()
             .verify_possession(key.public_key().as_raw(), &proof)
             .unwrap();
     }
-    let (key, companion) = (first.whole(&world), second.whole(&world));
+
+    let key = first.whole(&world);
+    let companion = second.whole(&world);
     refuses_strangers_and_operations(&mut world, key.public_key()).await;
 
+    // Any two nodes can sign.
     for node in [1, 2, 3] {
         world.kill(node);
         let at = world.next_level_round();
@@ -252,14 +269,9 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
             );
         }
         signs(&mut world, &companion).await;
+
         world.start(node);
-        says(
-            &world,
-            node,
-            &["cluster", "status"],
-            "Fault tolerance: 1 node.",
-        )
-        .await;
+        wait_for_status(&world, node, "Fault tolerance: 1 node.").await;
     }
 }
 
@@ -267,43 +279,37 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
 async fn old_shares_stay_until_every_node_has_the_new_one() {
     let mut world = start(&[]).await;
     let old = Split::run(&world, "old", &[]).await;
-    let (whole, check) = (old.whole(&world), ["key", "check"]);
+    let whole = old.whole(&world);
+    let check = ["key", "check"];
+
     old.import(&world, &[1]).await;
     old.enroll(&world, &[]).await;
-    says(&world, 1, &["cluster", "status"], "No node can sign").await;
+    wait_for_status(&world, 1, "No node can sign").await;
+
     old.import(&world, &[2]).await;
-    says(
-        &world,
-        1,
-        &["cluster", "status"],
-        "Fault tolerance: 0 nodes. Another",
-    )
-    .await;
+    wait_for_status(&world, 1, "Fault tolerance: 0 nodes. Another").await;
     signs(&mut world, &whole).await;
     old.import(&world, &[3]).await;
 
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
     new.import(&world, &[1, 2]).await;
-    assert!(!says(&world, 1, &check, "n3: needs its share").await);
+    fails_with(&world, 1, &check, "n3: needs its share").await;
     world.kill(1);
     signs(&mut world, &whole).await;
+
     new.import(&world, &[3]).await;
-    assert!(!says(&world, 2, &check, "n1  unreachable").await);
+    fails_with(&world, 2, &check, "n1  unreachable").await;
     assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [2; 3]);
-    // A node that is off cannot say who it is, but it has a share of this split already.
+
+    // A stopped node can't report its ID, but the import sees its existing share of this split.
     let (stored, said) = new.give(&world, "import", 1, 2).await;
     assert!(!stored && said.contains("never hold two shares"), "{said}");
 
     world.start(1);
-    says(
-        &world,
-        1,
-        &["cluster", "status"],
-        "Fault tolerance: 1 node.",
-    )
-    .await;
-    assert!(says(&world, 3, &check, "deleted the old shares on n1, n2 and n3").await);
+    wait_for_status(&world, 1, "Fault tolerance: 1 node.").await;
+    succeeds_with(&world, 3, &check, "deleted the old shares on n1, n2 and n3").await;
     assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [1; 3]);
+
     world.kill(2);
     signs(&mut world, &whole).await;
 }
@@ -315,49 +321,35 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
     let hash = key.hash().to_string();
     let file = |world: &World, node| world.node(node).data_dir().join(format!("keys/{hash}.key"));
     let split = Split::run(&world, "split", &["--key", text(&file(&world, 1))]).await;
-    let whole: EncryptedSecretKey = fs::read_to_string(file(&world, 1))
-        .unwrap()
-        .trim()
-        .parse()
-        .unwrap();
-    let whole = whole
-        .decrypt(&fs::read(world.dir().join("password")).unwrap())
-        .unwrap();
-    let (check, delete) = (["key", "check"], ["key", "delete", &hash, "--yes"]);
+
+    let key_file = fs::read_to_string(file(&world, 1)).unwrap();
+    let encrypted: EncryptedSecretKey = key_file.trim().parse().unwrap();
+    let password = fs::read(world.dir().join("password")).unwrap();
+    let whole = encrypted.decrypt(&password).unwrap();
+
     split.import(&world, &[1, 2]).await;
     let (stored, said) = split.give(&world, "import", 3, 3).await;
     assert!(stored && said.contains("cannot vote, stake"), "{said}");
-    assert!(!says(&world, 1, &check, "n1  can sign").await);
-    assert!(
-        !says(
-            &world,
-            1,
-            &check,
-            &format!("key edit {hash} --authorized-key {BAKER}")
-        )
-        .await
-    );
-    assert!(!says(&world, 1, &delete, "its shares cannot sign here yet").await);
-    world
-        .quorate(
-            1,
-            &["key", "edit", &hash, "--authorized-key", BAKER, "--yes"],
-        )
-        .await;
+
+    // Shares need an authorized key, so the full key can't be deleted yet.
+    let check = ["key", "check"];
+    let delete = ["key", "delete", &hash, "--yes"];
+    let advice = format!("key edit {hash} --authorized-key {BAKER}");
+    fails_with(&world, 1, &check, "n1  can sign").await;
+    fails_with(&world, 1, &check, &advice).await;
+    fails_with(&world, 1, &delete, "its shares cannot sign here yet").await;
+
+    let authorize = ["key", "edit", &hash, "--authorized-key", BAKER, "--yes"];
+    world.quorate(1, &authorize).await;
     for node in [1, 2, 3] {
-        assert!(
-            !says(
-                &world,
-                1,
-                &check,
-                &format!("n{node}: still has the full key")
-            )
-            .await
-        );
-        assert!(says(&world, node, &delete, "done").await && !file(&world, node).exists());
+        let problem = format!("n{node}: still has the full key");
+        fails_with(&world, 1, &check, &problem).await;
+
+        succeeds_with(&world, node, &delete, "done").await;
+        assert!(!file(&world, node).exists());
         signs(&mut world, &whole).await;
     }
-    assert!(says(&world, 1, &check, "n3  can sign").await);
+    succeeds_with(&world, 1, &check, "n3  can sign").await;
 }
 
 #[tokio::test]
@@ -371,22 +363,23 @@ async fn an_hsm_seals_a_share() {
     let mut world = World::create(plan, |_node| {}).await;
     let old = Split::run(&world, "old", &[]).await;
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
+
     for split in [&old, &new] {
         split.import(&world, &[1, 3]).await;
         let (stored, said) = split.give(&world, "seal", 2, 2).await;
         assert!(stored, "{said}");
     }
     old.enroll(&world, &[]).await;
-    assert!(
-        says(
-            &world,
-            1,
-            &["key", "check"],
-            "deleted the old shares on n1, n2 and n3"
-        )
-        .await
-    );
+    succeeds_with(
+        &world,
+        1,
+        &["key", "check"],
+        "deleted the old shares on n1, n2 and n3",
+    )
+    .await;
     assert_eq!(["keys", "sealed"].map(|dir| files(&world, 2, dir)), [0, 1]);
+
+    // With node 1 down, signing depends on node 2 unsealing its share after a restart.
     world.kill(1);
     world.kill(2);
     world.start(2);
@@ -398,6 +391,7 @@ async fn an_hsm_seals_a_share() {
             .map_err(|error| error.what)
     };
     wait_for("the token", PATIENCE, reload).await.unwrap();
+
     let whole = old.whole(&world);
     signs(&mut world, &whole).await;
 }

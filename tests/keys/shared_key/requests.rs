@@ -1,27 +1,18 @@
-//! Which request keys a share signs for, whatever one node writes into the state.
+//! Request authentication for threshold keys. Each node decides for itself which authorized keys
+//! it trusts, so that one compromised node can't obtain signatures by editing the key's policy.
 
 use super::*;
 
-/// Returns a new request key, and its secret.
+/// Returns the public key and the secret key, in that order.
 fn request_key() -> (String, String) {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     (secret.public_key().to_string(), secret.reveal().to_string())
 }
 
 async fn authorize(world: &World, split: &Split, baker: &str) {
-    world
-        .quorate(
-            3,
-            &[
-                "key",
-                "edit",
-                split.hash(),
-                "--authorized-key",
-                baker,
-                "--yes",
-            ],
-        )
-        .await;
+    let hash = split.hash();
+    let args = ["key", "edit", hash, "--authorized-key", baker, "--yes"];
+    world.quorate(3, &args).await;
 }
 
 async fn signs_for(baker: &str, world: &mut World, split: &Split) -> bool {
@@ -34,21 +25,20 @@ async fn signs_for(baker: &str, world: &mut World, split: &Split) -> bool {
     }
 }
 
+/// Applies `change` to each node's `node.toml` and restarts the node.
 async fn restart(world: &mut World, change: impl Fn(String) -> String) {
     for node in [1, 2, 3] {
         let config = world.node(node).config();
-        disk::write_atomically(
-            &config,
-            &[change(fs::read_to_string(&config).unwrap()).as_bytes()],
-        )
-        .unwrap();
+        let changed = change(fs::read_to_string(&config).unwrap());
+        disk::write_atomically(&config, &[changed.as_bytes()]).unwrap();
+
         world.kill(node);
         world.start(node);
     }
     world.ready().await;
 }
 
-/// Waits until all nodes have followed the authorized keys.
+/// Waits until `key check` passes, which means that every node trusts the current authorized keys.
 async fn is_checked(world: &World) {
     let check = || async {
         world
@@ -62,11 +52,13 @@ async fn is_checked(world: &World) {
 
 #[tokio::test]
 async fn a_replaced_request_key_stays_revoked() {
-    let (mut world, (new, new_secret)) = (start(&[]).await, request_key());
+    let mut world = start(&[]).await;
+    let (new, new_secret) = request_key();
     let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
     split.enroll(&world, &[]).await;
-    // A mistake can be undone.
+
+    // Authorizing an untrusted key by mistake can be undone.
     authorize(&world, &split, &new).await;
     says(&world, 1, &["key", "check"], "n3: this node does not trust").await;
     authorize(&world, &split, BAKER).await;
@@ -76,29 +68,21 @@ async fn a_replaced_request_key_stays_revoked() {
         text.replace(BAKER, &format!("{BAKER}', '{new}"))
     })
     .await;
-    assert!(
-        !says(
-            &world,
-            1,
-            &["key", "check"],
-            &format!("signs for {new}, which is not its authorized key")
-        )
-        .await
-    );
+    let problem = format!("signs for {new}, which is not its authorized key");
+    fails_with(&world, 1, &["key", "check"], &problem).await;
     authorize(&world, &split, &new).await;
     is_checked(&world).await;
+
+    // Neither a restart nor a policy edit brings the old key back.
     restart(&mut world, |text| text).await;
     assert!(signs_for(&new_secret, &mut world, &split).await);
     authorize(&world, &split, BAKER).await;
     assert!(!signs_for(BAKER_SECRET, &mut world, &split).await);
 
+    // Running `key trust` on each node does.
+    let trust = ["key", "trust", split.hash(), "--authorized-key", BAKER];
     for node in [1, 2, 3] {
-        world
-            .quorate(
-                node,
-                &["key", "trust", split.hash(), "--authorized-key", BAKER],
-            )
-            .await;
+        world.quorate(node, &trust).await;
     }
     is_checked(&world).await;
     assert!(signs_for(BAKER_SECRET, &mut world, &split).await);
@@ -106,20 +90,21 @@ async fn a_replaced_request_key_stays_revoked() {
 
 #[tokio::test]
 async fn the_request_key_of_one_baker_gets_nothing_of_another() {
-    let (mut world, (other, other_secret)) = (start(&[]).await, request_key());
+    let mut world = start(&[]).await;
+    let (other, other_secret) = request_key();
     restart(&mut world, |text| {
         text.replace(BAKER, &format!("{BAKER}', '{other}"))
     })
     .await;
-    let (ours, theirs) = (
-        Split::run(&world, "a", &[]).await,
-        Split::run(&world, "b", &[]).await,
-    );
+
+    let ours = Split::run(&world, "a", &[]).await;
+    let theirs = Split::run(&world, "b", &[]).await;
     for (split, baker) in [(&ours, BAKER), (&theirs, &other)] {
         split.import(&world, &[1, 2, 3]).await;
         split.enroll(&world, &["--authorized-key", baker]).await;
     }
     is_checked(&world).await;
+
     authorize(&world, &ours, &other).await;
     assert!(signs_for(&other_secret, &mut world, &theirs).await);
     assert!(!signs_for(&other_secret, &mut world, &ours).await);
@@ -127,7 +112,8 @@ async fn the_request_key_of_one_baker_gets_nothing_of_another() {
 
 #[tokio::test]
 async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
-    let (mut world, (new, new_secret)) = (start(&[]).await, request_key());
+    let mut world = start(&[]).await;
+    let (new, new_secret) = request_key();
     let splits = [
         Split::run(&world, "a", &[]).await,
         Split::run(&world, "b", &[]).await,
@@ -136,38 +122,37 @@ async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
         split.import(&world, &[1, 2, 3]).await;
         split.enroll(&world, &[]).await;
     }
+
     authorize(&world, &splits[1], &new).await;
+    let trust_both = [
+        "key",
+        "trust",
+        splits[0].hash(),
+        splits[1].hash(),
+        "--authorized-key",
+        BAKER,
+        "--authorized-key",
+        &new,
+    ];
     for node in [1, 2, 3] {
-        let both = ["--authorized-key", BAKER, "--authorized-key", &new];
-        world
-            .quorate(
-                node,
-                &[
-                    &["key", "trust", splits[0].hash(), splits[1].hash()],
-                    &both[..],
-                ]
-                .concat(),
-            )
-            .await;
+        world.quorate(node, &trust_both).await;
     }
     assert!(signs_for(&new_secret, &mut world, &splits[1]).await);
-    says(
-        &world,
-        1,
-        &["key", "check"],
-        &format!("signs for {new}, which is not its authorized key"),
-    )
-    .await;
+    let problem = format!("signs for {new}, which is not its authorized key");
+    says(&world, 1, &["key", "check"], &problem).await;
+
     authorize(&world, &splits[0], &new).await;
     assert!(signs_for(&new_secret, &mut world, &splits[0]).await);
 }
 
 #[tokio::test]
 async fn a_second_baker_of_a_shared_key_still_conflicts() {
-    let (mut world, (other, other_secret)) = (start(&[]).await, request_key());
+    let mut world = start(&[]).await;
+    let (other, other_secret) = request_key();
     let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
     split.enroll(&world, &[]).await;
+
     let both = [
         split.hash(),
         "--authorized-key",
@@ -180,19 +165,11 @@ async fn a_second_baker_of_a_shared_key_still_conflicts() {
             .quorate(node, &[&["key", "trust"], &both[..]].concat())
             .await;
     }
-    assert!(
-        says(
-            &world,
-            1,
-            &[&["key", "edit", "--yes"], &both[..]].concat(),
-            "so run only one baker"
-        )
-        .await
-    );
-    let (key, at) = (
-        split.whole(&world).public_key().clone(),
-        world.next_level_round(),
-    );
+    let edit = [&["key", "edit", "--yes"], &both[..]].concat();
+    succeeds_with(&world, 1, &edit, "so run only one baker").await;
+
+    let key = split.whole(&world).public_key().clone();
+    let at = world.next_level_round();
     ask(&world, &key, &attestation(&key, at, 0))
         .await
         .signature();
@@ -203,6 +180,7 @@ async fn a_second_baker_of_a_shared_key_still_conflicts() {
         text.contains("already signed with different data"),
         "{text}"
     );
+
     assert!(signs_for(&other_secret, &mut world, &split).await);
     check_finds(&world, 2, Code::SharedBakers, split.hash()).await;
 }

@@ -1,4 +1,4 @@
-//! Mistakes with `quorate key split` and with its files. No node runs.
+//! Operator mistakes with `quorate key split` and the files it writes. These tests start no nodes.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -12,6 +12,7 @@ use crate::support::world::{directory, quorate};
 
 const SPLIT: &str = "key split --password-file password";
 
+/// A working directory in which to run `quorate` offline.
 struct Computer(TempDir);
 
 impl Computer {
@@ -37,7 +38,7 @@ impl Computer {
         command.current_dir(self.0.path()).output().unwrap()
     }
 
-    /// Returns the notes of a command that succeeds.
+    /// Runs a command that must succeed, and returns its standard error.
     fn said(&self, words: &str) -> String {
         let output = self.output(words);
         assert!(output.status.success(), "{output:?}");
@@ -47,12 +48,13 @@ impl Computer {
     /// Returns the standard output of a command, or its error.
     fn run(&self, words: &str) -> Result<String, String> {
         let output = self.output(words);
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(String::from_utf8(output.stderr).unwrap()),
+        if !output.status.success() {
+            return Err(String::from_utf8(output.stderr).unwrap());
         }
+        Ok(String::from_utf8(output.stdout).unwrap())
     }
 
+    /// Asserts that a command fails with `reason`, without printing an encrypted secret key.
     #[track_caller]
     fn refuses(&self, words: &str, why: &str) {
         let error = self.run(words).unwrap_err();
@@ -66,13 +68,9 @@ impl Computer {
 #[test]
 fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     let computer = Computer::new();
-    computer.write(
-        "tz1",
-        SecretKey::generate(Curve::Ed25519)
-            .unwrap()
-            .reveal()
-            .as_bytes(),
-    );
+    let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
+    computer.write("tz1", tz1.reveal().as_bytes());
+
     for (options, why) in [
         ("--nodes 1,2", "three or five nodes"),
         ("--nodes 1,2,2", "listed twice"),
@@ -100,10 +98,12 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
         five.contains("any 3 of nodes 2, 3, 4, 5 and 9 can sign"),
         "{five}"
     );
+
     let whole = computer.read("split/whole.key");
     computer.refuses(&format!("{SPLIT} --nodes 1,2,3"), "is not empty");
     assert_eq!(computer.read("split/whole.key"), whole);
-    // The secret in a share looks like a whole key.
+
+    // A share's secret is encoded like a full key, but must not be accepted as one.
     computer.refuses(
         &format!("{SPLIT} --nodes 1,2,3 --out b --key split/node-2.share"),
         "not a full key",
@@ -151,36 +151,35 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
         .run(&format!("{SPLIT} --nodes 1,2,3 --json"))
         .unwrap();
     let made: Value = serde_json::from_str(&made).unwrap();
+    let hash = made["public_key_hash"].as_str().unwrap();
     let password = |index: usize| {
         made["shares"][index]["password"]
             .as_str()
             .unwrap()
             .as_bytes()
     };
+
     let node = "data_dir = 'data'\npeers.address = 'n1:7101'\n[[keystore]]\nbackend = 'file'\npassword_file = 'password'";
     let configure = |more: &str| computer.write("node.toml", format!("{more}\n{node}").as_bytes());
     configure("");
     computer.run("init").unwrap();
-    let (import, share) = (
-        "key import --file copy --password-file typed",
-        computer.read("split/node-1.share"),
-    );
+
+    let import = "key import --file copy --password-file typed";
+    let share = computer.read("split/node-1.share");
     computer.write("copy", share.as_bytes());
     computer.write("typed", password(1));
     computer.refuses(import, "--authorized-key PUBLIC_KEY");
+
+    // Another share's password is reported differently from a typo.
     configure(SETTINGS);
     computer.refuses(import, "wrong password for this share: it has no typos");
     computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
     computer.refuses(import, "typo in group 3 of 4");
-    // Its secret alone looks like a whole key.
+
+    // A share's secret is encoded like a full key, but must not be accepted as one.
     computer.write("typed", password(0));
-    computer.write(
-        "secret",
-        serde_json::from_str::<Value>(&share).unwrap()["secret"]
-            .as_str()
-            .unwrap()
-            .as_bytes(),
-    );
+    let fields: Value = serde_json::from_str(&share).unwrap();
+    computer.write("secret", fields["secret"].as_str().unwrap().as_bytes());
     computer.refuses(
         "key import --file secret --password-file typed",
         "not a full key",
@@ -190,6 +189,8 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
         "not a full key",
     );
     computer.refuses("key import --file split", "several nodes");
+
+    // From here on, use the password as someone might copy it from paper.
     let by_hand = String::from_utf8_lossy(password(0))
         .to_lowercase()
         .replace('-', " ")
@@ -197,10 +198,8 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     computer.write("typed", by_hand.as_bytes());
 
     let lines: Vec<_> = share.lines().collect();
-    let (no_end, no_start) = (
-        lines[..lines.len() - 1].join("\n"),
-        lines[lines.len() - 2..].join("\n"),
-    );
+    let no_end = lines[..lines.len() - 1].join("\n");
+    let no_start = lines[lines.len() - 2..].join("\n");
     for damaged in [
         no_end,
         no_start,
@@ -215,6 +214,8 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
             .count()
     };
     assert_eq!(stored(), 0);
+
+    // Editors, mail clients and terminals change the text in ways that the import must tolerate.
     let utf16 = format!("\u{feff}{share}")
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
@@ -235,15 +236,12 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
         format!("$ cat node-1.share\n{share}$ ").into_bytes(),
     ] {
         computer.write("copy", &saved);
-        assert!(
-            computer
-                .run(import)
-                .unwrap()
-                .starts_with(made["public_key_hash"].as_str().unwrap())
-        );
+        assert!(computer.run(import).unwrap().starts_with(hash));
     }
     assert_eq!(stored(), 1);
-    import_beside_a_share(&computer, made["public_key_hash"].as_str().unwrap());
+
+    import_beside_a_share(&computer, hash);
+
     computer.run("config check").unwrap();
     configure("");
     computer.refuses("config check", "quorate key trust");
@@ -255,10 +253,12 @@ fn a_whole_key_of_format_1_opens_and_counts_its_splits() {
     let golden = include_str!("whole-format-1.key");
     computer.write("whole.key", golden.as_bytes());
     computer.write("typed", include_bytes!("whole-format-1.password"));
+
     let made = computer
         .run("key split --nodes 1,2,4 --key whole.key --password-file typed --json")
         .unwrap();
     let made: Value = serde_json::from_str(&made).unwrap();
+
     assert_eq!(
         computer.read("whole.key"),
         golden.replace(r#""splits": 1"#, r#""splits": 2"#)
@@ -271,15 +271,10 @@ fn a_whole_key_of_format_1_opens_and_counts_its_splits() {
         ));
         assert!(share.contains(r#""number": 2"#), "{share}");
     }
-    // Its secret opens nowhere else.
-    computer.write(
-        "secret",
-        golden
-            .split('"')
-            .find(|part| part.contains("BLesk"))
-            .unwrap()
-            .as_bytes(),
-    );
+
+    // The encrypted secret can't be decrypted outside its file, even with the right password.
+    let secret = golden.split('"').find(|part| part.contains("BLesk"));
+    computer.write("secret", secret.unwrap().as_bytes());
     computer.refuses(
         "key split --nodes 1,2,3 --out b --key secret --password-file typed",
         "wrong password",
@@ -293,15 +288,18 @@ fn import_beside_a_share(computer: &Computer, hash: &str) {
         near.contains("split/whole.key contains a full key") && !near.contains("elete"),
         "{near}"
     );
+
     let stored: Value =
         serde_json::from_str(&computer.read(&format!("data/keys/{hash}.share"))).unwrap();
     computer.write("secret", stored["secret"].as_str().unwrap().as_bytes());
     computer.refuses("key import --file secret", "not a full key");
+
     let new_password = computer.said(&format!("key import --file data/keys/{hash}.share"));
     assert!(
         !new_password.to_lowercase().contains("delete"),
         "{new_password}"
     );
+
     let other = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
     computer.write("other", format!(r#"{{"secret":"{}"}}"#, *other).as_bytes());
     computer.run("key import --file other").unwrap();
@@ -311,6 +309,7 @@ fn import_beside_a_share(computer: &Computer, hash: &str) {
 fn a_whole_key_may_come_from_a_pipe() {
     let computer = Computer::new();
     computer.run(&format!("{SPLIT} --nodes 1,2,3")).unwrap();
+
     let line = format!(
         "cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0",
         tezos::printed::shell(quorate())
@@ -320,6 +319,7 @@ fn a_whole_key_may_come_from_a_pipe() {
         .current_dir(computer.0.path())
         .output()
         .unwrap();
+
     assert!(
         output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"),
         "{output:?}"
