@@ -1,4 +1,5 @@
-//! Runs the commands of `docs/keys.md` and `docs/hsm.md` on an installed machine, with the real unit and a TPM in software.
+//! Runs the commands in `docs/keys.md` and `docs/hsm.md` on a machine with the real systemd unit
+//! and a software TPM.
 
 use tezos::{Curve, PublicKey, SecretKey};
 
@@ -15,7 +16,8 @@ backend = "file"
 password_file = "/etc/quorate/password"
 "#;
 
-/// A container has no `/dev/tpmrm0`. So the TPM is behind a resource manager on D-Bus, which is also only for the group `tss`.
+/// A container has no `/dev/tpmrm0`, so the TPM is reached through a resource manager on D-Bus.
+/// Like the device, it is restricted to the `tss` group.
 const INSTALL: &str = r#"
 install -d -o quorate -g quorate -m 700 /volumes/data /var/lib/quorate
 mount --bind /volumes/data /var/lib/quorate
@@ -28,7 +30,7 @@ systemctl start dbus tpm2-abrmd
 const MANAGER: &str = "[Service]\nType=dbus\nBusName=com.intel.tss2.Tabrmd\nUser=tss\nExecStart=tpm2-abrmd --tcti=swtpm:host=127.0.0.1\n";
 const DEVICE: &str = "SYSTEMD_TPM2_DEVICE=tabrmd:bus_type=system";
 
-/// The packages are installed, and the reader types a PIN.
+/// Mocks the commands that need a network or a person: installing packages and typing a PIN.
 const SHELL: &str = r#"
 apt-get() { shift 2; dpkg -s "$@" >/dev/null; }
 systemd-ask-password() { echo "typed-${#1}"; }
@@ -53,6 +55,7 @@ async fn installed() -> Machine {
         &format!("[Manager]\nManagerEnvironment={DEVICE}\n"),
     );
     machine.write("etc/systemd/system/tpm2-abrmd.service", MANAGER);
+
     machine.boot("basic.target").await;
     machine.run(INSTALL);
     let member = machine.run("quorate init && systemctl start quorate");
@@ -65,22 +68,23 @@ async fn installed() -> Machine {
 impl Machine {
     /// Pastes a new secret key into a command.
     fn store(&self, curve: Curve, command: &str) {
-        self.paste(&format!(
-            "echo {} | {command}",
-            *SecretKey::generate(curve).unwrap().reveal()
-        ));
+        let secret = SecretKey::generate(curve).unwrap().reveal();
+        self.paste(&format!("echo {} | {command}", *secret));
     }
 
-    /// Checks that the node has this number of keys, and signs with each after a restart.
+    /// Asserts that the node has `count` keys, and that each of them signs after a restart.
     async fn signs_with(&self, count: usize) {
         let keys = self.paste("quorate key list --json | grep -oE '(ed|sp|p2|BL)pk[[:alnum:]]{50,}' | sort -u | xargs");
         assert_eq!(keys.split(' ').count(), count, "{keys}");
+
         self.quorate(&format!("key enroll {keys} --chain {CHAIN}=1 --yes"))
             .await;
         self.paste("systemctl restart quorate");
         self.quorate("key check").await;
+
         for key in keys.split(' ').map(|key| key.parse::<PublicKey>().unwrap()) {
-            let (message, hash) = (quoted(&attestation(&key, level_round(1, 0), 0)), key.hash());
+            let message = quoted(&attestation(&key, level_round(1, 0), 0));
+            let hash = key.hash();
             self.paste(&format!(
                 "curl -s --fail-with-body --retry 5 --json '{message}' 127.0.0.1:6732/keys/{hash}"
             ));
@@ -95,21 +99,26 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     machine.store(Curve::Bls12_381, "quorate key import");
     let create = step("### 1. Create the password");
     let give = step("### 2. Re-encrypt");
+
     // Without a TPM, nothing changes.
     machine.refuses(
         &format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"),
         "/dev/tpmrm0",
     );
     machine.paste("systemctl is-active quorate");
+
+    // The steps can be run again after a failure partway through.
     machine.paste(create);
     machine
         .try_paste(&give.replace("systemctl daemon-reload", "false"))
         .unwrap_err();
     machine.paste(&[create, give, step("### 3. Delete")].concat());
+
     machine.store(Curve::Ed25519, "quorate key import");
     machine.signs_with(2).await;
     machine.refuses("runuser -u quorate -- quorate key generate p256", "as root");
-    // The disk alone is not enough.
+
+    // Once the TPM is cleared, nothing on the disk can decrypt the keys.
     machine.paste("test ! -e /etc/quorate/password && tpm2_clear");
     machine.refuses("quorate key generate p256", "cannot read the credential");
 }
@@ -126,11 +135,13 @@ async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
     ] {
         machine.paste(step(words));
     }
+
     machine.store(Curve::Bls12_381, step("## Seal"));
     machine
         .paste("grep rsa-oaep /var/lib/quorate/sealed/* && quorate key generate p256 --keystore 2");
     machine.paste("openssl ecparam -genkey -noout -name prime256v1 -out $HSM/key.pem");
     machine.paste(step("## Import a tz3"));
+
     machine.signs_with(3).await;
 }
 
@@ -149,13 +160,15 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
     }
     machine.store(Curve::Bls12_381, step("## Seal"));
     machine.store(Curve::Ed25519, step("## Import a tz1"));
-    // A second token stands for the other machine.
+
+    // A second token takes the place of the other machine.
     machine.paste(
         "as_node softhsm2-util --init-token --free --label other --so-pin 1234 --pin $(cat $HSM/pin) &&
         sed 's/^token = .*/token = \"other\"/' /etc/quorate/node.toml >/other.toml",
     );
     let elsewhere =
         |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
+
     let output = elsewhere("### 2. Request");
     let fingerprint = output
         .lines()
@@ -165,10 +178,12 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
     machine.paste(step("### 3. Wrap"));
     elsewhere("### 4. Store the copy");
     machine.paste(step("### 5. Lock"));
-    // A repeated step wipes nothing.
+
+    // Running this step again must not wipe the token.
     machine.paste(step("### 3. Create a token"));
 
-    // systemd copies a credential at each start, and the node still knows that this PIN has worked.
+    // systemd makes a new copy of a credential at each start, but the node must still remember that
+    // this PIN has worked.
     machine.paste(
         "echo LoadCredential=pin:$HSM/pin >>/etc/systemd/system/quorate.service.d/hsm.conf && systemctl daemon-reload &&
         sed -i 's/^pin_file.*/pin_credential = \"pin\"/' /etc/quorate/node.toml",

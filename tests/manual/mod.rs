@@ -1,4 +1,4 @@
-//! The commands in the manual.
+//! Tests that extract commands from the manual and run them, so that the manual stays correct.
 
 mod keys_page;
 mod moving_in;

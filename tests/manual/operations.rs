@@ -16,7 +16,7 @@ const RECOVERY: &str = include_str!("../../docs/recovery.md");
 
 /// The shell blocks of the page, and the values of its variables.
 struct Page {
-    /// The first block has the variables.
+    /// The first block declares the variables.
     blocks: Vec<String>,
     variables: BTreeMap<&'static str, String>,
 }
@@ -45,6 +45,7 @@ impl Page {
         let mut blocks = self.blocks.iter().skip(1).filter(fits);
         let block = blocks.next().unwrap();
         assert!(blocks.next().is_none(), "two blocks contain {command:?}");
+
         let program = Path::new(quorate()).parent().unwrap().display().to_string();
         let path = std::env::var("PATH").unwrap();
         let mut shell = Command::new("sh");
@@ -56,6 +57,7 @@ impl Page {
             .output()
             .await
             .unwrap();
+
         let stdout = String::from_utf8(output.stdout).unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{block}: {stdout}{stderr}");
@@ -69,6 +71,7 @@ async fn the_commands_of_the_operations_page_work() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
+
     let mut page = Page::starting_at(OPERATIONS, "## Change membership manually");
     page.set("YES", "--yes");
     page.set("NODE_TOML", world.node(1).config().display().to_string());
@@ -83,13 +86,8 @@ async fn the_commands_of_the_operations_page_work() {
     world.kill(3);
     let new = configure(4, world.dir());
     page.set("NEW_TOML", new.config().display().to_string());
-    let member = page
-        .run(" init --join")
-        .await
-        .lines()
-        .next()
-        .unwrap()
-        .to_owned();
+    let init_output = page.run(" init --join").await;
+    let member = init_output.lines().next().unwrap().to_owned();
     page.set("NEW_MEMBER", member.clone());
     page.set("OLD_ID", "3");
     let four = NewNode::start_with_keys(new, member, &keys).await;
@@ -112,8 +110,10 @@ async fn the_commands_of_the_operations_page_work() {
     world.kill(1);
     world.kill(2);
     drop(four);
+
     page.set("OLD_DISK", world.node(1).data_dir().display().to_string());
     page.run("--data-dir").await;
+
     let new = NewNode::start(5, world.dir(), &keys, &[]).await;
     new.runs(&["cluster", "bootstrap", "--single", &new.member])
         .await;
@@ -123,6 +123,7 @@ async fn the_commands_of_the_operations_page_work() {
     page.set("HEAD", format!("{chain}={head}"));
     let recovered = page.run("cluster recover").await;
     assert!(recovered.contains("enrolled: "), "{recovered}");
+
     let next = attestation(&key, level_round(601, 0), 0);
     insist(&new.client(), &world.checker, &key, &next)
         .await

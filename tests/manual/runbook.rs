@@ -1,4 +1,5 @@
-//! Checks `docs/runbook.md`: it covers every problem code, alert and exit code, and its commands work.
+//! Checks `docs/runbook.md`: it covers every problem code, alert and exit code, and its commands
+//! work.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +28,8 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Returns the lines that list the problem codes and the alerts of each symptom. Both lines must be present, even if
-/// they say "none", and an explanation must follow.
+/// Returns the lines that list the problem codes and the alerts of each symptom. Both lines must be
+/// present, even if they say "none", and an explanation must follow.
 fn symptoms() -> impl Iterator<Item = (&'static str, &'static str)> {
     let sections = PAGE
         .split("\n### ")
@@ -70,6 +71,7 @@ fn the_runbook_has_every_alert_and_exit_code() {
         .collect();
     let explained: BTreeSet<_> = symptoms().flat_map(|(_, line)| code_spans(line)).collect();
     assert_eq!(explained, alerts);
+
     // Lines like `Self::Io => 74,`.
     let codes = EXITS
         .lines()
@@ -87,6 +89,7 @@ fn the_runbook_has_every_alert_and_exit_code() {
 #[tokio::test]
 async fn the_commands_of_the_runbook_work() {
     let world = World::of(&[Curve::Ed25519]).await;
+
     let texts = [PAGE, RULES].into_iter();
     let commands = texts
         .flat_map(code_spans)
@@ -95,24 +98,28 @@ async fn the_commands_of_the_runbook_work() {
     commands.sort_unstable();
     commands.dedup();
     assert!(commands.len() > 5, "{commands:?}");
+
     for command in commands {
         let is_placeholder = |word: &str| word.starts_with(char::is_uppercase);
         let mut words: Vec<_> = command.split_whitespace().collect();
-        if command.split_whitespace().any(is_placeholder) || NOT_RUN.contains(&command) {
-            words.retain(|word| word.starts_with(char::is_lowercase));
-            words.push("--help");
-            let help = world.quorate(1, &words).await;
-            for option in command
-                .split_whitespace()
-                .filter(|word| word.starts_with("--"))
-            {
-                assert!(
-                    help.contains(option),
-                    "`quorate {command}` has no option {option}"
-                );
-            }
-        } else {
+        let needs_input = command.split_whitespace().any(is_placeholder);
+        if !needs_input && !NOT_RUN.contains(&command) {
             println!("{}", world.quorate(1, &words).await);
+            continue;
+        }
+
+        words.retain(|word| word.starts_with(char::is_lowercase));
+        words.push("--help");
+        let help = world.quorate(1, &words).await;
+
+        let options = command
+            .split_whitespace()
+            .filter(|word| word.starts_with("--"));
+        for option in options {
+            assert!(
+                help.contains(option),
+                "`quorate {command}` has no option {option}"
+            );
         }
     }
 }

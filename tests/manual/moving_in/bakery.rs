@@ -1,4 +1,4 @@
-//! A baker's machine with real users, systemd and HAProxy, a node of Quorate, and stand-ins for octez.
+//! A baker host with real users, systemd, HAProxy and a Quorate node, and mock Octez programs.
 
 use std::fs;
 use std::ops::Deref;
@@ -27,7 +27,7 @@ chown quorate /etc/quorate/password
 chmod 600 /etc/quorate/password
 "#;
 
-/// While the reader sleeps, the chain grows and files get older.
+/// Replaces `sleep` with a function that advances the chain and backdates the wallet's files.
 const SHELL: &str = r#"
 sleep() {
 	echo $(($(cat /chain/level) + $1 / 6)) >/chain/level
@@ -52,14 +52,14 @@ impl Deref for Bakery {
 impl Bakery {
     pub(super) fn new() -> Self {
         let machine = Machine::new(NODE);
-        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez"))
-            .unwrap()
-            .flatten()
-        {
+
+        let mocks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez");
+        for file in fs::read_dir(mocks).unwrap().flatten() {
             let name = format!("opt/stand-ins/{}", file.file_name().display());
             machine.write(&name, &fs::read_to_string(file.path()).unwrap());
         }
         machine.write("shell", SHELL);
+
         for (unit, setting) in [
             ("quorate", "ReadWritePaths=/volumes"),
             // Without a login, nothing else sets this.
@@ -71,6 +71,7 @@ impl Bakery {
             let file = format!("etc/systemd/system/{unit}.service.d/test.conf");
             machine.write(&file, &format!("[Service]\n{setting}\n"));
         }
+
         Self(machine)
     }
 
@@ -82,7 +83,7 @@ impl Bakery {
         self.0.write(&format!("{dir}/{name}.service"), &unit);
     }
 
-    /// Writes a base directory of octez, with the name, key and value of each entry.
+    /// Writes an Octez base directory. Each entry consists of an alias, a key and a secret key URI.
     pub(super) fn wallet(&self, dir: &str, keys: &[(&str, &SecretKey, String)]) {
         for file in ["secret_keys", "public_keys", "public_key_hashs"] {
             let entries = keys.iter().map(|(name, key, secret)| {
@@ -100,22 +101,27 @@ impl Bakery {
         }
     }
 
-    /// Starts a cluster without keys, and a baker with these keys. `way` is how octez is installed.
+    /// Starts an empty cluster and a baker for `keys`, a space-separated list of key hashes.
+    /// `installation` selects how Octez is installed: `packages`, `manager` or `tezbake`.
     pub(super) async fn start(&mut self, way: &str, keys: &str) {
         self.0.boot("basic.target").await;
         self.0.run(INSTALL);
-        let (member, baker) = (self.0.run("quorate init"), keys.split(' ').next().unwrap());
+        let member = self.0.run("quorate init");
+
+        let baker = keys.split(' ').next().unwrap();
         self.0.run(&format!(
             "chmod +x /opt/stand-ins/*; /opt/stand-ins/install.sh {way} {baker}; echo {keys} >/chain/keys"
         ));
         self.paste(". /chain/way; systemctl start quorate $BAKER");
+
         self.0
             .quorate(&format!("cluster bootstrap --single {member}"))
             .await;
         self.0.quorate("key check").await;
     }
 
-    /// Returns the output of `quorate check --all`. Its exit code says little, because the node has no spare or backup.
+    /// Returns the output of `quorate check --all`. The exit code is ignored, because this cluster
+    /// has no fault tolerance or backup.
     pub(super) fn check(&self) -> String {
         self.try_paste("quorate check --all")
             .unwrap_or_else(|output| output)
@@ -138,12 +144,14 @@ impl Bakery {
         assert!(is_reported, "no {code} with {details:?} in {output}");
     }
 
-    /// Runs `quorate check` as on a baker host without a node, so that its exit code is about the baker.
+    /// Runs `quorate check` as on a baker host without a node, so that its exit code is about the
+    /// baker.
     pub(super) fn check_baker(&self) -> Result<String, String> {
         self.try_paste("(cd /etc/quorate; mv node.toml hidden; trap 'mv hidden node.toml' EXIT; quorate check)")
     }
 
-    /// Lets the baker attest so many levels later. Returns the level, and who has signed.
+    /// Advances the chain by `levels` and has the baker attest. Returns the new level and who
+    /// signed, such as `501 old` or `502 quorate`.
     pub(super) fn attest(&self, later: i32) -> String {
         self.paste(&format!(
             "level=$(($(cat /chain/level) + {later})); echo $level >/chain/level

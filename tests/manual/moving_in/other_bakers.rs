@@ -144,10 +144,8 @@ async fn stopped_bakers_that_start_at_boot_are_reported_next_to_a_connected_one(
         &format!("WorkingDirectory=/unmounted\n{relative}"),
     );
     assert_eq!(bakery.attest(1), "502 quorate");
-    has(
-        &bakery.check_baker().unwrap(),
-        &[CONNECTED, "Not checked: bake-old.service"],
-    );
+    let output = bakery.check_baker().unwrap();
+    has(&output, &[CONNECTED, "Not checked: bake-old.service"]);
 }
 
 #[tokio::test]
@@ -162,10 +160,8 @@ async fn a_retired_baker_is_not_revived_and_a_duplicate_fails_the_check() {
     );
     bakery.paste("systemctl start bake");
     wait_for_port(&bakery, 9001);
-    has(
-        &bakery.paste("echo 502 >/chain/level; curl -s 127.0.0.1:9001"),
-        &["quorate"],
-    );
+    let output = bakery.paste("echo 502 >/chain/level; curl -s 127.0.0.1:9001");
+    has(&output, &["quorate"]);
 
     let output = bakery.check_baker().unwrap();
     has(&output, &[CONNECTED, "Not checked: octez-baker.service"]);
@@ -192,10 +188,8 @@ async fn a_wallet_without_a_running_baker_is_not_connected() {
         systemctl daemon-reload",
     );
     let baker = start_in_terminal(&bakery);
-    has(
-        &bakery.paste("echo 502 >/chain/level; curl -s 127.0.0.1:9001"),
-        &["quorate"],
-    );
+    let output = bakery.paste("echo 502 >/chain/level; curl -s 127.0.0.1:9001");
+    has(&output, &["quorate"]);
     has(&bakery.check(), &[CONNECTED]);
 
     terminate(&bakery, &baker);

@@ -62,8 +62,9 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
     bakery.check_fails_with("baker_needs_restart", &[]);
     bakery.paste("sed -i 2d /usr/local/bin/start && systemctl restart tezos");
     assert_eq!(bakery.attest(1), "503 quorate");
+    let output = bakery.check();
     has(
-        &bakery.check(),
+        &output,
         &["Connected: the cluster signed for your baker (tezos.service)"],
     );
 
@@ -92,6 +93,7 @@ async fn a_baker_that_is_bound_to_signatory_is_not_started() {
 
     let advice = format!("the line `BindsTo=octez-signatory@main.service` in /{drop_in}");
     has(&bakery.paste("quorate connect --show"), &[&advice]);
+
     bakery.paste("systemctl stop $BAKER octez-signatory@main");
     enroll(&bakery, &hash, "/var/lib/octez/signatory/main");
     bakery.refuses("quorate connect 127.0.0.2 --yes", &advice);
@@ -169,10 +171,8 @@ async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
 
     bakery.paste("systemctl restart engine");
     assert_eq!(bakery.attest(1), "503 quorate");
-    has(
-        &bakery.paste("quorate connect"),
-        &["Connected: the cluster signed"],
-    );
+    let output = bakery.paste("quorate connect");
+    has(&output, &["Connected: the cluster signed"]);
 
     // As with a compose file that imports the secret key at every start.
     bakery.paste("systemctl stop engine; cp /srv/volume/before-quorate-1/secret_keys /srv/volume");
@@ -227,8 +227,9 @@ async fn a_package_upgrade_adopts_an_existing_load_balancer() {
         sed -i 's/server n1/server old/' /etc/quorate/haproxy.cfg && systemctl daemon-reload && systemctl restart quorate-haproxy",
     );
     assert_eq!(bakery.attest(1), "501 quorate");
+    let output = bakery.check();
     has(
-        &bakery.check(),
+        &output,
         &["Nothing updates the load balancer", "Connected: "],
     );
 
@@ -238,10 +239,8 @@ async fn a_package_upgrade_adopts_an_existing_load_balancer() {
         "curl -si 127.0.0.1:6732/authorized_keys | grep -q \"x-quorate-node: n1\"",
     );
     bakery.paste("grep sha256: /etc/quorate/connection.json");
-    has(
-        &bakery.check(),
-        &["ok: the load balancer is updated automatically"],
-    );
+    let output = bakery.check();
+    has(&output, &["ok: the load balancer is updated automatically"]);
 }
 
 /// Returns a packaged baker whose local key is enrolled, but which isn't connected yet.
@@ -289,10 +288,8 @@ async fn no_signer_is_disabled_for_a_guessed_wallet() {
     bakery.paste("quorate connect --base-dir $WALLET --yes && ! systemctl is-enabled tezos");
 
     // The name of the stopped unit isn't enough to fail.
-    has(
-        &bakery.paste("quorate connect"),
-        &["Not connected yet", "may be in tezos.service"],
-    );
+    let output = bakery.paste("quorate connect");
+    has(&output, &["Not connected yet", "may be in tezos.service"]);
 }
 
 #[tokio::test]
@@ -314,10 +311,8 @@ async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
     has(&bakery.check_baker().unwrap(), &["Connected: "]);
 
     bakery.paste("systemctl disable $BAKER octez-agnostic-baker");
-    has(
-        &bakery.check_baker().unwrap_err(),
-        &["won't start after a reboot"],
-    );
+    let output = bakery.check_baker().unwrap_err();
+    has(&output, &["won't start after a reboot"]);
 }
 
 #[tokio::test]
