@@ -1,5 +1,5 @@
-//! The files for Docker Compose and Kubernetes in `deploy/`, without containers. `make test-compose`
-//! runs the first one.
+//! Checks the Docker Compose and Kubernetes files in `deploy/` without starting containers.
+//! `make test-compose` runs the Compose file for real.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tezos::Curve;
 
 use crate::support::world::{World, directory};
 
-/// Checks both files like Docker Compose and Kubernetes, and prints their content as JSON.
+/// Validates both files against their schemas, and prints their contents as JSON.
 const VALIDATE: &str = "
 import json, sys, compose_spec, kubernetes_validate, yaml
 compose, kubernetes = (open(f'{sys.argv[1]}/{name}.yaml').read() for name in ('compose', 'kubernetes'))
@@ -23,7 +23,7 @@ for resource in kubernetes:
 print(json.dumps([compose.to_dict(), kubernetes]))
 ";
 
-/// Runs a program, and returns its output.
+/// Runs a command that must succeed, and returns its standard output.
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -41,6 +41,7 @@ fn validated(deploy: &Path) -> (Value, Value) {
         test_kit::download("two validators from PyPI", pip.arg(&new).args(packages));
         fs::rename(new, &installed).unwrap();
     }
+
     let mut python = Command::new("python3");
     python.env("PYTHONPATH", installed);
     let json = run(python.args(["-c", VALIDATE]).arg(deploy));
@@ -56,6 +57,7 @@ async fn the_container_files_are_valid_and_fit_the_node() {
     let services = &compose["services"];
     let pod = &kubernetes[0]["spec"]["template"]["spec"];
 
+    // Each startup script begins by writing a node.toml, which must be valid.
     for script in [
         &services["n1"]["command"][0],
         &pod["initContainers"][0]["args"][0],
@@ -67,6 +69,7 @@ async fn the_container_files_are_valid_and_fit_the_node() {
         run(Command::new("sh")
             .args(["-euc", &writes])
             .env("HOSTNAME", "n1"));
+
         let config = Config::load(&file).unwrap();
         let ports = (config.signer.listen.port(), config.ops_listen.port());
         assert_eq!(ports, (6732, 7201));
@@ -77,17 +80,14 @@ async fn the_container_files_are_valid_and_fit_the_node() {
         let known = ["6732", "7101", "7201"];
         assert!(known.iter().any(|known| port.starts_with(known)), "{port}");
     }
+
     let image = fs::read_to_string(deploy.join("Containerfile")).unwrap();
     let user = &pod["securityContext"]["runAsUser"];
     assert!(image.contains(&format!("USER {user}:{user}\n")), "{user}");
 
-    // HAProxy gets deploy/haproxy.cfg with other addresses.
-    let sed = services["haproxy"]["command"][2]
-        .as_str()
-        .unwrap()
-        .split(" /haproxy.cfg")
-        .next()
-        .unwrap();
+    // The HAProxy service rewrites the addresses in deploy/haproxy.cfg.
+    let script = services["haproxy"]["command"][2].as_str().unwrap();
+    let sed = script.split(" /haproxy.cfg").next().unwrap();
     let haproxy = run(Command::new("sh")
         .args(["-c", &format!("{sed} haproxy.cfg")])
         .current_dir(&deploy));
@@ -115,17 +115,11 @@ async fn the_container_files_are_valid_and_fit_the_node() {
     for probe in ["readinessProbe", "livenessProbe"] {
         let probe = &pod["containers"][0][probe]["httpGet"];
         assert_eq!(probe["port"], 7201);
-        let url = format!(
-            "{}{}",
-            world.node(1).ops_url(),
-            probe["path"].as_str().unwrap()
-        );
-        let answer = node::http_client::builder()
-            .build()
-            .unwrap()
-            .get(&url)
-            .send()
-            .await;
-        assert!(answer.unwrap().status().is_success(), "{url}");
+
+        let path = probe["path"].as_str().unwrap();
+        let url = format!("{}{path}", world.node(1).ops_url());
+        let client = node::http_client::builder().build().unwrap();
+        let response = client.get(&url).send().await.unwrap();
+        assert!(response.status().is_success(), "{url}");
     }
 }

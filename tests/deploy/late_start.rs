@@ -1,4 +1,5 @@
-//! Nodes that start before everything that they need is there, on a machine with systemd.
+//! Startup and restarts under systemd, including volumes and addresses that appear after the node
+//! has started.
 
 use std::time::Instant;
 
@@ -27,13 +28,14 @@ password_file = "/mnt/keys/password"
 const MOUNT: &str = "mount() { install -d -o quorate -g quorate -m 700 /volumes/$1; mkdir -p $2; command mount --bind /volumes/$1 $2; }\n";
 
 impl Machine {
-    /// Waits until `systemctl status quorate` shows a text.
+    /// Waits until the unit is active and its status contains `text`.
     async fn shows(&self, text: &str) {
         let shown = wait_for(text, PATIENCE, async || {
             let status = self.run("systemctl show --property=ActiveState,StatusText quorate");
-            match status.contains("ActiveState=active") && status.contains(text) {
-                true => Ok(()),
-                false => Err(status),
+            if status.contains("ActiveState=active") && status.contains(text) {
+                Ok(())
+            } else {
+                Err(status)
             }
         });
         if let Err(error) = shown.await {
@@ -41,14 +43,18 @@ impl Machine {
         }
     }
 
-    /// Waits until systemd has given up on the node, because it ended with this exit code.
+    /// Waits until the node has exited with `code` and systemd has decided not to restart it.
     async fn stays_off(&self, code: u8) {
         let properties = "--property=ExecMainStatus,ActiveState,SubState";
-        // Before the next start, the state would be `activating`.
+        // If a restart were pending, the state would be `activating`.
         let expected = format!("ExecMainStatus={code}\nActiveState=failed\nSubState=failed");
         let stopped = async || {
             let state = self.run(&format!("systemctl show {properties} quorate"));
-            (state == expected).then_some(()).ok_or(state)
+            if state == expected {
+                Ok(())
+            } else {
+                Err(state)
+            }
         };
         wait_for("the node to stay off", PATIENCE, stopped)
             .await
@@ -69,10 +75,12 @@ async fn a_node_starts_alone_after_a_power_cut() {
         chown -R quorate /mnt/keys; chmod 600 /mnt/keys/password
         ip address add 10.77.0.1/32 dev lo"
     ));
+
     let member = machine.quorate("init").await;
     let key = machine.quorate("key generate ed25519").await;
     let key = key.split_whitespace().next().unwrap();
     machine.run("systemctl start quorate");
+
     let bootstrap = format!("cluster bootstrap --single {member}");
     machine.quorate(&bootstrap).await;
     let enroll = format!("key enroll {key} --chain NetXdQprcVkpaWU=1000 --yes");
@@ -93,12 +101,14 @@ async fn a_node_starts_alone_after_a_power_cut() {
         machine.run(&format!("{MOUNT}{arrives}"));
     }
     machine.quorate(can_sign).await;
+
     let restarts = machine.run("systemctl show --property=NRestarts quorate");
     assert_eq!(restarts, "NRestarts=0");
-    // The log names each missing thing once.
+    // The node logs each missing dependency only once.
     let log = machine.run("journalctl -u quorate -o cat");
     assert_eq!(log.matches("waiting to start").count(), 3, "{log}");
-    // Until now, the audit file was below its volume.
+
+    // Mounting the log volume hides the audit file that the node has been writing to.
     machine.run(&format!("{MOUNT}mount logs /var/log/quorate"));
     let reopened =
         async || machine.try_run("journalctl -u quorate | grep 'reopened the audit file'");
@@ -124,13 +134,16 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     let restarts = async || {
         let restarts = machine.run("systemctl show --property=NRestarts --value quorate");
         let restarts: u32 = restarts.parse().unwrap();
-        (restarts > 10)
-            .then_some(())
-            .ok_or_else(|| restarts.to_string())
+        if restarts > 10 {
+            Ok(())
+        } else {
+            Err(restarts.to_string())
+        }
     };
     wait_for("more than 10 restarts", PATIENCE, restarts)
         .await
         .unwrap();
+
     machine.run("mkdir /mnt/keys; echo secret >/mnt/keys/password");
     machine.shows("").await;
     let generate = "systemd-run --quiet --pipe --wait --uid=quorate \
@@ -160,6 +173,8 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
         machine.run(&format!("{remedy}; systemctl start quorate"));
         machine.shows("").await;
     }
+
+    // A node that was removed from its cluster isn't restarted either.
     machine.run("systemctl stop quorate");
     let data_dir = DataDir::open(&machine.volume("node"), None).unwrap();
     data_dir.retire(ClusterState::Removed).unwrap();
@@ -177,15 +192,18 @@ async fn systemd_waits_after_an_error_but_not_after_a_kill() {
     machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
     machine.quorate("init").await;
     machine.run("systemctl start quorate");
+
     let pid = || machine.run("systemctl show --property=MainPID --value quorate");
     for (signal, waits) in [("KILL", false), ("ABRT", true)] {
-        let (before, ended) = (pid(), Instant::now());
+        let before = pid();
+        let killed_at = Instant::now();
         machine.run(&format!("kill -{signal} {before}"));
+
         let restarted = async || {
-            let is_new = ![before.as_str(), "0"].contains(&pid().as_str());
-            is_new.then_some(()).ok_or_else(String::new)
+            let current = pid();
+            current != before && current != "0"
         };
         wait_for("a restart", PATIENCE, restarted).await.unwrap();
-        assert_eq!(ended.elapsed().as_secs() >= 5, waits, "{signal}");
+        assert_eq!(killed_at.elapsed().as_secs() >= 5, waits, "{signal}");
     }
 }

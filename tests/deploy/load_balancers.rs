@@ -25,10 +25,10 @@ use crate::support::world::{
     Outcome, PATIENCE, World, ask, attestation, level_round, more, post, rounds,
 };
 
-/// How often the leader is killed.
+/// How many times the leader is killed.
 const KILLS: usize = 3;
 
-/// How long the body of a request comes after its headers.
+/// The delay between a request's headers and its body.
 const BODY_DELAY: Duration = Duration::from_millis(100);
 
 /// A load balancer in front of the nodes of a test.
@@ -46,8 +46,8 @@ impl LoadBalancer {
         balancer
     }
 
-    /// Starts `program` with a configuration from `deploy/`, after replacing its addresses. Waits until
-    /// it answers.
+    /// Starts `program` with a configuration from `deploy/`, after replacing its addresses. Waits
+    /// until it answers.
     async fn start(world: &World, program: &str, nodes: &[String], dns: Option<u16>) -> Self {
         let port = Ports::plan(0, 1).unwrap().remove(0).signer;
         let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
@@ -55,6 +55,7 @@ impl LoadBalancer {
             "haproxy" => ("haproxy.cfg", "parse-resolv-conf", &["-db", "-f"]),
             _ => ("nginx.conf", "resolver 127.0.0.53", &["-e", "stderr", "-c"]),
         };
+
         let mut text = fs::read_to_string(deploy.join(file)).unwrap();
         let mut replace = |from: &str, to: &str| {
             assert!(text.contains(from), "{file} has no {from:?}");
@@ -71,6 +72,7 @@ impl LoadBalancer {
             };
             replace(dns_setting, &server);
         }
+
         if program == "haproxy" {
             replace("    user haproxy\n    group haproxy\n", "");
             for (id, node) in (1..).zip(nodes) {
@@ -89,6 +91,7 @@ impl LoadBalancer {
                  uwsgi_temp_path {dir}/uwsgi;\nscgi_temp_path {dir}/scgi;\n{text}}}\n"
             );
         }
+
         let config: PathBuf = world.dir().join(file);
         fs::write(&config, text).unwrap();
         let log = File::create(config.with_extension("log")).unwrap();
@@ -99,6 +102,7 @@ impl LoadBalancer {
             port,
             url: format!("http://127.0.0.1:{port}"),
         };
+
         let answers = || async { balancer.get().await.map(drop) };
         wait_for("the load balancer", PATIENCE, answers)
             .await
@@ -108,11 +112,11 @@ impl LoadBalancer {
 
     /// Sends a request that any node can answer. Returns the status.
     async fn get(&self) -> Result<StatusCode, String> {
-        let http = node::http_client::builder().timeout(PATIENCE);
-        let request = http
+        let client = node::http_client::builder()
+            .timeout(PATIENCE)
             .build()
-            .unwrap()
-            .get(format!("{}/authorized_keys", self.url));
+            .unwrap();
+        let request = client.get(format!("{}/authorized_keys", self.url));
         let answer = request.send().await.map_err(|error| error.to_string())?;
         Ok(answer.status())
     }
@@ -137,7 +141,7 @@ impl LoadBalancer {
     }
 }
 
-/// A program that ends with the test.
+/// A child process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
@@ -147,13 +151,13 @@ impl Drop for Process {
     }
 }
 
-/// Returns where the nodes serve bakers.
+/// Returns the address of each node's signer API.
 fn addresses(world: &World) -> Vec<String> {
     let address = |id| format!("127.0.0.1:{}", world.port(id));
     (1..=3).map(address).collect()
 }
 
-/// What the bakers count.
+/// State shared between the test and its baker tasks.
 #[derive(Debug, Default)]
 struct Counts {
     requests: AtomicUsize,
@@ -169,28 +173,35 @@ impl Counts {
     }
 }
 
-/// Two bakers with the same key ask for different attestations in each round. The load balancer must
-/// get a decision for every request.
+/// Two bakers with the same key request conflicting attestations in each round. Every request must
+/// be either signed or refused as a conflict, even while nodes are killed and restarted.
 async fn no_request_is_lost(program: &str) {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let balancer = LoadBalancer::ready(&world, program).await;
     let key = world.key(Curve::Ed25519);
+
     let counts = Arc::<Counts>::default();
     let bakers = (1..=2).map(|baker| {
-        let (client, key, counts) = (balancer.client(), key.clone(), Arc::clone(&counts));
+        let client = balancer.client();
+        let key = key.clone();
+        let counts = Arc::clone(&counts);
         let checker = Arc::clone(&world.checker);
         tokio::spawn(async move {
             for at in rounds(5) {
                 if counts.stop.load(Ordering::Relaxed) {
                     return;
                 }
+
                 let started = Instant::now();
                 let reply = ask(&client, &checker, &key, &attestation(&key, at, baker)).await;
                 match reply {
-                    Outcome::Signed(_) => counts.signed.fetch_add(1, Ordering::Relaxed),
-                    Outcome::Refused(409, _) => 0,
+                    Outcome::Signed(_) => {
+                        counts.signed.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Outcome::Refused(409, _) => {}
                     lost => panic!("{at}: {lost:?}"),
-                };
+                }
+
                 counts.requests.fetch_add(1, Ordering::Relaxed);
                 let took_ms = started.elapsed().as_millis().try_into().unwrap();
                 counts.longest_ms.fetch_max(took_ms, Ordering::Relaxed);
@@ -199,8 +210,10 @@ async fn no_request_is_lost(program: &str) {
     });
     let bakers: Vec<_> = bakers.collect();
 
+    // Warm up, and discard the latencies so far.
     more(&counts.signed, 50).await;
     counts.take_longest_ms();
+
     for _ in 0..KILLS {
         let leader = world.leader().await;
         world.kill(leader);
@@ -209,6 +222,7 @@ async fn no_request_is_lost(program: &str) {
         world.ready().await;
     }
     let killed_ms = counts.take_longest_ms();
+
     for id in 1..=3 {
         let node = world.cluster.node(id).unwrap();
         node.signal(Signal::TERM).unwrap();
@@ -218,6 +232,7 @@ async fn no_request_is_lost(program: &str) {
         more(&counts.signed, 50).await;
     }
     let restarted_ms = counts.take_longest_ms();
+
     counts.stop.store(true, Ordering::Relaxed);
     for baker in bakers {
         baker.await.unwrap();
@@ -241,13 +256,15 @@ async fn nginx_loses_no_request() {
     no_request_is_lost("nginx").await;
 }
 
-/// Passes connections on to a node, and ends them while it is cut. Returns its address.
+/// Starts a TCP proxy to `node` that drops connections while `is_cut` is set. Returns its address.
 async fn cable(node: String, is_cut: watch::Receiver<bool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
+
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let (mut node, mut is_cut) = (TcpStream::connect(&node).await.unwrap(), is_cut.clone());
+            let mut node = TcpStream::connect(&node).await.unwrap();
+            let mut is_cut = is_cut.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     biased;
@@ -261,19 +278,19 @@ async fn cable(node: String, is_cut: watch::Receiver<bool>) -> String {
 }
 
 async fn the_next_request_works_after_all_nodes_failed(program: &str) {
-    let (world, cut) = (
-        World::of(&[Curve::Ed25519]).await,
-        watch::Sender::new(false),
-    );
-    let cables = addresses(&world).into_iter();
-    let cables = join_all(cables.map(|node| cable(node, cut.subscribe()))).await;
+    let world = World::of(&[Curve::Ed25519]).await;
+    let cut = watch::Sender::new(false);
+    let nodes = addresses(&world).into_iter();
+    let cables = join_all(nodes.map(|node| cable(node, cut.subscribe()))).await;
     let balancer = LoadBalancer::start(&world, program, &cables, None).await;
     balancer.reaches_a_node().await;
+
     cut.send_replace(true);
     // nginx does not count the last try of a request as a failure.
     for _ in 0..3 {
         assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
     }
+
     cut.send_replace(false);
     assert_eq!(balancer.get().await, Ok(StatusCode::OK));
 }
@@ -290,11 +307,14 @@ async fn nginx_never_gives_up_on_all_nodes() {
     the_next_request_works_after_all_nodes_failed("nginx").await;
 }
 
-/// octez repeats a request only after 502.
+/// The status matters because Octez retries only after a 502.
 async fn the_answer_is_502_while_all_nodes_hang(program: &str) {
     let world = World::of(&[Curve::Ed25519]).await;
     let balancer = LoadBalancer::ready(&world, program).await;
-    (1..=3).for_each(|id| world.node(id).signal(Signal::STOP).unwrap());
+    for id in 1..=3 {
+        world.node(id).signal(Signal::STOP).unwrap();
+    }
+
     // A thread of a node may answer once more before it stops.
     let fails = async || match balancer.get().await? {
         StatusCode::OK => Err("a node answers".to_owned()),
@@ -316,12 +336,13 @@ async fn nginx_answers_502_while_all_nodes_hang() {
     the_answer_is_502_while_all_nodes_hang("nginx").await;
 }
 
-/// Accepts requests like a node, and ends each connection after the headers, like a node that
-/// crashes. Returns its address and the headers of all POST requests, in lower case.
+/// Starts a mock node that closes each connection after reading the headers, as if it had crashed.
+/// Returns its address and a channel with the lowercased headers of each POST request.
 async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (sender, requests) = mpsc::unbounded_channel();
+
     tokio::spawn(async move {
         while let Ok((connection, _)) = listener.accept().await {
             let mut lines = BufReader::new(connection).lines();
@@ -331,17 +352,21 @@ async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {
             {
                 headers.push(line.to_lowercase());
             }
+
             let is_post = headers.first().is_some_and(|line| line.starts_with("post"));
-            if is_post && sender.send(headers).is_err() {
-                return;
+            if !is_post {
+                continue;
             }
+            let Ok(()) = sender.send(headers) else {
+                return;
+            };
         }
     });
     (address, requests)
 }
 
-/// octez sends the headers of a request first, then its body. The first node crashes in between, or
-/// when it has both.
+/// Octez sends a request's headers and body separately. The load balancer must retry whether the
+/// first node crashes between the two or after both.
 async fn a_request_with_a_late_body_is_repeated(program: &str) {
     let world = World::of(&[Curve::Ed25519]).await;
     let (crashing, mut received) = crashing_node().await;
@@ -349,26 +374,32 @@ async fn a_request_with_a_late_body_is_repeated(program: &str) {
     *nodes.first_mut().unwrap() = crashing;
     let balancer = LoadBalancer::start(&world, program, &nodes, None).await;
     balancer.reaches_a_node().await;
+
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(5, 0), 1);
-    // The second one is almost as long as nodes allow. They refuse it, because it says nothing.
+    // The second message is close to the size limit. Nodes reject it because it is malformed.
     for (message, status) in [(message, 200), (vec![0; 65_000], 400)] {
         let request = post(&key, &message);
-        let body = request.windows(4).position(|end| end == b"\r\n\r\n");
-        let (headers, body) = request.split_at(body.unwrap() + 4);
+        let blank_line = request.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+        let (headers, body) = request.split_at(blank_line.unwrap() + 4);
+
         let deadline = Deadline::after(PATIENCE);
-        // nginx leaves a node out for a second after each failure.
+        // Loop until a request reaches the first node, which nginx skips for a second after each
+        // failure.
         let headers = loop {
             let mut sent = raw::send(balancer.port, headers).await;
             let early = timeout(BODY_DELAY, received.recv()).await;
             sent.write(body).await;
             let answer = sent.answer().await.unwrap();
             assert_eq!(answer.status, status, "{answer:?}");
-            if let Some(headers) = early.ok().flatten().or_else(|| received.try_recv().ok()) {
+
+            let forwarded = early.ok().flatten().or_else(|| received.try_recv().ok());
+            if let Some(headers) = forwarded {
                 break headers;
             }
             assert!(!deadline.passed(), "the first node got no request");
         };
+
         let client = "x-forwarded-for: 127.0.0.1".to_owned();
         assert!(headers.contains(&client), "{headers:?}");
     }
@@ -393,8 +424,10 @@ async fn late_names_are_found(program: &str) {
     let silent = UdpSocket::bind(("127.0.0.1", port)).await.unwrap();
     let name = |id| format!("n{id}.quorate.test:{}", world.port(id));
     let nodes: Vec<_> = (1..=3).map(name).collect();
+
     let balancer = LoadBalancer::start(&world, program, &nodes, Some(port)).await;
     assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
+
     drop(silent);
     let dns = command("dnsmasq")
         .args([

@@ -1,4 +1,4 @@
-//! The files in `deploy/`.
+//! Tests of the files in `deploy/`: systemd units, container manifests and load balancer settings.
 
 mod containers;
 mod late_start;

@@ -29,7 +29,7 @@ fn systemd_accepts_the_units_and_their_sandbox() {
         "quorate-backup.timer",
     ] {
         let text = fs::read_to_string(deploy.join(name)).unwrap();
-        // systemd checks that the program exists, and the manual page.
+        // systemd checks that the executable and the man page exist, but neither is installed here.
         let text = text
             .replace("/usr/bin/quorate", &format!("{:?}", quorate()))
             .replace("Documentation=man:", "#");
@@ -37,6 +37,7 @@ fn systemd_accepts_the_units_and_their_sandbox() {
         fs::write(&unit, text).unwrap();
         units.push(unit);
     }
+
     let verified = test_kit::command("systemd-analyze")
         .arg("verify")
         .args(&units)
@@ -44,6 +45,7 @@ fn systemd_accepts_the_units_and_their_sandbox() {
         .unwrap();
     let errors = String::from_utf8_lossy(&verified.stderr);
     assert!(verified.status.success() && errors.is_empty(), "{errors}");
+
     let security = test_kit::command("systemd-analyze")
         .args(["security", "--offline=true", EXPOSURE_MAX])
         .arg(units.first().unwrap())
@@ -52,7 +54,7 @@ fn systemd_accepts_the_units_and_their_sandbox() {
     assert!(security.status.success(), "{security:?}");
 }
 
-/// A node whose start and end are reported to this socket.
+/// A node that sends its `sd_notify` messages to a socket owned by the test.
 struct Reported {
     _dir: TempDir,
     systemd: UnixDatagram,
@@ -65,11 +67,13 @@ impl Reported {
         let password = dir.path().join("password");
         fs::write(&password, "a password").unwrap();
         fs::set_permissions(password, fs::Permissions::from_mode(0o600)).unwrap();
+
         let socket = dir.path().join("notify");
         let mut node = configure(1, dir.path());
         node.run(&["init"]).await.unwrap();
         node.env("NOTIFY_SOCKET", socket.display().to_string());
         node.env("WATCHDOG_USEC", "400000");
+
         Self {
             systemd: UnixDatagram::bind(&socket).unwrap(),
             node,
@@ -90,7 +94,7 @@ impl Reported {
             .unwrap();
     }
 
-    /// Waits for a report with this text.
+    /// Waits for a notification that contains `text`.
     fn wait_until(&self, text: &str) {
         self.systemd.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut message = [0; 4096];
@@ -109,10 +113,12 @@ async fn a_node_reports_its_start_and_its_end_to_systemd() {
     let mut reported = Reported::new().await;
     reported.node.start().unwrap();
     reported.wait_until("READY=1");
-    // `systemctl reload`, without an audit file.
+
+    // `systemctl reload` sends SIGHUP, which must be harmless without an audit file.
     reported.node.signal(Signal::HUP).unwrap();
     reported.wait_until("WATCHDOG=1");
     reported.wait_until("WATCHDOG=1");
+
     reported.node.signal(Signal::TERM).unwrap();
     reported.wait_until("STOPPING=1");
     let ended = reported.node.wait_ended(PATIENCE).await.unwrap();
@@ -124,11 +130,14 @@ async fn a_node_waits_for_its_port_and_reports_why() {
     let mut reported = Reported::new().await;
     let port = reported.node.ports().ops;
     let taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+
     reported.node.start().unwrap();
     reported.wait_until(&format!("STATUS=cannot listen on 127.0.0.1:{port}"));
-    // `systemctl reload` must not end a node that waits.
+
+    // `systemctl reload` must not kill a node that is waiting to start.
     reported.node.signal(Signal::HUP).unwrap();
     reported.wait_until("WATCHDOG=1\nSTATUS=cannot listen");
+
     drop(taken);
     reported.responds().await;
 }
@@ -136,12 +145,16 @@ async fn a_node_waits_for_its_port_and_reports_why() {
 #[tokio::test]
 async fn a_node_works_while_systemd_hangs() {
     let mut reported = Reported::new().await;
+
+    // Fill the socket's queue, so that a blocking notification would hang.
     let full = UnixDatagram::unbound().unwrap();
     full.set_nonblocking(true).unwrap();
     let address = reported.systemd.local_addr().unwrap();
     while full.send_to_addr(b"full", &address).is_ok() {}
+
     reported.node.start().unwrap();
     reported.responds().await;
+
     reported.node.signal(Signal::TERM).unwrap();
     let ended = reported.node.wait_ended(PATIENCE).await.unwrap();
     assert!(ended.success());
