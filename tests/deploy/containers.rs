@@ -31,7 +31,7 @@ fn run(command: &mut Command) -> String {
 }
 
 /// Returns the resources in `compose.yaml` and `kubernetes.yaml`, after checking them.
-fn validated(deploy: &Path) -> (Value, Value) {
+fn load_validated(deploy: &Path) -> (Value, Value) {
     let packages = ["compose-spec==0.2.1", "kubernetes-validate==1.37.0"];
     let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
     if !installed.exists() {
@@ -50,9 +50,9 @@ fn validated(deploy: &Path) -> (Value, Value) {
 
 #[tokio::test]
 #[ignore = "needs promtool, python3 and two validators from PyPI"]
-async fn the_container_files_are_valid_and_fit_the_node() {
+async fn the_container_files_are_valid_and_match_the_node() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    let (compose, kubernetes) = validated(&deploy);
+    let (compose, kubernetes) = load_validated(&deploy);
     let dir = directory();
     let services = &compose["services"];
     let pod = &kubernetes[0]["spec"]["template"]["spec"];
@@ -63,11 +63,12 @@ async fn the_container_files_are_valid_and_fit_the_node() {
         &pod["initContainers"][0]["args"][0],
     ] {
         let script = script.as_str().unwrap().replace("$$", "$");
-        let writes = script.split_inclusive("\nEND\n").next().unwrap();
+        let write_config = script.split_inclusive("\nEND\n").next().unwrap();
         let file = dir.path().join("node.toml");
-        let writes = writes.replace("/etc/quorate/node.toml", &file.display().to_string());
+        let write_config =
+            write_config.replace("/etc/quorate/node.toml", &file.display().to_string());
         run(Command::new("sh")
-            .args(["-euc", &writes])
+            .args(["-euc", &write_config])
             .env("HOSTNAME", "n1"));
 
         let config = Config::load(&file).unwrap();

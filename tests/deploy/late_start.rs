@@ -11,7 +11,7 @@ use crate::support::machine::Machine;
 use crate::support::world::PATIENCE;
 
 /// Each file is on a separate volume.
-const NODE: &str = r#"
+const NODE_TOML: &str = r#"
 data_dir = "/var/lib/quorate"
 audit_file = "/var/log/quorate/audit.jsonl"
 rollback_guard_file = "/mnt/second/guard"
@@ -29,7 +29,7 @@ const MOUNT: &str = "mount() { install -d -o quorate -g quorate -m 700 /volumes/
 
 impl Machine {
     /// Waits until the unit is active and its status contains `text`.
-    async fn shows(&self, text: &str) {
+    async fn wait_for_unit_status(&self, text: &str) {
         let shown = wait_for(text, PATIENCE, async || {
             let status = self.run("systemctl show --property=ActiveState,StatusText quorate");
             if status.contains("ActiveState=active") && status.contains(text) {
@@ -44,7 +44,7 @@ impl Machine {
     }
 
     /// Waits until the node has exited with `code` and systemd has decided not to restart it.
-    async fn stays_off(&self, code: u8) {
+    async fn wait_for_permanent_failure(&self, code: u8) {
         let properties = "--property=ExecMainStatus,ActiveState,SubState";
         // If a restart were pending, the state would be `activating`.
         let expected = format!("ExecMainStatus={code}\nActiveState=failed\nSubState=failed");
@@ -64,8 +64,8 @@ impl Machine {
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn a_node_starts_alone_after_a_power_cut() {
-    let mut machine = Machine::new(NODE);
+async fn a_node_starts_unattended_after_a_power_failure() {
+    let mut machine = Machine::new(NODE_TOML);
     let settings = "[Service]\nReadWritePaths=-/mnt/second\n";
     machine.write("etc/systemd/system/quorate.service.d/test.conf", settings);
     machine.boot("basic.target").await;
@@ -96,9 +96,9 @@ async fn a_node_starts_alone_after_a_power_cut() {
         ("10.77.0.1", "ip address add 10.77.0.1/32 dev lo"),
         ("/mnt/keys/", "mount keys /mnt/keys"),
     ];
-    for (missing, arrives) in steps {
-        machine.shows(missing).await;
-        machine.run(&format!("{MOUNT}{arrives}"));
+    for (missing, provide) in steps {
+        machine.wait_for_unit_status(missing).await;
+        machine.run(&format!("{MOUNT}{provide}"));
     }
     machine.quorate(can_sign).await;
 
@@ -119,7 +119,7 @@ async fn a_node_starts_alone_after_a_power_cut() {
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn systemd_leaves_only_nodes_off_that_must_not_run() {
+async fn systemd_restarts_a_node_unless_its_error_is_permanent() {
     let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n[[keystore]]\nbackend = \"file\"\n\
                 password_credential = \"keys\"\n";
     let mut machine = Machine::new(node);
@@ -145,7 +145,7 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
         .unwrap();
 
     machine.run("mkdir /mnt/keys; echo secret >/mnt/keys/password");
-    machine.shows("").await;
+    machine.wait_for_unit_status("").await;
     let generate = "systemd-run --quiet --pipe --wait --uid=quorate \
                     --property=LoadCredential=keys:/mnt/keys/password quorate key generate ed25519";
     machine.run(generate);
@@ -169,9 +169,9 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     ];
     for (code, cause, remedy) in causes {
         machine.run(&format!("{cause}; systemctl restart quorate || true"));
-        machine.stays_off(code).await;
+        machine.wait_for_permanent_failure(code).await;
         machine.run(&format!("{remedy}; systemctl start quorate"));
-        machine.shows("").await;
+        machine.wait_for_unit_status("").await;
     }
 
     // A node that was removed from its cluster isn't restarted either.
@@ -180,12 +180,12 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     data_dir.retire(ClusterState::Removed).unwrap();
     drop(data_dir);
     machine.run("chown -R quorate /volumes/node; systemctl start quorate || true");
-    machine.stays_off(66).await;
+    machine.wait_for_permanent_failure(66).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn systemd_waits_after_an_error_but_not_after_a_kill() {
+async fn systemd_delays_the_restart_after_an_abort_but_not_after_a_kill() {
     let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n";
     let mut machine = Machine::new(node);
     machine.boot("basic.target").await;

@@ -33,7 +33,7 @@ const BODY_DELAY: Duration = Duration::from_millis(100);
 
 /// A load balancer in front of the nodes of a test.
 struct LoadBalancer {
-    _process: Process,
+    _process: KillOnDrop,
     port: u16,
     url: String,
 }
@@ -42,7 +42,7 @@ impl LoadBalancer {
     /// Starts `program` in front of all nodes, and waits until one of them answers.
     async fn ready(world: &World, program: &str) -> Self {
         let balancer = Self::start(world, program, &addresses(world), None).await;
-        balancer.reaches_a_node().await;
+        balancer.wait_for_backend().await;
         balancer
     }
 
@@ -98,13 +98,13 @@ impl LoadBalancer {
         let mut command = command(program);
         let process = command.args(arguments).arg(&config).stdout(log).spawn();
         let balancer = Self {
-            _process: Process(process.unwrap()),
+            _process: KillOnDrop(process.unwrap()),
             port,
             url: format!("http://127.0.0.1:{port}"),
         };
 
-        let answers = || async { balancer.get().await.map(drop) };
-        wait_for("the load balancer", PATIENCE, answers)
+        let responds = || async { balancer.get().await.map(drop) };
+        wait_for("the load balancer", PATIENCE, responds)
             .await
             .unwrap();
         balancer
@@ -117,11 +117,11 @@ impl LoadBalancer {
             .build()
             .unwrap();
         let request = client.get(format!("{}/authorized_keys", self.url));
-        let answer = request.send().await.map_err(|error| error.to_string())?;
-        Ok(answer.status())
+        let response = request.send().await.map_err(|error| error.to_string())?;
+        Ok(response.status())
     }
 
-    async fn reaches_a_node(&self) {
+    async fn wait_for_backend(&self) {
         let reached = || async {
             match self.get().await? {
                 StatusCode::OK => Ok(()),
@@ -142,9 +142,9 @@ impl LoadBalancer {
 }
 
 /// A child process that is killed on drop.
-struct Process(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Process {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let stopped = self.0.kill().and_then(|()| self.0.wait());
         stopped.unwrap();
@@ -257,7 +257,7 @@ async fn nginx_loses_no_request() {
 }
 
 /// Starts a TCP proxy to `node` that drops connections while `is_cut` is set. Returns its address.
-async fn cable(node: String, is_cut: watch::Receiver<bool>) -> String {
+async fn start_proxy(node: String, is_cut: watch::Receiver<bool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
 
@@ -281,9 +281,9 @@ async fn the_next_request_works_after_all_nodes_failed(program: &str) {
     let world = World::of(&[Curve::Ed25519]).await;
     let cut = watch::Sender::new(false);
     let nodes = addresses(&world).into_iter();
-    let cables = join_all(nodes.map(|node| cable(node, cut.subscribe()))).await;
-    let balancer = LoadBalancer::start(&world, program, &cables, None).await;
-    balancer.reaches_a_node().await;
+    let proxies = join_all(nodes.map(|node| start_proxy(node, cut.subscribe()))).await;
+    let balancer = LoadBalancer::start(&world, program, &proxies, None).await;
+    balancer.wait_for_backend().await;
 
     cut.send_replace(true);
     // nginx does not count the last try of a request as a failure.
@@ -308,7 +308,7 @@ async fn nginx_never_gives_up_on_all_nodes() {
 }
 
 /// The status matters because Octez retries only after a 502.
-async fn the_answer_is_502_while_all_nodes_hang(program: &str) {
+async fn returns_502_while_all_nodes_hang(program: &str) {
     let world = World::of(&[Curve::Ed25519]).await;
     let balancer = LoadBalancer::ready(&world, program).await;
     for id in 1..=3 {
@@ -326,14 +326,14 @@ async fn the_answer_is_502_while_all_nodes_hang(program: &str) {
 
 #[tokio::test]
 #[ignore = "needs HAProxy"]
-async fn haproxy_answers_502_while_all_nodes_hang() {
-    the_answer_is_502_while_all_nodes_hang("haproxy").await;
+async fn haproxy_returns_502_while_all_nodes_hang() {
+    returns_502_while_all_nodes_hang("haproxy").await;
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn nginx_answers_502_while_all_nodes_hang() {
-    the_answer_is_502_while_all_nodes_hang("nginx").await;
+async fn nginx_returns_502_while_all_nodes_hang() {
+    returns_502_while_all_nodes_hang("nginx").await;
 }
 
 /// Starts a mock node that closes each connection after reading the headers, as if it had crashed.
@@ -367,13 +367,13 @@ async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {
 
 /// Octez sends a request's headers and body separately. The load balancer must retry whether the
 /// first node crashes between the two or after both.
-async fn a_request_with_a_late_body_is_repeated(program: &str) {
+async fn retries_a_request_with_a_late_body(program: &str) {
     let world = World::of(&[Curve::Ed25519]).await;
     let (crashing, mut received) = crashing_node().await;
     let mut nodes = addresses(&world);
     *nodes.first_mut().unwrap() = crashing;
     let balancer = LoadBalancer::start(&world, program, &nodes, None).await;
-    balancer.reaches_a_node().await;
+    balancer.wait_for_backend().await;
 
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(5, 0), 1);
@@ -390,8 +390,8 @@ async fn a_request_with_a_late_body_is_repeated(program: &str) {
             let mut sent = raw::send(balancer.port, headers).await;
             let early = timeout(BODY_DELAY, received.recv()).await;
             sent.write(body).await;
-            let answer = sent.answer().await.unwrap();
-            assert_eq!(answer.status, status, "{answer:?}");
+            let response = sent.answer().await.unwrap();
+            assert_eq!(response.status, status, "{response:?}");
 
             let forwarded = early.ok().flatten().or_else(|| received.try_recv().ok());
             if let Some(headers) = forwarded {
@@ -407,28 +407,28 @@ async fn a_request_with_a_late_body_is_repeated(program: &str) {
 
 #[tokio::test]
 #[ignore = "needs HAProxy"]
-async fn haproxy_repeats_a_request_with_a_late_body() {
-    a_request_with_a_late_body_is_repeated("haproxy").await;
+async fn haproxy_retries_a_request_with_a_late_body() {
+    retries_a_request_with_a_late_body("haproxy").await;
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn nginx_repeats_a_request_with_a_late_body() {
-    a_request_with_a_late_body_is_repeated("nginx").await;
+async fn nginx_retries_a_request_with_a_late_body() {
+    retries_a_request_with_a_late_body("nginx").await;
 }
 
 /// After a power cut, the load balancer may start before the DNS server.
-async fn late_names_are_found(program: &str) {
+async fn resolves_nodes_when_dns_starts_late(program: &str) {
     let world = World::of(&[Curve::Ed25519]).await;
     let port = Ports::plan(0, 1).unwrap().remove(0).signer;
-    let silent = UdpSocket::bind(("127.0.0.1", port)).await.unwrap();
+    let unresponsive_dns = UdpSocket::bind(("127.0.0.1", port)).await.unwrap();
     let name = |id| format!("n{id}.quorate.test:{}", world.port(id));
     let nodes: Vec<_> = (1..=3).map(name).collect();
 
     let balancer = LoadBalancer::start(&world, program, &nodes, Some(port)).await;
     assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
 
-    drop(silent);
+    drop(unresponsive_dns);
     let dns = command("dnsmasq")
         .args([
             "--no-daemon",
@@ -440,18 +440,18 @@ async fn late_names_are_found(program: &str) {
         .arg("--address=/quorate.test/127.0.0.1")
         .arg(format!("--port={port}"))
         .spawn();
-    let _dns = Process(dns.unwrap());
-    balancer.reaches_a_node().await;
+    let _dns = KillOnDrop(dns.unwrap());
+    balancer.wait_for_backend().await;
 }
 
 #[tokio::test]
 #[ignore = "needs dnsmasq and HAProxy"]
 async fn haproxy_finds_nodes_when_dns_starts_late() {
-    late_names_are_found("haproxy").await;
+    resolves_nodes_when_dns_starts_late("haproxy").await;
 }
 
 #[tokio::test]
 #[ignore = "needs dnsmasq and nginx"]
 async fn nginx_finds_nodes_when_dns_starts_late() {
-    late_names_are_found("nginx").await;
+    resolves_nodes_when_dns_starts_late("nginx").await;
 }

@@ -55,13 +55,13 @@ fn systemd_accepts_the_units_and_their_sandbox() {
 }
 
 /// A node that sends its `sd_notify` messages to a socket owned by the test.
-struct Reported {
+struct NotifyingNode {
     _dir: TempDir,
     systemd: UnixDatagram,
     node: NodeProcess,
 }
 
-impl Reported {
+impl NotifyingNode {
     async fn new() -> Self {
         let dir = directory();
         let password = dir.path().join("password");
@@ -82,7 +82,7 @@ impl Reported {
     }
 
     /// Waits until the node serves commands.
-    async fn responds(&self) {
+    async fn wait_until_responsive(&self) {
         let run = async || {
             self.node
                 .run(&["status"])
@@ -95,13 +95,13 @@ impl Reported {
     }
 
     /// Waits for a notification that contains `text`.
-    fn wait_until(&self, text: &str) {
+    fn wait_for_notification(&self, text: &str) {
         self.systemd.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut message = [0; 4096];
         loop {
             let length = self.systemd.recv(&mut message).unwrap();
-            let report = String::from_utf8_lossy(message.get(..length).unwrap());
-            if report.contains(text) {
+            let notification = String::from_utf8_lossy(message.get(..length).unwrap());
+            if notification.contains(text) {
                 return;
             }
         }
@@ -109,53 +109,53 @@ impl Reported {
 }
 
 #[tokio::test]
-async fn a_node_reports_its_start_and_its_end_to_systemd() {
-    let mut reported = Reported::new().await;
-    reported.node.start().unwrap();
-    reported.wait_until("READY=1");
+async fn a_node_notifies_systemd_of_startup_and_shutdown() {
+    let mut service = NotifyingNode::new().await;
+    service.node.start().unwrap();
+    service.wait_for_notification("READY=1");
 
     // `systemctl reload` sends SIGHUP, which must be harmless without an audit file.
-    reported.node.signal(Signal::HUP).unwrap();
-    reported.wait_until("WATCHDOG=1");
-    reported.wait_until("WATCHDOG=1");
+    service.node.signal(Signal::HUP).unwrap();
+    service.wait_for_notification("WATCHDOG=1");
+    service.wait_for_notification("WATCHDOG=1");
 
-    reported.node.signal(Signal::TERM).unwrap();
-    reported.wait_until("STOPPING=1");
-    let ended = reported.node.wait_ended(PATIENCE).await.unwrap();
-    assert!(ended.success());
+    service.node.signal(Signal::TERM).unwrap();
+    service.wait_for_notification("STOPPING=1");
+    let exit_status = service.node.wait_ended(PATIENCE).await.unwrap();
+    assert!(exit_status.success());
 }
 
 #[tokio::test]
 async fn a_node_waits_for_its_port_and_reports_why() {
-    let mut reported = Reported::new().await;
-    let port = reported.node.ports().ops;
+    let mut service = NotifyingNode::new().await;
+    let port = service.node.ports().ops;
     let taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
 
-    reported.node.start().unwrap();
-    reported.wait_until(&format!("STATUS=cannot listen on 127.0.0.1:{port}"));
+    service.node.start().unwrap();
+    service.wait_for_notification(&format!("STATUS=cannot listen on 127.0.0.1:{port}"));
 
     // `systemctl reload` must not kill a node that is waiting to start.
-    reported.node.signal(Signal::HUP).unwrap();
-    reported.wait_until("WATCHDOG=1\nSTATUS=cannot listen");
+    service.node.signal(Signal::HUP).unwrap();
+    service.wait_for_notification("WATCHDOG=1\nSTATUS=cannot listen");
 
     drop(taken);
-    reported.responds().await;
+    service.wait_until_responsive().await;
 }
 
 #[tokio::test]
 async fn a_node_works_while_systemd_hangs() {
-    let mut reported = Reported::new().await;
+    let mut service = NotifyingNode::new().await;
 
     // Fill the socket's queue, so that a blocking notification would hang.
-    let full = UnixDatagram::unbound().unwrap();
-    full.set_nonblocking(true).unwrap();
-    let address = reported.systemd.local_addr().unwrap();
-    while full.send_to_addr(b"full", &address).is_ok() {}
+    let filler = UnixDatagram::unbound().unwrap();
+    filler.set_nonblocking(true).unwrap();
+    let address = service.systemd.local_addr().unwrap();
+    while filler.send_to_addr(b"full", &address).is_ok() {}
 
-    reported.node.start().unwrap();
-    reported.responds().await;
+    service.node.start().unwrap();
+    service.wait_until_responsive().await;
 
-    reported.node.signal(Signal::TERM).unwrap();
-    let ended = reported.node.wait_ended(PATIENCE).await.unwrap();
-    assert!(ended.success());
+    service.node.signal(Signal::TERM).unwrap();
+    let exit_status = service.node.wait_ended(PATIENCE).await.unwrap();
+    assert!(exit_status.success());
 }

@@ -30,22 +30,22 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
     let apply = ["key", "apply", file.to_str().unwrap(), "--yes"];
 
     write(&keys);
-    let (done, said) = world.said(2, &apply).await;
+    let (succeeded, output) = world.said(2, &apply).await;
     assert!(
-        !done && said.contains("1025 keys exceed the maximum of 1024"),
-        "{said}"
+        !succeeded && output.contains("1025 keys exceed the maximum of 1024"),
+        "{output}"
     );
-    assert!(said.contains("nothing was changed"), "{said}");
-    assert_eq!(enrolled(&world).await, 1);
+    assert!(output.contains("nothing was changed"), "{output}");
+    assert_eq!(count_enrolled(&world).await, 1);
 
     keys.truncate(3);
     write(&keys);
-    let (done, said) = world.said(2, &apply).await;
-    assert!(done, "{said}");
-    assert_eq!(enrolled(&world).await, 4);
+    let (succeeded, output) = world.said(2, &apply).await;
+    assert!(succeeded, "{output}");
+    assert_eq!(count_enrolled(&world).await, 4);
 }
 
-async fn enrolled(world: &World) -> usize {
+async fn count_enrolled(world: &World) -> usize {
     let leader = world.leader().await;
     let reports = world.cluster.key_reports(leader).await.unwrap();
     reports

@@ -14,7 +14,7 @@ use crate::support::world::{CHAIN, PATIENCE, World, attestation, post};
 
 /// How far a request has progressed when the leader is killed.
 #[derive(Clone, Copy, Debug)]
-enum Point {
+enum CrashPoint {
     /// The grant is committed, and the token has the request but has not signed.
     BeforeTheToken,
     /// The token has signed, but the node does not have the signature yet.
@@ -25,18 +25,18 @@ enum Point {
     AfterRecord,
 }
 
-const POINTS: [Point; 4] = [
-    Point::BeforeTheToken,
-    Point::AfterTheToken,
-    Point::BeforeRecord,
-    Point::AfterRecord,
+const CRASH_POINTS: [CrashPoint; 4] = [
+    CrashPoint::BeforeTheToken,
+    CrashPoint::AfterTheToken,
+    CrashPoint::BeforeRecord,
+    CrashPoint::AfterRecord,
 ];
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn one_signature_is_released_wherever_the_leader_dies_r31() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
-    every_point(&mut shimmed).await;
+    crash_at_every_point(&mut shimmed).await;
 }
 
 /// Models a migration to HSMs: two nodes use tokens, while the third still uses key files.
@@ -44,11 +44,11 @@ async fn one_signature_is_released_wherever_the_leader_dies_r31() {
 #[ignore = "needs SoftHSM"]
 async fn one_signature_is_released_with_tokens_and_key_files_r31() {
     let mut shimmed = Shimmed::with(&[1, 2], &CURVES, "recorded", "").await;
-    every_point(&mut shimmed).await;
+    crash_at_every_point(&mut shimmed).await;
 }
 
 /// The arguments that set a key to `deterministic` signatures.
-fn deterministic(hash: &str) -> [&str; 6] {
+fn set_deterministic_args(hash: &str) -> [&str; 6] {
     [
         "key",
         "edit",
@@ -82,11 +82,11 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
             "--yes",
         ];
 
-        for asked in [1, 2] {
-            for words in [&deterministic(&hash)[..], &enroll] {
-                let (done, said) = world.said(asked, words).await;
-                assert!(!done && said.contains("node 1 has"), "{said}");
-                assert!(said.contains("--signatures recorded"), "{said}");
+        for id in [1, 2] {
+            for args in [&set_deterministic_args(&hash)[..], &enroll] {
+                let (succeeded, output) = world.said(id, args).await;
+                assert!(!succeeded && output.contains("node 1 has"), "{output}");
+                assert!(output.contains("--signatures recorded"), "{output}");
             }
         }
     }
@@ -106,25 +106,28 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
 
     // The edit is accepted while the token is missing, because no node knows which keys it holds.
     world.pull(1, true);
-    let (done, said) = world.said(1, &["key", "reload"]).await;
-    assert!(!done && said.contains("token with label"), "{said}");
+    let (succeeded, output) = world.said(1, &["key", "reload"]).await;
+    assert!(
+        !succeeded && output.contains("token with label"),
+        "{output}"
+    );
     for hash in &hashes {
-        world.quorate(2, &deterministic(hash)).await;
+        world.quorate(2, &set_deterministic_args(hash)).await;
     }
 
     world.pull(1, false);
     // `key reload` waits until the token is open.
-    let (done, said) = world.said(1, &["key", "reload"]).await;
-    assert!(done && said.contains("keys loaded: 3"), "{said}");
+    let (succeeded, output) = world.said(1, &["key", "reload"]).await;
+    assert!(succeeded && output.contains("keys loaded: 3"), "{output}");
 
-    for asked in [1, 2] {
+    for id in [1, 2] {
         let reason = format!("  n1: {} is set to `deterministic`", hashes[0]);
         let reports_reason = || async {
-            let (done, said) = world.said(asked, &["key", "check"]).await;
-            if !done && said.contains(&reason) && said.contains("n2  can sign") {
+            let (succeeded, output) = world.said(id, &["key", "check"]).await;
+            if !succeeded && output.contains(&reason) && output.contains("n2  can sign") {
                 Ok(())
             } else {
-                Err(said)
+                Err(output)
             }
         };
         wait_for(
@@ -149,53 +152,60 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
     for curve in CURVES {
         let key = world.key(curve);
         let message = attestation(&key, world.next_level_round(), 0);
-        for asked in 1..=3 {
-            world.insist(&[asked], &key, &message).await.signature();
+        for id in 1..=3 {
+            world.insist(&[id], &key, &message).await.signature();
         }
     }
 }
 
-async fn every_point(shimmed: &mut Shimmed) {
+async fn crash_at_every_point(shimmed: &mut Shimmed) {
     for curve in CURVES {
-        for point in POINTS {
+        for point in CRASH_POINTS {
             let leader = shimmed.world.leader().await;
             let key = shimmed.world.key(curve);
             let level_round = shimmed.world.next_level_round();
             let message = attestation(&key, level_round, 0);
 
-            let sent = die_at(shimmed, point, leader, &key, level_round, &message).await;
+            let sent = kill_leader_at(shimmed, point, leader, &key, level_round, &message).await;
             let world = &mut shimmed.world;
 
             // If the response arrived before the crash, its signature counts as released.
-            if let Some(answer) = sent.answer().await.filter(|answer| answer.status == 200) {
-                let signature = tezos::Signature::parse(curve, &answer.signature()).unwrap();
+            if let Some(response) = sent
+                .answer()
+                .await
+                .filter(|response| response.status == 200)
+            {
+                let signature = tezos::Signature::parse(curve, &response.signature()).unwrap();
                 world.checker.saw(key.hash(), &message, &signature);
             }
 
             let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
             for other in &others {
-                let again = world.insist(&[*other], &key, &message).await;
-                again.signature();
+                let retry = world.insist(&[*other], &key, &message).await;
+                retry.signature();
             }
 
             world.start(leader);
             world.ready().await;
-            let again = world.insist(&[leader], &key, &message).await;
-            again.signature();
+            let retry = world.insist(&[leader], &key, &message).await;
+            retry.signature();
             println!("{curve}, the leader {leader} died at {point:?}");
         }
     }
 
-    assert_eq!(shimmed.world.checker.places(), CURVES.len() * POINTS.len());
+    assert_eq!(
+        shimmed.world.checker.places(),
+        CURVES.len() * CRASH_POINTS.len()
+    );
     shimmed.check_rules();
 }
 
 /// Sends a request to the leader and kills the leader at `point`. A node with key files signs too
 /// quickly to be caught partway through, so it is killed immediately unless the point is
 /// `AfterRecord`.
-async fn die_at(
+async fn kill_leader_at(
     shimmed: &mut Shimmed,
-    point: Point,
+    point: CrashPoint,
     leader: u64,
     key: &PublicKey,
     level_round: LevelRound,
@@ -208,17 +218,17 @@ async fn die_at(
         .contains("pkcs11");
 
     let before = faults.calls("C_Sign");
-    let act = match point {
-        Point::BeforeTheToken => Some(FaultAction::Hang),
-        Point::AfterTheToken | Point::BeforeRecord => Some(FaultAction::DelayMs(300)),
-        Point::AfterRecord => None,
+    let action = match point {
+        CrashPoint::BeforeTheToken => Some(FaultAction::Hang),
+        CrashPoint::AfterTheToken | CrashPoint::BeforeRecord => Some(FaultAction::DelayMs(300)),
+        CrashPoint::AfterRecord => None,
     };
-    if let Some(act) = act.clone() {
-        faults.add("point", &FaultRule::new("C_Sign", act).times(1));
+    if let Some(action) = action.clone() {
+        faults.add("point", &FaultRule::new("C_Sign", action).times(1));
     }
 
     let sent = raw::send(world.port(leader), &post(key, message)).await;
-    if has_token && act.is_some() {
+    if has_token && action.is_some() {
         wait_for("the request to reach the token", PATIENCE, async || {
             faults.used("point") == 1
         })
@@ -228,13 +238,13 @@ async fn die_at(
 
     let signed = async || faults.calls("C_Sign") > before;
     match point {
-        Point::AfterTheToken if has_token => {
+        CrashPoint::AfterTheToken if has_token => {
             signal(world, &[leader], Signal::STOP);
             wait_for("the token to have signed", PATIENCE, signed)
                 .await
                 .unwrap();
         }
-        Point::BeforeRecord if has_token => {
+        CrashPoint::BeforeRecord if has_token => {
             let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
             signal(world, &others, Signal::STOP);
             wait_for("the token to have signed", PATIENCE, signed)
@@ -245,8 +255,8 @@ async fn die_at(
             world.kill(leader);
             signal(world, &others, Signal::CONT);
         }
-        Point::AfterRecord => recorded(world, leader, key, level_round).await,
-        Point::BeforeTheToken | Point::AfterTheToken | Point::BeforeRecord => {}
+        CrashPoint::AfterRecord => wait_until_recorded(world, leader, key, level_round).await,
+        CrashPoint::BeforeTheToken | CrashPoint::AfterTheToken | CrashPoint::BeforeRecord => {}
     }
 
     world.kill(leader);
@@ -261,14 +271,14 @@ fn signal(world: &mut World, nodes: &[u64], signal: Signal) {
 }
 
 /// Waits until another node has recorded the signature.
-async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: LevelRound) {
+async fn wait_until_recorded(world: &World, leader: u64, key: &PublicKey, level_round: LevelRound) {
     let other = if leader == 1 { 2 } else { 1 };
-    let look = || async {
+    let poll = || async {
         let reports = world
             .cluster
             .key_reports(other)
             .await
-            .map_err(|fault| fault.to_string())?;
+            .map_err(|error| error.to_string())?;
         let report = reports.into_iter().find(|report| report.public_key == *key);
         let watermarks = report
             .and_then(|report| report.enrolled)
@@ -285,5 +295,5 @@ async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: Leve
             Err(format!("{watermarks:?}"))
         }
     };
-    wait_for("the record", PATIENCE, look).await.unwrap();
+    wait_for("the record", PATIENCE, poll).await.unwrap();
 }

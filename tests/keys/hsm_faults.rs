@@ -15,7 +15,7 @@ use crate::support::shimmed::{CURVES, Shimmed};
 use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, more, post, rounds};
 
 /// A generous margin over the request deadline of two seconds.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Another node becomes leader. When the token returns, it is used again without a restart.
 #[tokio::test]
@@ -49,13 +49,15 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
     more(&signed, 20).await;
 
     world.pull(leader, true);
-    let moved = || async {
+    let leader_changed = || async {
         if world.leader().await == leader {
             return Err("the node without a token is still the leader".to_owned());
         }
         Ok(())
     };
-    wait_for("another leader", PATIENCE, moved).await.unwrap();
+    wait_for("another leader", PATIENCE, leader_changed)
+        .await
+        .unwrap();
     more(&signed, 20).await;
     stop.store(true, Ordering::Relaxed);
     bakers.join_all().await;
@@ -67,20 +69,20 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
 /// The next leader answers the request before its deadline.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn a_request_gets_an_answer_while_its_token_hangs_r30() {
+async fn a_request_is_signed_while_the_leaders_token_hangs_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
     let hang = FaultRule::new("C_Sign", FaultAction::DelayMs(60_000));
-    let a_follower = |leader| if leader == 1 { 2 } else { 1 };
+    let pick_follower = |leader| if leader == 1 { 2 } else { 1 };
 
-    let met = shimmed.meet("hang", &hang, &key, a_follower).await;
-    met.outcome.signature();
+    let attempt = shimmed.meet("hang", &hang, &key, pick_follower).await;
+    attempt.outcome.signature();
     println!(
         "answered after {:?} while the leader's token hung",
-        met.took
+        attempt.took
     );
 
-    let leader = met.leader;
+    let leader = attempt.leader;
     let faults = shimmed.faults(leader);
     // The restarted module process hangs too, because it tests each key by signing a challenge.
     assert_ne!(shimmed.world.leader().await, leader);
@@ -119,13 +121,13 @@ async fn one_module_failure_only_delays_a_request_r28() {
         for curve in CURVES {
             let key = shimmed.world.key(curve);
             let rule = FaultRule::new("C_Sign", action.clone()).times(1);
-            let met = shimmed.meet(name, &rule, &key, |leader| leader).await;
-            met.outcome.signature();
+            let attempt = shimmed.meet(name, &rule, &key, |leader| leader).await;
+            attempt.outcome.signature();
 
             for id in 1..=3 {
                 shimmed
                     .world
-                    .insist(&[id], &key, &met.message)
+                    .insist(&[id], &key, &attempt.message)
                     .await
                     .signature();
             }
@@ -144,9 +146,9 @@ async fn an_invalid_signature_is_never_released_r29() {
         let key = shimmed.world.key(curve);
         // The client and the checker verify all signatures.
         let wrong = FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1);
-        let met = shimmed.meet("wrong", &wrong, &key, |leader| leader).await;
+        let attempt = shimmed.meet("wrong", &wrong, &key, |leader| leader).await;
 
-        let message = met.message;
+        let message = attempt.message;
         let signed = wait_for("the signature", PATIENCE, || async {
             match shimmed.world.ask(&[1, 2, 3], &key, &message).await {
                 Outcome::Signed(_) => Ok(()),
@@ -167,12 +169,12 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
     let faults = shimmed.faults(3);
-    let pin = shimmed.world.dir().join("node3").join("pin");
-    let right = std::fs::read_to_string(&pin).unwrap();
+    let pin_file = shimmed.world.dir().join("node3").join("pin");
+    let correct_pin = std::fs::read_to_string(&pin_file).unwrap();
     shimmed.world.kill(3);
-    std::fs::write(&pin, "not-the-pin").unwrap();
+    std::fs::write(&pin_file, "not-the-pin").unwrap();
 
-    let before = faults.calls("C_Login");
+    let logins_before = faults.calls("C_Login");
     for start in 0..3 {
         shimmed.world.start(3);
         wait_for_pin_error(&shimmed.world, start).await;
@@ -187,13 +189,13 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     }
     assert_eq!(
         faults.calls("C_Login"),
-        before + 1,
+        logins_before + 1,
         "three starts must cause only one login attempt"
     );
 
-    std::fs::write(&pin, right).unwrap();
+    std::fs::write(&pin_file, correct_pin).unwrap();
     shimmed.world.can_sign(3, &[key]).await;
-    assert_eq!(faults.calls("C_Login"), before + 2);
+    assert_eq!(faults.calls("C_Login"), logins_before + 2);
     shimmed.check_rules();
 }
 
@@ -223,14 +225,14 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
     shimmed.world.pull(3, true);
 
     let faults = shimmed.faults(3);
-    let before = faults.calls("C_Login");
-    let tries = faults.calls("C_Initialize");
+    let logins_before = faults.calls("C_Login");
+    let connects_before = faults.calls("C_Initialize");
 
     shimmed.world.start(3);
     shimmed.world.ready().await;
     wait_for("several tries", PATIENCE, || async {
-        match faults.calls("C_Initialize") - tries {
-            few @ 0..3 => Err(format!("{few} tries")),
+        match faults.calls("C_Initialize") - connects_before {
+            count @ 0..3 => Err(format!("{count} tries")),
             _ => Ok(()),
         }
     })
@@ -238,13 +240,13 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
     .unwrap();
     assert_eq!(
         faults.calls("C_Login"),
-        before,
+        logins_before,
         "the node logged in without a token"
     );
 
     shimmed.world.pull(3, false);
     shimmed.world.can_sign(3, &[key]).await;
-    assert_eq!(faults.calls("C_Login"), before + 1);
+    assert_eq!(faults.calls("C_Login"), logins_before + 1);
 }
 
 /// This happens when all nodes share an HSM. The status must be 502, the only one that Octez
@@ -262,21 +264,21 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
     }
     wait_for("the loss of all tokens", PATIENCE, || async {
         let status = world.cluster.status(1).await;
-        let nodes = status.map_err(|fault| fault.to_string())?.facts.nodes;
-        let able = nodes
+        let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
+        let signers = nodes
             .iter()
             .filter(|node| node.can_sign.get(&key.hash()) == Some(&true));
-        match able.count() {
+        match signers.count() {
             0 => Ok(()),
-            some => Err(format!("{some} nodes can sign")),
+            count => Err(format!("{count} nodes can sign")),
         }
     })
     .await
     .unwrap();
 
     let message = attestation(&key, level_round, 0);
-    let answer = raw::exchange(world.port(1), &post(&key, &message)).await;
-    assert_eq!(answer.status, 502, "{answer:?}");
+    let response = raw::exchange(world.port(1), &post(&key, &message)).await;
+    assert_eq!(response.status, 502, "{response:?}");
 
     for id in 1..=3 {
         world.pull(id, false);
@@ -299,23 +301,23 @@ async fn a_request_fails_with_a_reason_if_no_token_is_left() {
 
     let level_round = shimmed.world.next_level_round();
     let message = attestation(&key, level_round, 0);
-    let words = wait_for("the failure", PATIENCE, || async {
-        let asked = Instant::now();
+    let reason = wait_for("the failure", PATIENCE, || async {
+        let started = Instant::now();
         let outcome = shimmed.world.ask(&[1], &key, &message).await;
-        assert!(asked.elapsed() < ANSWERED_WITHIN, "{outcome:?}");
+        assert!(started.elapsed() < RESPONSE_TIMEOUT, "{outcome:?}");
 
         match outcome {
             // The error is less specific while the node is still trying to open the token.
-            Outcome::Refused(500, words)
-                if words.contains("was not found") || words.contains("CKR_") =>
+            Outcome::Refused(500, reason)
+                if reason.contains("was not found") || reason.contains("CKR_") =>
             {
-                Ok(words)
+                Ok(reason)
             }
             other => Err(format!("{other:?}")),
         }
     });
-    let words = words.await.unwrap();
-    assert!(words.contains("quorate key check"), "{words}");
+    let reason = reason.await.unwrap();
+    assert!(reason.contains("quorate key check"), "{reason}");
 
     for id in 1..=3 {
         shimmed.world.pull(id, false);

@@ -13,25 +13,25 @@ use crate::support::shimmed::Shimmed;
 use crate::support::world::{CURVES, Outcome, PATIENCE, attestation};
 
 /// The PKCS#11 calls that the library can't serve without reaching the HSM.
-const REMOTE: [&str; 4] = ["C_Sign", "C_Decrypt", "C_GenerateRandom", "C_Login"];
+const REMOTE_CALLS: [&str; 4] = ["C_Sign", "C_Decrypt", "C_GenerateRandom", "C_Login"];
 
 impl Shimmed {
-    fn take_away(&self, id: u64, action: &FaultAction) {
-        for function in REMOTE {
+    fn start_outage(&self, id: u64, action: &FaultAction) {
+        for function in REMOTE_CALLS {
             self.faults(id)
                 .add(function, &FaultRule::new(function, action.clone()));
         }
     }
 
     /// Keeps requesting attestations as a baker would, and asserts that none is signed.
-    async fn bake_for(&mut self, time: Duration) {
+    async fn bake_during_outage(&mut self, duration: Duration) {
         let key = self.world.key(Curve::P256);
         let started = Instant::now();
         let mut blocks = tokio::time::interval(Duration::from_millis(500));
 
         loop {
             let block_time = blocks.tick().await.into_std();
-            if block_time >= started + time {
+            if block_time >= started + duration {
                 return;
             }
 
@@ -47,7 +47,7 @@ impl Shimmed {
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn every_key_signs_again_after_all_hsms_were_away_r28() {
+async fn every_key_signs_again_after_an_outage_of_all_hsms_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let keys = shimmed.world.cluster.keys().to_vec();
 
@@ -60,42 +60,44 @@ async fn every_key_signs_again_after_all_hsms_were_away_r28() {
             if restart {
                 shimmed.world.kill(id);
             }
-            shimmed.take_away(id, &FaultAction::Return(code.into()));
+            shimmed.start_outage(id, &FaultAction::Return(code.into()));
             if restart {
                 shimmed.world.start(id);
             }
         }
 
-        shimmed.bake_for(Duration::from_secs(seconds)).await;
-        let tried = async || {
+        shimmed
+            .bake_during_outage(Duration::from_secs(seconds))
+            .await;
+        let keeps_trying = async || {
             let logins = [1, 2, 3].map(|id| shimmed.faults(id).used("C_Login"));
-            let (_, said) = shimmed.world.said(1, &["cluster", "status"]).await;
-            if logins.iter().all(|count| *count > 3) && said.contains(code) {
+            let (_, output) = shimmed.world.said(1, &["cluster", "status"]).await;
+            if logins.iter().all(|count| *count > 3) && output.contains(code) {
                 Ok(())
             } else {
-                Err(said)
+                Err(output)
             }
         };
         wait_for(
             "more logins than an unproven PIN is allowed",
             PATIENCE,
-            tried,
+            keeps_trying,
         )
         .await
         .unwrap();
 
         for id in 1..=3 {
-            for function in REMOTE {
+            for function in REMOTE_CALLS {
                 shimmed.faults(id).remove(function);
             }
         }
-        let back = Instant::now();
+        let restored_at = Instant::now();
         for id in 1..=3 {
             shimmed.world.can_sign(id, &keys).await;
         }
         println!(
             "{code}: all nodes can sign {:.1?} after the HSM is back",
-            back.elapsed()
+            restored_at.elapsed()
         );
 
         shimmed.wait_for_hellos().await;
@@ -141,19 +143,19 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
         second - first
     );
     // On a busy machine, a check can be so late that the node reconnects.
-    let connected = between.iter().any(|call| call == "C_Login");
-    assert!(connected || between.len() <= 5, "{between:?}");
+    let reconnected = between.iter().any(|call| call == "C_Login");
+    assert!(reconnected || between.len() <= 5, "{between:?}");
 
     // A hang right after a check takes the longest to detect.
-    shimmed.take_away(follower, &FaultAction::Hang);
-    let hung = Instant::now();
+    shimmed.start_outage(follower, &FaultAction::Hang);
+    let hung_at = Instant::now();
     // The sealed key stays usable, because it is already in memory.
     reports(world, follower, "quorate_keys_usable 1").await;
     println!(
         "the metric shows a hanging HSM after {:.1?}",
-        hung.elapsed()
+        hung_at.elapsed()
     );
-    assert!(hung.elapsed() < Duration::from_secs(10));
+    assert!(hung_at.elapsed() < Duration::from_secs(10));
 
     let shown = async || {
         let (_, status) = world.said(leader, &["cluster", "status"]).await;

@@ -51,33 +51,39 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
     let mut children = 0;
     for id in 1..=3 {
         let node = world.cluster.node(id).unwrap().pid().unwrap();
-        let own = children_of(node);
-        for process in own.iter().copied().chain([node]) {
-            let line = proc(process, "cmdline");
-            assert!(!holds(&line, &pins), "process {process} of node {id}");
+        let child_pids = children_of(node);
+        for process in child_pids.iter().copied().chain([node]) {
+            let cmdline = read_proc_file(process, "cmdline");
+            assert!(
+                !contains_pin(&cmdline, &pins),
+                "process {process} of node {id}"
+            );
         }
-        for child in &own {
-            assert!(!holds(&proc(*child, "environ"), &pins), "child {child}");
-            let status = String::from_utf8(proc(*child, "status")).unwrap();
+        for child in &child_pids {
+            assert!(
+                !contains_pin(&read_proc_file(*child, "environ"), &pins),
+                "child {child}"
+            );
+            let status = String::from_utf8(read_proc_file(*child, "status")).unwrap();
             assert!(status.contains("NoNewPrivs:\t1"), "{status}");
         }
-        children += own.len();
+        children += child_pids.len();
     }
     assert!(children >= 3, "each node has a process for its module");
 
     // This includes the token's own files, because SoftHSM doesn't store the PIN in plaintext.
-    for path in files(world.dir()) {
+    for path in files_under(world.dir()) {
         let content = std::fs::read(&path).unwrap_or_default();
-        assert!(!holds(&content, &pins), "{}", path.display());
+        assert!(!contains_pin(&content, &pins), "{}", path.display());
     }
 }
 
-fn holds(bytes: &[u8], pins: &[String]) -> bool {
+fn contains_pin(bytes: &[u8], pins: &[String]) -> bool {
     pins.iter()
         .any(|pin| contains(bytes, pin.as_bytes()) || contains(bytes, hex::encode(pin).as_bytes()))
 }
 
-fn proc(process: u32, file: &str) -> Vec<u8> {
+fn read_proc_file(process: u32, file: &str) -> Vec<u8> {
     std::fs::read(format!("/proc/{process}/{file}")).unwrap_or_default()
 }
 
@@ -95,15 +101,15 @@ fn children_of(process: u32) -> Vec<u32> {
     children
 }
 
-fn files(dir: &std::path::Path) -> Vec<PathBuf> {
-    let mut all = Vec::new();
+fn files_under(dir: &std::path::Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            all.extend(files(&path));
+            files.extend(files_under(&path));
         } else {
-            all.push(path);
+            files.push(path);
         }
     }
-    all
+    files
 }

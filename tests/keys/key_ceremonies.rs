@@ -12,7 +12,7 @@ use crate::support::ceremony::{Ceremony, PASSWORD, PIN};
 use crate::support::stopped_node::softhsm;
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, quorate};
 
-async fn sign_everywhere(world: &mut World, key: &PublicKey) {
+async fn sign_via_each_node(world: &mut World, key: &PublicKey) {
     for id in 1..=3 {
         let level_round = world.next_level_round();
         let message = consensus(key.curve(), Kind::Attestation, CHAIN, level_round, 0);
@@ -20,20 +20,20 @@ async fn sign_everywhere(world: &mut World, key: &PublicKey) {
     }
 }
 
-fn files(dir: &Path, all: &mut Vec<PathBuf>) {
+fn collect_files(dir: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            files(&path, all);
+            collect_files(&path, files);
         } else {
-            all.push(path);
+            files.push(path);
         }
     }
 }
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn three_nodes_with_hsms_get_four_keys() {
+async fn copied_imported_and_sealed_keys_sign_on_three_hsms() {
     let module = softhsm();
     let mut world = World::of(&[Curve::Ed25519]).await;
     let ceremony = Ceremony::new(&world);
@@ -56,7 +56,7 @@ async fn three_nodes_with_hsms_get_four_keys() {
         ceremony.consensus.public_key().clone(),
     ];
     for key in &keys {
-        sign_everywhere(&mut world, key).await;
+        sign_via_each_node(&mut world, key).await;
     }
 
     let hash = ceremony.consensus.public_key().hash().to_string();
@@ -75,29 +75,29 @@ async fn three_nodes_with_hsms_get_four_keys() {
     let refused = world.insist(&[1], &companion, &block).await;
     assert!(matches!(refused, Outcome::Refused(403, _)), "{refused:?}");
 
-    check_secrets(&world, &ceremony);
+    assert_no_secret_leaked(&world, &ceremony);
     replace_a_sealed_file(&mut world, &keys, &companion).await;
     start_before_the_token(&mut world, &keys).await;
 }
 
 /// Checks that no PIN and no secret was printed, and that no secret is on the disk (R32).
-fn check_secrets(world: &World, ceremony: &Ceremony) {
+fn assert_no_secret_leaked(world: &World, ceremony: &Ceremony) {
     let output = ceremony.output();
     assert!(
         !output.contains(PASSWORD) && !output.contains(PIN),
         "{output}"
     );
 
-    let mut all = Vec::new();
-    files(world.dir(), &mut all);
-    for path in all {
+    let mut files = Vec::new();
+    collect_files(world.dir(), &mut files);
+    for path in files {
         let bytes = fs::read(&path).unwrap_or_default();
         for (name, secret) in ceremony.secrets() {
-            let spelt = secret.reveal();
+            let encoded = secret.reveal();
             let raw = secret.to_raw();
-            let there = |part: &[u8]| test_kit::contains(&bytes, part);
+            let contains = |part: &[u8]| test_kit::contains(&bytes, part);
             assert!(
-                !there(spelt.as_bytes()) && !there(raw.as_slice()),
+                !contains(encoded.as_bytes()) && !contains(raw.as_slice()),
                 "{} holds the secret {name}",
                 path.display()
             );
@@ -116,28 +116,28 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
     fs::copy(sealed(3), sealed(2)).unwrap();
     world.kill(2);
     world.start(2);
-    able(world, 2, keys, [true, false, true, true]).await;
+    wait_for_usable_keys(world, 2, keys, [true, false, true, true]).await;
 
-    let compared = Command::new(quorate())
+    let check = Command::new(quorate())
         .args(["key", "check", "--config"])
         .arg(world.node(2).config())
         .output()
         .await
         .unwrap();
-    let rows = String::from_utf8_lossy(&compared.stdout);
+    let rows = String::from_utf8_lossy(&check.stdout);
     assert!(
-        !compared.status.success() && rows.contains("n2  cannot sign"),
+        !check.status.success() && rows.contains("n2  cannot sign"),
         "{rows}"
     );
 
     // The other nodes report the reason too.
     let reason = format!("{}.sealed: decryption", companion.hash());
     let reports_reason = || async {
-        let (_, said) = world.said(1, &["key", "check"]).await;
-        if said.contains("  n2: ") && said.contains(&reason) {
+        let (_, output) = world.said(1, &["key", "check"]).await;
+        if output.contains("  n2: ") && output.contains(&reason) {
             Ok(())
         } else {
-            Err(said)
+            Err(output)
         }
     };
     wait_for(
@@ -153,9 +153,9 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
 async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
     let config = world.node(3).config();
     let tokens = config.parent().unwrap().join("hsm/tokens");
-    let away = tokens.with_file_name("away");
+    let hidden = tokens.with_file_name("away");
     world.kill(3);
-    fs::rename(&tokens, &away).unwrap();
+    fs::rename(&tokens, &hidden).unwrap();
     world.start(3);
 
     let log = world.node(3).log();
@@ -170,20 +170,20 @@ async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
     )
     .await
     .unwrap();
-    able(world, 3, keys, [false; 4]).await;
+    wait_for_usable_keys(world, 3, keys, [false; 4]).await;
 
-    fs::rename(&away, &tokens).unwrap();
-    able(world, 3, keys, [true; 4]).await;
+    fs::rename(&hidden, &tokens).unwrap();
+    wait_for_usable_keys(world, 3, keys, [true; 4]).await;
 }
 
 /// Waits until a node's ability to sign with each of `keys` matches `expected`.
-async fn able(world: &World, id: u64, keys: &[PublicKey], wanted: [bool; 4]) {
-    let look = || async {
+async fn wait_for_usable_keys(world: &World, id: u64, keys: &[PublicKey], expected: [bool; 4]) {
+    let poll = || async {
         let status = world
             .cluster
             .status(id)
             .await
-            .map_err(|fault| fault.to_string())?;
+            .map_err(|error| error.to_string())?;
         let own = status.nodes.iter().find(|node| node.id == id).unwrap();
         let can_sign: Vec<bool> = keys
             .iter()
@@ -191,13 +191,13 @@ async fn able(world: &World, id: u64, keys: &[PublicKey], wanted: [bool; 4]) {
             .collect();
 
         // A node that has not opened its state reports no keys.
-        if can_sign == wanted && own.can_sign.len() == 5 {
+        if can_sign == expected && own.can_sign.len() == 5 {
             Ok(())
         } else {
             Err(format!("node {id} can sign: {can_sign:?}"))
         }
     };
-    wait_for("the keys of the node", PATIENCE, look)
+    wait_for("the keys of the node", PATIENCE, poll)
         .await
         .unwrap();
 }

@@ -81,17 +81,25 @@ async fn authorized_keys_are_added_and_revoked_one_at_a_time() {
     let [old, new] = Baker::unauthorized_pair(&world, CURVE);
     let attest = async |baker: &Baker, level| baker.ask(Kind::Attestation, (level, 0), 0).await;
 
-    edit(&world, &format!("--add-authorized-key {}", old.request_key)).await;
+    edit(
+        &world,
+        &format!("--add-authorized-key {}", old.authorized_key),
+    )
+    .await;
     attest(&old, 10).await.signature();
     assert_forbidden(&attest(&new, 11).await);
 
-    edit(&world, &format!("--add-authorized-key {}", new.request_key)).await;
+    edit(
+        &world,
+        &format!("--add-authorized-key {}", new.authorized_key),
+    )
+    .await;
     attest(&old, 20).await.signature();
     attest(&new, 21).await.signature();
 
     edit(
         &world,
-        &format!("--remove-authorized-key {}", old.request_key.hash()),
+        &format!("--remove-authorized-key {}", old.authorized_key.hash()),
     )
     .await;
     assert_forbidden(&attest(&old, 30).await);

@@ -32,7 +32,7 @@ pub(crate) async fn imported(world: &World, curve: Curve) -> PublicKey {
 }
 
 /// Makes the files older than a minute, because an import refuses newer ones.
-pub(crate) fn a_minute_passes(dir: &Path) {
+pub(crate) fn backdate_files(dir: &Path) {
     for file in fs::read_dir(dir).unwrap() {
         let file = File::options().write(true).open(file.unwrap().path());
         let before = SystemTime::now() - Duration::from_secs(120);
@@ -46,7 +46,7 @@ async fn attest(world: &World, key: &PublicKey, level: u32, round: u32) -> Outco
 }
 
 /// Returns the watermark of the key from a file of octez-signer.
-fn octez_mark(directory: &Path, name: &str, key: &PublicKey) -> Value {
+fn octez_watermark(directory: &Path, name: &str, key: &PublicKey) -> Value {
     let text = fs::read_to_string(directory.join(name)).unwrap();
     let file: Value = serde_json::from_str(&text).unwrap();
     let watermark = file.pointer(&format!("/{CHAIN}/{}", key.hash()));
@@ -54,24 +54,24 @@ fn octez_mark(directory: &Path, name: &str, key: &PublicKey) -> Value {
 }
 
 /// Runs a command that must fail on the first node. Returns its error message.
-async fn refused(world: &World, words: &[&str]) -> String {
-    let said = world.node(1).run(words).await;
-    said.unwrap_err().to_string()
+async fn run_failing(world: &World, args: &[&str]) -> String {
+    let output = world.node(1).run(args).await;
+    output.unwrap_err().to_string()
 }
 
 /// Imports octez-signer's watermarks, signs, exports, and imports the export again. Also covers
 /// R25.
 #[tokio::test]
 async fn watermarks_move_from_octez_signer_and_back_r42() {
-    move_watermarks_and_back(false).await;
+    round_trip_watermarks(false).await;
 }
 
 #[tokio::test]
 async fn a_recorded_signature_moves_back_to_octez_signer_r42() {
-    move_watermarks_and_back(true).await;
+    round_trip_watermarks(true).await;
 }
 
-async fn move_watermarks_and_back(is_recorded: bool) {
+async fn round_trip_watermarks(is_recorded: bool) {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
@@ -104,17 +104,19 @@ async fn move_watermarks_and_back(is_recorded: bool) {
     }
 
     // Each of the three watermark files was modified too recently.
-    let said = refused(&world, &enroll).await;
+    let output = run_failing(&world, &enroll).await;
     assert_eq!(
-        said.matches("the old signer may still be running").count(),
+        output
+            .matches("the old signer may still be running")
+            .count(),
         3
     );
 
-    a_minute_passes(old);
-    let (_, said) = world.said(1, &enroll).await;
-    assert!(said.contains("add `--authorized-keys-file"), "{said}");
-    let said = world.quorate(1, &enroll).await;
-    assert!(said.contains("nothing to change"));
+    backdate_files(old);
+    let (_, output) = world.said(1, &enroll).await;
+    assert!(output.contains("add `--authorized-keys-file"), "{output}");
+    let output = world.quorate(1, &enroll).await;
+    assert!(output.contains("nothing to change"));
 
     attest(&world, &key, 500, 1).await.conflict();
     attest(&world, &key, 500, 2).await.signature();
@@ -132,10 +134,10 @@ async fn move_watermarks_and_back(is_recorded: bool) {
     ];
     world.quorate(1, &export).await;
 
-    let vote = octez_mark(old, "attestation_high_watermarks", &key);
+    let vote = octez_watermark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
     assert_eq!(vote["signature"], json!(is_recorded.then_some(last)));
-    let block = octez_mark(old, "block_high_watermarks", &key);
+    let block = octez_watermark(old, "block_high_watermarks", &key);
     assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
 
     // A new cluster that imports the export has the same watermarks, but can't serve retries.
@@ -152,7 +154,7 @@ async fn move_watermarks_and_back(is_recorded: bool) {
     }
 
     let world = World::of(&[Curve::Ed25519]).await;
-    a_minute_passes(old);
+    backdate_files(old);
     world.quorate(1, &enroll).await;
     assert_eq!(watermarks(world).await, expected);
 }
@@ -164,10 +166,10 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
     let hash = key.hash().to_string();
     let chain = format!("{CHAIN}=7");
 
-    let answer = Json(json!({ "public_key": key }));
-    let has = serve(Router::new().route(&format!("/a/keys/{hash}"), get(answer))).await;
-    let locked = serve(Router::new().fallback(StatusCode::UNAUTHORIZED)).await;
-    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let response = Json(json!({ "public_key": key }));
+    let serving = serve(Router::new().route(&format!("/a/keys/{hash}"), get(response))).await;
+    let unauthorized = serve(Router::new().fallback(StatusCode::UNAUTHORIZED)).await;
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let enroll = async |old: &str| {
         let args = [
             "key",
@@ -183,25 +185,25 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
     };
 
     for (old, expected) in [
-        (format!("{has}/a"), "still serving"),
-        (format!("{has}/a/{hash}"), "still serving"),
+        (format!("{serving}/a"), "still serving"),
+        (format!("{serving}/a/{hash}"), "still serving"),
         (
-            format!("{has}/a/").replace("//", "//me:hunter2@"),
+            format!("{serving}/a/").replace("//", "//me:hunter2@"),
             "still serving",
         ),
-        (locked, "did not report which keys"),
-        (hangs.local_addr().unwrap().to_string(), "cannot tell"),
+        (unauthorized, "did not report which keys"),
+        (hanging.local_addr().unwrap().to_string(), "cannot tell"),
     ] {
-        let (done, said) = enroll(&old).await;
-        assert!(!done && said.contains(expected), "{old}: {said}");
-        assert!(!said.contains("hunter2"), "{said}");
+        let (succeeded, output) = enroll(&old).await;
+        assert!(!succeeded && output.contains(expected), "{old}: {output}");
+        assert!(!output.contains("hunter2"), "{output}");
     }
 
     // A signer that doesn't serve the key can keep running, and this cluster can reuse the old
     // port.
-    for old in [has, format!("http://127.0.0.1:{}", world.port(1))] {
-        let (done, said) = enroll(&old).await;
-        assert!(done, "{said}");
+    for old in [serving, format!("http://127.0.0.1:{}", world.port(1))] {
+        let (succeeded, output) = enroll(&old).await;
+        assert!(succeeded, "{output}");
         world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
     }
 }
@@ -248,9 +250,9 @@ async fn a_key_without_watermarks_starts_above_the_head() {
     let behind = octez_node(header("now"), "unsynced");
     let old = octez_node(header("2 minutes ago"), "synced");
     let ahead = octez_node(header("next year"), "synced");
-    let mut endless = header("now");
-    endless["context"] = "0".repeat(1 << 20).into();
-    let endless = octez_node(endless, "synced");
+    let mut oversized = header("now");
+    oversized["context"] = "0".repeat(1 << 20).into();
+    let oversized = octez_node(oversized, "synced");
     let no_node = format!("http://127.0.0.1:{}", world.port(1));
 
     for (head, expected) in [
@@ -258,13 +260,13 @@ async fn a_key_without_watermarks_starts_above_the_head() {
         (format!("{CHAIN}={behind}"), "is not synced"),
         (format!("{CHAIN}={old}"), "this machine's clock"),
         (format!("{CHAIN}={ahead}"), "this machine's clock"),
-        (format!("{CHAIN}={endless}"), "length limit exceeded"),
+        (format!("{CHAIN}={oversized}"), "length limit exceeded"),
         (format!("{CHAIN}={no_node}"), "unexpected response"),
         ("http://127.0.0.1:1".to_owned(), "cannot reach octez-node"),
         (redirect().await, "use https://127.0.0.1:1"),
     ] {
-        let said = refused(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
-        assert!(said.contains(expected), "{said}");
+        let output = run_failing(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
+        assert!(output.contains(expected), "{output}");
     }
 
     let head = format!("{CHAIN}={synced}");
@@ -295,10 +297,10 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
             let watermarks: WatermarkExport = serde_json::from_str(&text).unwrap();
             assert!(watermarks.confirmed);
 
-            let [one] = &watermarks.keys[..] else {
+            let [exported] = &watermarks.keys[..] else {
                 panic!("{text}")
             };
-            let [watermark] = &one.enrolled.watermarks[..] else {
+            let [watermark] = &exported.enrolled.watermarks[..] else {
                 panic!("{text}")
             };
             assert_eq!(
@@ -312,15 +314,15 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
 
     let out = world.dir().join("out").display().to_string();
     let octez = ["watermarks", "export", "--format", "octez", "--out", &out];
-    let said = refused(&world, &octez).await;
-    assert!(said.contains("still enabled"), "{said}");
+    let output = run_failing(&world, &octez).await;
+    assert!(output.contains("still enabled"), "{output}");
     assert!(!Path::new(&out).exists());
 
     world
         .quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"])
         .await;
     world.quorate(3, &octez).await;
-    let vote = octez_mark(Path::new(&out), "attestation_high_watermarks", &key);
+    let vote = octez_watermark(Path::new(&out), "attestation_high_watermarks", &key);
     assert_eq!(vote["level"], 5);
     assert!(vote["signature"].as_str().unwrap().starts_with("p2sig"));
 }

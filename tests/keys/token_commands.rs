@@ -9,7 +9,7 @@ use tezos::{Curve, SecretKey};
 
 use crate::support::stopped_node::{CommandOutput, PIN, StoppedNode};
 
-fn spelt(secret: &SecretKey) -> String {
+fn secret_uri(secret: &SecretKey) -> String {
     format!("unencrypted:{}\n", &*secret.reveal())
 }
 
@@ -43,9 +43,9 @@ async fn a_command_does_not_try_a_rejected_pin_again_r28() {
     assert!(!(refused.err + &again.err).contains("another\n"));
 
     node.write("pin", PIN);
-    let right = node.run(&generate, "").await;
-    assert_eq!(right.exit, 0, "{right:?}");
-    assert!(right.out.starts_with("tz3"), "{right:?}");
+    let accepted = node.run(&generate, "").await;
+    assert_eq!(accepted.exit, 0, "{accepted:?}");
+    assert!(accepted.out.starts_with("tz3"), "{accepted:?}");
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let seal = ["key", "seal"];
 
-    let first = node.run(&seal, &spelt(&secret)).await;
+    let first = node.run(&seal, &secret_uri(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
     assert!(first.err.contains("Created the sealing key"), "{first:?}");
     let path = node.sealed(&secret);
@@ -81,7 +81,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     );
 
     let before = read(&path);
-    let again = node.run(&seal, &spelt(&secret)).await;
+    let again = node.run(&seal, &secret_uri(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
     assert!(!again.err.contains("Created the sealing key"), "{again:?}");
     assert_ne!(read(&path), before);
@@ -98,7 +98,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
         std::str::from_utf8(&altered).unwrap(),
     );
 
-    let refused = node.run(&seal, &spelt(&secret)).await;
+    let refused = node.run(&seal, &secret_uri(&secret)).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
     assert!(refused.err.contains("move it away"), "{refused:?}");
     assert_eq!(read(&path), altered);
@@ -109,7 +109,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
 async fn a_failed_seal_keeps_the_old_sealed_file() {
     let mut node = StoppedNode::new().await;
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let first = node.run(&["key", "seal"], &spelt(&secret)).await;
+    let first = node.run(&["key", "seal"], &secret_uri(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
     let before = read(&node.sealed(&secret));
 
@@ -119,7 +119,7 @@ async fn a_failed_seal_keeps_the_old_sealed_file() {
     let faults = node.shim();
     faults.add("unsealed", &rule);
 
-    let refused = node.run(&["key", "seal"], &spelt(&secret)).await;
+    let refused = node.run(&["key", "seal"], &secret_uri(&secret)).await;
     assert!(faults.used("unsealed") > 0, "{refused:?}");
     assert_eq!(refused.exit, 1, "{refused:?}");
     assert!(refused.err.contains("nothing was written"), "{refused:?}");
@@ -132,15 +132,15 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
     let node = StoppedNode::new().await;
     let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256]
         .map(|curve| SecretKey::generate(curve).unwrap());
-    let [one, two, three] = secrets.each_ref().map(spelt);
+    let [one, two, three] = secrets.each_ref().map(secret_uri);
 
     let seal = |input| node.run(&["key", "seal"], input);
-    let all: [CommandOutput; 3] = tokio::join!(seal(&one), seal(&two), seal(&three)).into();
-    assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
-    let made = all
+    let outputs: [CommandOutput; 3] = tokio::join!(seal(&one), seal(&two), seal(&three)).into();
+    assert!(outputs.iter().all(|output| output.exit == 0), "{outputs:?}");
+    let created = outputs
         .iter()
-        .filter(|said| said.err.contains("Created the sealing key"));
-    assert_eq!(made.count(), 1, "{all:?}");
+        .filter(|output| output.err.contains("Created the sealing key"));
+    assert_eq!(created.count(), 1, "{outputs:?}");
 
     // This would fail if the token had two keys with the same label.
     let again = node.run(&["key", "seal"], &one).await;
@@ -151,12 +151,12 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
 #[ignore = "needs SoftHSM"]
 async fn simultaneous_imports_create_one_key() {
     let node = StoppedNode::new().await;
-    let secret = spelt(&SecretKey::generate(Curve::P256).unwrap());
+    let secret = secret_uri(&SecretKey::generate(Curve::P256).unwrap());
     let import = ["key", "import", "--keystore", "2", "--label", "baker"];
 
     let run = || node.run(&import, &secret);
-    let all: [CommandOutput; 3] = tokio::join!(run(), run(), run()).into();
-    assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
+    let outputs: [CommandOutput; 3] = tokio::join!(run(), run(), run()).into();
+    assert!(outputs.iter().all(|output| output.exit == 0), "{outputs:?}");
 
     // This would fail if the token had two keys with the same label.
     let again = node.run(&import, &secret).await;
@@ -174,11 +174,11 @@ async fn the_same_command_finishes_an_import_that_was_killed() {
 
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let import = ["key", "import", "--keystore", "2", "--label", "baker"];
-    let died = node.run(&import, &spelt(&secret)).await;
-    assert_eq!(died.exit, 74, "{died:?}");
+    let crashed = node.run(&import, &secret_uri(&secret)).await;
+    assert_eq!(crashed.exit, 74, "{crashed:?}");
 
     faults.remove("crash");
-    let again = node.run(&import, &spelt(&secret)).await;
+    let again = node.run(&import, &secret_uri(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
     let hash = secret.public_key().hash().to_string();
     assert!(again.out.starts_with(&hash), "{again:?}");
@@ -186,17 +186,17 @@ async fn the_same_command_finishes_an_import_that_was_killed() {
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn a_wrong_token_gets_no_sealing_key_beside_old_files() {
+async fn seal_refuses_a_token_that_did_not_seal_the_existing_files() {
     let node = StoppedNode::new().await;
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let first = node.run(&["key", "seal"], &spelt(&secret)).await;
+    let first = node.run(&["key", "seal"], &secret_uri(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
 
     node.initialize("two").await;
     node.configure("two");
 
     let other = SecretKey::generate(Curve::Ed25519).unwrap();
-    let refused = node.run(&["key", "seal"], &spelt(&other)).await;
+    let refused = node.run(&["key", "seal"], &secret_uri(&other)).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
     assert!(refused.err.contains("connect the right HSM"), "{refused:?}");
     assert!(!node.sealed(&other).exists());
@@ -204,18 +204,18 @@ async fn a_wrong_token_gets_no_sealing_key_beside_old_files() {
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn a_replaced_copy_request_gets_no_key() {
+async fn copy_send_refuses_a_request_with_the_wrong_fingerprint() {
     let node = StoppedNode::new().await;
     let generate = ["key", "generate", "p256", "--keystore", "2", "--copyable"];
-    let made = node.run(&generate, "").await;
-    let key = made.out.split(' ').next().unwrap().to_owned();
+    let created = node.run(&generate, "").await;
+    let key = created.out.split(' ').next().unwrap().to_owned();
 
     let request = ["key", "copy", "request", "--keystore", "2"];
     let own = node.run(&request, "").await;
     let other = node.run(&request, "").await;
 
     let fingerprint = printed_fingerprint(&own);
-    let by_phone = fingerprint.to_uppercase().replace('-', " ");
+    let dictated = fingerprint.to_uppercase().replace('-', " ");
     let send = [
         "key",
         "copy",
@@ -224,7 +224,7 @@ async fn a_replaced_copy_request_gets_no_key() {
         "--keystore",
         "2",
         "--fingerprint",
-        &by_phone,
+        &dictated,
     ];
 
     let refused = node.run(&send, &other.out).await;
@@ -234,8 +234,8 @@ async fn a_replaced_copy_request_gets_no_key() {
         "{refused:?}"
     );
     // Printing the other fingerprint would invite the operator to paste it without verifying it.
-    let passes = printed_fingerprint(&other);
-    assert!(!refused.err.contains(passes), "{refused:?}");
+    let other_fingerprint = printed_fingerprint(&other);
+    assert!(!refused.err.contains(other_fingerprint), "{refused:?}");
 
     let sent = node.run(&send, &own.out).await;
     assert_eq!(sent.exit, 0, "{sent:?}");
@@ -245,9 +245,9 @@ async fn a_replaced_copy_request_gets_no_key() {
 #[ignore = "needs SoftHSM"]
 async fn token_options_are_an_error_without_a_token() {
     let node = StoppedNode::new().await;
-    let secret = spelt(&SecretKey::generate(Curve::Bls12_381).unwrap());
+    let secret = secret_uri(&SecretKey::generate(Curve::Bls12_381).unwrap());
 
-    for (words, exit, says) in [
+    for (args, exit, reason) in [
         (
             &["key", "generate", "p256", "--copyable"][..],
             64,
@@ -276,10 +276,10 @@ async fn token_options_are_an_error_without_a_token() {
             "backend = \"sealed\"",
         ),
     ] {
-        let refused = node.run(words, &secret).await;
-        assert_eq!(refused.exit, exit, "{words:?}: {refused:?}");
-        assert!(refused.err.contains(says), "{words:?}: {refused:?}");
-        assert!(refused.out.is_empty(), "{words:?}: {refused:?}");
+        let refused = node.run(args, &secret).await;
+        assert_eq!(refused.exit, exit, "{args:?}: {refused:?}");
+        assert!(refused.err.contains(reason), "{args:?}: {refused:?}");
+        assert!(refused.out.is_empty(), "{args:?}: {refused:?}");
     }
 }
 

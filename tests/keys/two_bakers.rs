@@ -19,7 +19,7 @@ use crate::support::world::{CHAIN, Outcome, PATIENCE, World, insist, level_round
 
 #[derive(Clone)]
 pub(crate) struct Baker {
-    pub(super) request_key: PublicKey,
+    pub(super) authorized_key: PublicKey,
     key: PublicKey,
     client: Arc<Client>,
     checker: Arc<Checker>,
@@ -36,7 +36,7 @@ impl Baker {
     pub(crate) fn unauthorized_pair(world: &World, curve: Curve) -> [Self; 2] {
         [[1, 2, 3], [3, 2, 1]].map(|ids| {
             let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-            let request_key = secret.public_key().clone();
+            let authorized_key = secret.public_key().clone();
             let nodes = ids.map(|id| world.node(id).signer_url().parse().unwrap());
             let options = Options {
                 authentication: Some(secret),
@@ -45,7 +45,7 @@ impl Baker {
             let client = Client::new(nodes.into(), options);
 
             Self {
-                request_key,
+                authorized_key,
                 key: world.key(curve),
                 client: Arc::new(client.unwrap()),
                 checker: Arc::clone(&world.checker),
@@ -58,7 +58,7 @@ impl Baker {
         let hash = bakers[0].key.hash().to_string();
         let options: Vec<_> = bakers
             .iter()
-            .map(|baker| format!("--authorized-key={}", baker.request_key))
+            .map(|baker| format!("--authorized-key={}", baker.authorized_key))
             .collect();
 
         let mut command = vec!["key", "edit", &hash, "--yes"];
@@ -96,7 +96,7 @@ impl Baker {
 
 /// Waits until the page at `path` on a node's ops port contains `text`, and returns the page.
 pub(crate) async fn shows(world: &World, id: u64, path: &str, text: &str) -> String {
-    let look = || async {
+    let poll = || async {
         let body = raw::exchange(world.node(id).ports().ops, &raw::get(path))
             .await
             .body;
@@ -106,7 +106,7 @@ pub(crate) async fn shows(world: &World, id: u64, path: &str, text: &str) -> Str
             Err(body)
         }
     };
-    wait_for(text, PATIENCE, look).await.unwrap()
+    wait_for(text, PATIENCE, poll).await.unwrap()
 }
 
 async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
@@ -122,7 +122,7 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
         let (mut world, bakers) = start(signatures).await;
         let mut random = ChaCha8Rng::seed_from_u64(1);
         let mut leaders = BTreeSet::new();
-        let mut killed = 0;
+        let mut interrupted_bakers = 0;
 
         for level in 1..=40 {
             for round in 0..random.random_range(1..=3) {
@@ -147,7 +147,7 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
                 survivor.await.unwrap().signature();
                 let victim_result = victim.await;
                 if victim_result.is_err_and(|error| error.is_cancelled()) {
-                    killed += 1;
+                    interrupted_bakers += 1;
                 }
 
                 if loses_leader {
@@ -157,7 +157,10 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
             }
         }
 
-        assert!(leaders.len() > 1 && killed > 0, "{leaders:?} {killed}");
+        assert!(
+            leaders.len() > 1 && interrupted_bakers > 0,
+            "{leaders:?} {interrupted_bakers}"
+        );
         let no_conflicts = "quorate_refusals_total{reason=\"conflict\"} 0";
         for id in 1..=3 {
             shows(&world, id, "/metrics", no_conflicts).await;
@@ -181,7 +184,7 @@ async fn a_new_leader_knows_who_may_be_locked_r47() {
     a.ask(Preattestation, (1, 1), 1).await.signature();
     let text = b.ask(Preattestation, (1, 2), 2).await.conflict();
     assert!(
-        text.contains(&format!("waits for baker {}", a.request_key.hash())),
+        text.contains(&format!("waits for baker {}", a.authorized_key.hash())),
         "{text}"
     );
 
@@ -219,7 +222,7 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
         let gauge = format!(
             "quorate_baker_level{{key=\"{}\",baker=\"{}\"}} 1\n",
             b.key.hash(),
-            b.request_key.hash()
+            b.authorized_key.hash()
         );
         shows(&world, id, "/metrics", &gauge).await;
         assert_eq!(world.cluster.status(id).await.unwrap().not_baking, None);

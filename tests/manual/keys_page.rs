@@ -7,7 +7,7 @@ use crate::support::machine::Machine;
 use crate::support::manual::block_after;
 use crate::support::world::{CHAIN, attestation, level_round, quoted};
 
-const NODE: &str = r#"
+const NODE_TOML: &str = r#"
 data_dir = "/var/lib/quorate"
 data_dir_survives_reboots = true
 peers.listen = "127.0.0.1:7101"
@@ -27,7 +27,7 @@ systemd-run -q -p Type=forking swtpm socket --daemon --tpm2 --tpmstate dir=/tpm 
 	--flags not-need-init,startup-clear
 systemctl start dbus tpm2-abrmd
 "#;
-const MANAGER: &str = "[Service]\nType=dbus\nBusName=com.intel.tss2.Tabrmd\nUser=tss\nExecStart=tpm2-abrmd --tcti=swtpm:host=127.0.0.1\n";
+const RESOURCE_MANAGER_UNIT: &str = "[Service]\nType=dbus\nBusName=com.intel.tss2.Tabrmd\nUser=tss\nExecStart=tpm2-abrmd --tcti=swtpm:host=127.0.0.1\n";
 const DEVICE: &str = "SYSTEMD_TPM2_DEVICE=tabrmd:bus_type=system";
 
 /// Mocks the commands that need a network or a person: installing packages and typing a PIN.
@@ -36,25 +36,28 @@ apt-get() { shift 2; dpkg -s "$@" >/dev/null; }
 systemd-ask-password() { echo "typed-${#1}"; }
 "#;
 
-fn step(words: &str) -> &'static str {
+fn step(marker: &str) -> &'static str {
     block_after(
         concat!(
             include_str!("../../docs/keys.md"),
             include_str!("../../docs/hsm.md")
         ),
-        words,
+        marker,
     )
 }
 
-async fn installed() -> Machine {
-    let mut machine = Machine::new(NODE);
+async fn installed_machine() -> Machine {
+    let mut machine = Machine::new(NODE_TOML);
     machine.write("shell", &format!("{SHELL}export {DEVICE}"));
     machine.write("etc/machine-id", &format!("{:032}\n", 1));
     machine.write(
         "etc/systemd/system.conf",
         &format!("[Manager]\nManagerEnvironment={DEVICE}\n"),
     );
-    machine.write("etc/systemd/system/tpm2-abrmd.service", MANAGER);
+    machine.write(
+        "etc/systemd/system/tpm2-abrmd.service",
+        RESOURCE_MANAGER_UNIT,
+    );
 
     machine.boot("basic.target").await;
     machine.run(INSTALL);
@@ -67,13 +70,13 @@ async fn installed() -> Machine {
 
 impl Machine {
     /// Pastes a new secret key into a command.
-    fn store(&self, curve: Curve, command: &str) {
+    fn store_new_key(&self, curve: Curve, command: &str) {
         let secret = SecretKey::generate(curve).unwrap().reveal();
         self.paste(&format!("echo {} | {command}", *secret));
     }
 
     /// Asserts that the node has `count` keys, and that each of them signs after a restart.
-    async fn signs_with(&self, count: usize) {
+    async fn assert_keys_sign(&self, count: usize) {
         let keys = self.paste("quorate key list --json | grep -oE '(ed|sp|p2|BL)pk[[:alnum:]]{50,}' | sort -u | xargs");
         assert_eq!(keys.split(' ').count(), count, "{keys}");
 
@@ -95,14 +98,14 @@ impl Machine {
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
 async fn key_files_are_locked_to_the_tpm_r32() {
-    let machine = installed().await;
-    machine.store(Curve::Bls12_381, "quorate key import");
+    let machine = installed_machine().await;
+    machine.store_new_key(Curve::Bls12_381, "quorate key import");
     let create = step("### 1. Create the password");
-    let give = step("### 2. Re-encrypt");
+    let reencrypt = step("### 2. Re-encrypt");
 
     // Without a TPM, nothing changes.
     machine.refuses(
-        &format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"),
+        &format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{reencrypt})"),
         "/dev/tpmrm0",
     );
     machine.paste("systemctl is-active quorate");
@@ -110,12 +113,12 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     // The steps can be run again after a failure partway through.
     machine.paste(create);
     machine
-        .try_paste(&give.replace("systemctl daemon-reload", "false"))
+        .try_paste(&reencrypt.replace("systemctl daemon-reload", "false"))
         .unwrap_err();
-    machine.paste(&[create, give, step("### 3. Delete")].concat());
+    machine.paste(&[create, reencrypt, step("### 3. Delete")].concat());
 
-    machine.store(Curve::Ed25519, "quorate key import");
-    machine.signs_with(2).await;
+    machine.store_new_key(Curve::Ed25519, "quorate key import");
+    machine.assert_keys_sign(2).await;
     machine.refuses("runuser -u quorate -- quorate key generate p256", "as root");
 
     // Once the TPM is cleared, nothing on the disk can decrypt the keys.
@@ -126,57 +129,57 @@ async fn key_files_are_locked_to_the_tpm_r32() {
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
 async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
-    let machine = installed().await;
-    for words in [
+    let machine = installed_machine().await;
+    for marker in [
         "### 1. Store the PIN",
         "**For a TPM",
         "### 3. Create a token",
         "### 4. Add",
     ] {
-        machine.paste(step(words));
+        machine.paste(step(marker));
     }
 
-    machine.store(Curve::Bls12_381, step("## Seal"));
+    machine.store_new_key(Curve::Bls12_381, step("## Seal"));
     machine
         .paste("grep rsa-oaep /var/lib/quorate/sealed/* && quorate key generate p256 --keystore 2");
     machine.paste("openssl ecparam -genkey -noout -name prime256v1 -out $HSM/key.pem");
     machine.paste(step("## Import a tz3"));
 
-    machine.signs_with(3).await;
+    machine.assert_keys_sign(3).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn an_hsm_gets_keys_in_every_way_of_the_page() {
-    let machine = installed().await;
-    for words in [
+async fn every_documented_way_to_store_a_key_in_an_hsm_works() {
+    let machine = installed_machine().await;
+    for marker in [
         "### 1. Store the PIN",
         "**For SoftHSM",
         "### 3. Create a token",
         "### 4. Add",
         "### 1. Generate",
     ] {
-        machine.paste(step(words));
+        machine.paste(step(marker));
     }
-    machine.store(Curve::Bls12_381, step("## Seal"));
-    machine.store(Curve::Ed25519, step("## Import a tz1"));
+    machine.store_new_key(Curve::Bls12_381, step("## Seal"));
+    machine.store_new_key(Curve::Ed25519, step("## Import a tz1"));
 
     // A second token takes the place of the other machine.
     machine.paste(
         "as_node softhsm2-util --init-token --free --label other --so-pin 1234 --pin $(cat $HSM/pin) &&
         sed 's/^token = .*/token = \"other\"/' /etc/quorate/node.toml >/other.toml",
     );
-    let elsewhere =
-        |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
+    let on_other_token =
+        |marker| machine.paste(&step(marker).replace("quorate", "quorate -c /other.toml"));
 
-    let output = elsewhere("### 2. Request");
+    let output = on_other_token("### 2. Request");
     let fingerprint = output
         .lines()
         .find_map(|line| line.strip_prefix("fingerprint "))
         .unwrap();
     machine.paste(&format!("FINGERPRINT={fingerprint}"));
     machine.paste(step("### 3. Wrap"));
-    elsewhere("### 4. Store the copy");
+    on_other_token("### 4. Store the copy");
     machine.paste(step("### 5. Lock"));
 
     // Running this step again must not wipe the token.
@@ -188,7 +191,7 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
         "echo LoadCredential=pin:$HSM/pin >>/etc/systemd/system/quorate.service.d/hsm.conf && systemctl daemon-reload &&
         sed -i 's/^pin_file.*/pin_credential = \"pin\"/' /etc/quorate/node.toml",
     );
-    machine.signs_with(3).await;
+    machine.assert_keys_sign(3).await;
     assert_eq!(
         machine.paste("ls /var/lib/quorate/rejected-pins/*.worked | wc -l"),
         "2",

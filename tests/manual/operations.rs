@@ -41,17 +41,17 @@ impl Page {
 
     /// Runs the only block that contains `command`, and returns its standard output.
     async fn run(&self, command: &str) -> String {
-        let fits = |block: &&String| block.contains(command);
-        let mut blocks = self.blocks.iter().skip(1).filter(fits);
+        let has_command = |block: &&String| block.contains(command);
+        let mut blocks = self.blocks.iter().skip(1).filter(has_command);
         let block = blocks.next().unwrap();
         assert!(blocks.next().is_none(), "two blocks contain {command:?}");
 
-        let program = Path::new(quorate()).parent().unwrap().display().to_string();
+        let bin_dir = Path::new(quorate()).parent().unwrap().display().to_string();
         let path = std::env::var("PATH").unwrap();
         let mut shell = Command::new("sh");
         shell.args(["-euc", block]).env_clear();
         shell.envs(&self.variables);
-        shell.env("PATH", format!("{program}:{path}"));
+        shell.env("PATH", format!("{bin_dir}:{path}"));
         let output = shell
             .stdin(std::process::Stdio::null())
             .output()
@@ -90,7 +90,7 @@ async fn the_commands_of_the_operations_page_work() {
     let member = init_output.lines().next().unwrap().to_owned();
     page.set("NEW_MEMBER", member.clone());
     page.set("OLD_ID", "3");
-    let four = NewNode::start_with_keys(new, member, &keys).await;
+    let replacement = NewNode::start_with_keys(new, member, &keys).await;
     let replaced = page.run("cluster replace").await;
     assert!(
         replaced.ends_with("Fault tolerance: 1 node.\n"),
@@ -109,7 +109,7 @@ async fn the_commands_of_the_operations_page_work() {
     world.ask(&[1], &key, &signed).await.signature();
     world.kill(1);
     world.kill(2);
-    drop(four);
+    drop(replacement);
 
     page.set("OLD_DISK", world.node(1).data_dir().display().to_string());
     page.run("--data-dir").await;

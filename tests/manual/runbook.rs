@@ -101,16 +101,16 @@ async fn the_commands_of_the_runbook_work() {
 
     for command in commands {
         let is_placeholder = |word: &str| word.starts_with(char::is_uppercase);
-        let mut words: Vec<_> = command.split_whitespace().collect();
-        let needs_input = command.split_whitespace().any(is_placeholder);
-        if !needs_input && !NOT_RUN.contains(&command) {
-            println!("{}", world.quorate(1, &words).await);
+        let mut args: Vec<_> = command.split_whitespace().collect();
+        let has_placeholder = command.split_whitespace().any(is_placeholder);
+        if !has_placeholder && !NOT_RUN.contains(&command) {
+            println!("{}", world.quorate(1, &args).await);
             continue;
         }
 
-        words.retain(|word| word.starts_with(char::is_lowercase));
-        words.push("--help");
-        let help = world.quorate(1, &words).await;
+        args.retain(|word| word.starts_with(char::is_lowercase));
+        args.push("--help");
+        let help = world.quorate(1, &args).await;
 
         let options = command
             .split_whitespace()

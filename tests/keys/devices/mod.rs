@@ -1,6 +1,6 @@
 //! Keys in hardware signers, tested with real nodes in front of mock devices.
 
-mod bakery;
+mod fixture;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,7 +14,7 @@ use test_kit::device::{JUMP_MAX, Model, Trouble};
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
-use self::bakery::{Bakery, NO_ELECTION, PATIENT};
+use self::fixture::{DeviceCluster, LONG_ELECTION_TIMEOUTS, LONG_TIMEOUTS};
 use crate::support::raw;
 use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation};
 
@@ -26,25 +26,26 @@ const fn ms(count: u64) -> Duration {
 }
 
 /// Checks guarantees P1 to P3 once for each device, while it is the only one that works.
-async fn keeps_the_promises(models: &[Model], curves: &[Curve]) {
-    let mut bakery = Bakery::start(models, curves, PATIENT).await;
+async fn assert_guarantees(models: &[Model], curves: &[Curve]) {
+    let mut fixture = DeviceCluster::start(models, curves, LONG_TIMEOUTS).await;
 
-    for device in bakery.devices.clone() {
-        bakery.set_all(Some(Trouble::Off));
+    for device in fixture.devices.clone() {
+        fixture.set_all_faults(Some(Trouble::Off));
         device.state().trouble = None;
         device.state().delay = ms(20);
-        bakery.reload().await;
+        fixture.reload().await;
 
-        let at = bakery.world.next_level_round();
+        let at = fixture.world.next_level_round();
         for kind in Kind::ALL {
-            let ask = async |key: &tezos::PublicKey| {
+            let check_key = async |key: &tezos::PublicKey| {
                 let [message, other] =
                     [0, 1].map(|content| consensus(key.curve(), *kind, CHAIN, at, content));
 
-                let on = async |id| bakery.world.insist(&[id], key, &message).await.signature();
+                let sign_via =
+                    async |id| fixture.world.insist(&[id], key, &message).await.signature();
                 let signatures = [
-                    join_all([1, 2, 3].map(on)).await,
-                    join_all([1, 2, 3].map(on)).await,
+                    join_all([1, 2, 3].map(sign_via)).await,
+                    join_all([1, 2, 3].map(sign_via)).await,
                 ]
                 .concat();
                 assert!(
@@ -53,30 +54,30 @@ async fn keeps_the_promises(models: &[Model], curves: &[Curve]) {
                         .all(|signature| *signature == signatures[0])
                 );
 
-                bakery.world.insist(&[3], key, &other).await.conflict();
+                fixture.world.insist(&[3], key, &other).await.conflict();
             };
-            join_all(bakery.world.cluster.keys().iter().map(ask)).await;
+            join_all(fixture.world.cluster.keys().iter().map(check_key)).await;
         }
 
-        let asked = device
+        let requests = device
             .state()
             .asked
             .iter()
             .filter(|message| message[0] != OPERATION_MAGIC_BYTE)
             .count();
         assert_eq!(
-            asked,
+            requests,
             3 * curves.len(),
             "a retry or a conflicting request reached {device:?}"
         );
     }
 
-    bakery.has_no_complaints();
+    fixture.assert_no_complaints();
 }
 
 #[tokio::test]
-async fn signers_of_all_curves_keep_the_promises() {
-    keeps_the_promises(
+async fn signers_of_all_curves_uphold_the_guarantees() {
+    assert_guarantees(
         &[
             Model::Signatory,
             Model::SignatoryDynamodb,
@@ -88,9 +89,9 @@ async fn signers_of_all_curves_keep_the_promises() {
 }
 
 #[tokio::test]
-async fn devices_that_refuse_repeats_keep_the_promises() {
-    keeps_the_promises(&[Model::Tezsign, Model::Russignol], &[Curve::Bls12_381]).await;
-    keeps_the_promises(
+async fn devices_that_refuse_repeats_uphold_the_guarantees() {
+    assert_guarantees(&[Model::Tezsign, Model::Russignol], &[Curve::Bls12_381]).await;
+    assert_guarantees(
         &[Model::Ledger, Model::Tacoinfra],
         &[Curve::Secp256k1, Curve::P256],
     )
@@ -98,27 +99,27 @@ async fn devices_that_refuse_repeats_keep_the_promises() {
 }
 
 #[tokio::test]
-async fn the_only_device_may_be_slow_late_or_refuse() {
-    let mut bakery = Bakery::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
+async fn the_only_device_stays_in_service_after_delays_and_refusals() {
+    let mut fixture = DeviceCluster::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
 
     for delay in [229, 465, 787, 878, 1_500, 3_000] {
-        bakery.device(1).state().next_delay = Some(ms(delay));
-        let message = bakery.attest().await;
-        assert_eq!(bakery.device(1).times_asked(&message), 1, "{delay} ms");
+        fixture.device(1).state().next_delay = Some(ms(delay));
+        let message = fixture.attest().await;
+        assert_eq!(fixture.device(1).times_asked(&message), 1, "{delay} ms");
     }
 
     for _ in 0..3 {
-        bakery.set_all(Some(Trouble::Refuses));
-        let (_, outcome) = bakery.try_next().await;
+        fixture.set_all_faults(Some(Trouble::Refuses));
+        let (_, outcome) = fixture.try_attest().await;
         assert!(
             matches!(outcome, Outcome::Refused(500, text) if text.contains("stale level/round"))
         );
     }
 
-    bakery.set_all(None);
-    bakery.attest().await;
-    bakery.shows("Only n1 has keys").await;
-    bakery.has_no_complaints();
+    fixture.set_all_faults(None);
+    fixture.attest().await;
+    fixture.wait_for_status("Only n1 has keys").await;
+    fixture.assert_no_complaints();
 }
 
 /// Nothing runs `key reload` between failures, so the spare may still be marked as failed when it
@@ -127,10 +128,10 @@ async fn the_only_device_may_be_slow_late_or_refuse() {
 async fn no_level_is_lost_while_one_slow_device_fails() {
     use Trouble::{CutAnswer, Hangs, Locked, Off, Refuses, Unplugged, WrongSignature};
 
-    let mut bakery = Bakery::start(
+    let mut fixture = DeviceCluster::start(
         &[Model::Ledger, Model::Tezsign],
         &[Curve::Ed25519],
-        NO_ELECTION,
+        LONG_ELECTION_TIMEOUTS,
     )
     .await;
 
@@ -145,35 +146,37 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
         (WrongSignature, 10),
         (CutAnswer, 10),
     ] {
-        for device in &bakery.devices {
+        for device in &fixture.devices {
             device.state().delay = ms(delay);
         }
-        let broken = bakery.signing().await;
+        let broken = fixture.signing_node().await;
         let spare = 3 - broken;
-        bakery.device(broken).state().trouble = Some(trouble);
+        fixture.device(broken).state().trouble = Some(trouble);
 
-        let began = Instant::now();
-        let message = bakery.attest().await;
+        let started = Instant::now();
+        let message = fixture.attest().await;
         println!(
             "{trouble:?}, with a device latency of {delay} ms: {:?}",
-            began.elapsed()
+            started.elapsed()
         );
-        assert!(bakery.device(broken).times_asked(&message) <= 1);
-        assert_eq!(bakery.device(spare).times_asked(&message), 1);
+        assert!(fixture.device(broken).times_asked(&message) <= 1);
+        assert_eq!(fixture.device(spare).times_asked(&message), 1);
 
         // A slow disk may have caused a leader change before the request.
-        if bakery.device(broken).times_asked(&message) == 0 && trouble != Off {
-            bakery.set_all(None);
+        if fixture.device(broken).times_asked(&message) == 0 && trouble != Off {
+            fixture.set_all_faults(None);
             continue;
         }
 
-        let problem = format!("reports: the signer at {}", bakery.device(broken).address);
-        bakery.shows(&problem).await;
-        bakery.shows("Fault tolerance: 0 nodes. Another").await;
+        let problem = format!("reports: the signer at {}", fixture.device(broken).address);
+        fixture.wait_for_status(&problem).await;
+        fixture
+            .wait_for_status("Fault tolerance: 0 nodes. Another")
+            .await;
 
-        bakery.set_all(None);
+        fixture.set_all_faults(None);
         wait_for("the device to recover", PATIENCE, async || {
-            bakery.world.cluster.key_reports(broken).await.unwrap()[0].loaded
+            fixture.world.cluster.key_reports(broken).await.unwrap()[0].loaded
         })
         .await
         .unwrap();
@@ -181,186 +184,191 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
 }
 
 #[tokio::test]
-async fn a_broken_spare_does_not_cost_a_late_signature() {
-    let mut bakery = Bakery::start(
+async fn a_late_signature_is_used_if_the_spare_is_broken() {
+    let mut fixture = DeviceCluster::start(
         &[Model::Ledger; 2],
         &[Curve::Ed25519, Curve::P256],
-        NO_ELECTION,
+        LONG_ELECTION_TIMEOUTS,
     )
     .await;
-    let good = bakery.signing().await;
-    bakery.device(3 - good).state().trouble = Some(Trouble::Refuses);
+    let healthy = fixture.signing_node().await;
+    fixture.device(3 - healthy).state().trouble = Some(Trouble::Refuses);
 
     for _ in 0..2 {
-        bakery.device(good).state().next_delay = Some(ms(2_500));
-        let message = bakery.attest().await;
-        assert_eq!(bakery.device(good).times_asked(&message), 1);
+        fixture.device(healthy).state().next_delay = Some(ms(2_500));
+        let message = fixture.attest().await;
+        assert_eq!(fixture.device(healthy).times_asked(&message), 1);
     }
 }
 
 #[tokio::test]
 async fn a_ledger_that_refuses_an_outdated_preattestation_stays_in_service() {
-    let mut bakery = Bakery::start(&[Model::Ledger; 2], &[Curve::Ed25519], PATIENT).await;
-    let key = bakery.key();
-    let at = bakery.world.next_level_round();
-    bakery
+    let mut fixture =
+        DeviceCluster::start(&[Model::Ledger; 2], &[Curve::Ed25519], LONG_TIMEOUTS).await;
+    let key = fixture.key();
+    let at = fixture.world.next_level_round();
+    fixture
         .world
         .insist(&[3], &key, &attestation(&key, at, 0))
         .await
         .signature();
 
     let outdated = consensus(key.curve(), Kind::Preattestation, CHAIN, at, 0);
-    let outcome = bakery.world.insist(&[3], &key, &outdated).await;
+    let outcome = fixture.world.insist(&[3], &key, &outdated).await;
     assert!(
         matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed")),
         "{outcome:?}"
     );
     assert_eq!(
-        bakery.device(1).times_asked(&outdated) + bakery.device(2).times_asked(&outdated),
+        fixture.device(1).times_asked(&outdated) + fixture.device(2).times_asked(&outdated),
         1
     );
-    bakery.world.quorate(3, &["key", "check"]).await;
+    fixture.world.quorate(3, &["key", "check"]).await;
 }
 
 #[tokio::test]
 async fn the_spare_signs_what_a_dead_leader_never_released() {
-    let mut bakery = Bakery::start(&[Model::Ledger; 2], &[Curve::P256], "").await;
+    let mut fixture = DeviceCluster::start(&[Model::Ledger; 2], &[Curve::P256], "").await;
 
     // SIGSTOP simulates a power failure, because neither closes the node's connections.
     for (signal, delay) in [(Signal::KILL, 465), (Signal::STOP, 800)] {
-        bakery.reload().await;
-        bakery.shows("Fault tolerance: 1 node.").await;
-        for device in &bakery.devices {
+        fixture.reload().await;
+        fixture.wait_for_status("Fault tolerance: 1 node.").await;
+        for device in &fixture.devices {
             device.state().delay = ms(delay);
         }
 
-        let key = bakery.key();
-        let message = attestation(&key, bakery.world.next_level_round(), 0);
-        let end = async {
-            let leader = || (1..=2).find(|id| bakery.device(*id).state().signed.contains(&message));
+        let key = fixture.key();
+        let message = attestation(&key, fixture.world.next_level_round(), 0);
+        let crash_leader = async {
+            let leader =
+                || (1..=2).find(|id| fixture.device(*id).state().signed.contains(&message));
             wait_for("a device to sign", PATIENCE, async || leader().is_some())
                 .await
                 .unwrap();
 
             let leader = leader().unwrap();
-            bakery.world.node(leader).signal(signal).unwrap();
+            fixture.world.node(leader).signal(signal).unwrap();
             leader
         };
-        let (outcome, leader) = tokio::join!(bakery.world.insist(&[3], &key, &message), end);
+        let (outcome, leader) =
+            tokio::join!(fixture.world.insist(&[3], &key, &message), crash_leader);
 
         let signature = outcome.signature();
-        bakery.attest().await;
+        fixture.attest().await;
         assert!(key.verify(&message, &signature).is_ok());
-        assert_eq!(bakery.device(leader).times_asked(&message), 1);
+        assert_eq!(fixture.device(leader).times_asked(&message), 1);
 
-        bakery.world.kill(leader);
-        bakery.world.start(leader);
-        bakery.world.ready().await;
+        fixture.world.kill(leader);
+        fixture.world.start(leader);
+        fixture.world.ready().await;
     }
 }
 
 #[tokio::test]
-async fn a_message_that_all_devices_refuse_costs_only_itself() {
-    let mut bakery = Bakery::start(&[Model::Tezsign; 2], &[Curve::Bls12_381], PATIENT).await;
+async fn a_message_that_all_devices_refuse_does_not_block_the_next() {
+    let mut fixture =
+        DeviceCluster::start(&[Model::Tezsign; 2], &[Curve::Bls12_381], LONG_TIMEOUTS).await;
 
     for _ in 0..3 {
-        bakery.set_all(Some(Trouble::Refuses));
-        let (message, outcome) = bakery.try_next().await;
+        fixture.set_all_faults(Some(Trouble::Refuses));
+        let (message, outcome) = fixture.try_attest().await;
         assert!(matches!(outcome, Outcome::Refused(500, _)), "{outcome:?}");
         assert_eq!(
-            [1, 2].map(|id| bakery.device(id).times_asked(&message)),
+            [1, 2].map(|id| fixture.device(id).times_asked(&message)),
             [1, 1]
         );
 
-        bakery.set_all(None);
-        bakery.attest().await;
+        fixture.set_all_faults(None);
+        fixture.attest().await;
     }
 
-    bakery.shows("quorate key reload").await;
-    let (succeeded, output) = bakery.world.said(3, &["key", "check"]).await;
+    fixture.wait_for_status("quorate key reload").await;
+    let (succeeded, output) = fixture.world.said(3, &["key", "check"]).await;
     assert!(!succeeded, "{output}");
 
-    bakery.reload().await;
-    bakery.shows("Fault tolerance: 1 node.").await;
+    fixture.reload().await;
+    fixture.wait_for_status("Fault tolerance: 1 node.").await;
 }
 
 #[tokio::test]
-async fn a_dead_spare_shows_without_a_request() {
-    let bakery = Bakery::start(
+async fn a_failed_spare_is_reported_without_a_signing_request() {
+    let fixture = DeviceCluster::start(
         &[Model::Ledger, Model::Tezsign, Model::Signatory],
         &[Curve::Ed25519],
         "",
     )
     .await;
 
-    bakery.device(1).state().trouble = Some(Trouble::Unplugged);
-    bakery.device(2).state().trouble = Some(Trouble::Locked);
-    let began = Instant::now();
-    bakery.shows("no device); plug in").await;
-    bakery.shows("; unlock its device").await;
+    fixture.device(1).state().trouble = Some(Trouble::Unplugged);
+    fixture.device(2).state().trouble = Some(Trouble::Locked);
+    let started = Instant::now();
+    fixture.wait_for_status("no device); plug in").await;
+    fixture.wait_for_status("; unlock its device").await;
     // The 35-second limit is checked in the simulator, because this machine may be busy.
-    println!("both failures were reported after {:?}", began.elapsed());
+    println!("both failures were reported after {:?}", started.elapsed());
 
-    for device in &bakery.devices {
+    for device in &fixture.devices {
         for message in &device.state().asked {
             assert_eq!(message[0], OPERATION_MAGIC_BYTE);
         }
     }
 
-    bakery.set_all(None);
-    bakery.shows("Fault tolerance: 1 node.").await;
+    fixture.set_all_faults(None);
+    fixture.wait_for_status("Fault tolerance: 1 node.").await;
 }
 
 #[tokio::test]
-async fn turns_use_each_device_and_find_a_broken_one() {
-    let mut bakery = Bakery::start(
+async fn leader_rotation_uses_each_device_and_detects_a_broken_one() {
+    let mut fixture = DeviceCluster::start(
         &[Model::Russignol; 3],
         &[Curve::Bls12_381],
         "times.turn_ms = 200",
     )
     .await;
-    let began = Instant::now();
+    let started = Instant::now();
 
     // Sign only four levels per term, so that no device sees a large jump on a busy machine.
     for _ in 0..=JUMP_MAX / 4 {
-        let term = async |bakery: &Bakery| bakery.world.cluster.status(1).await.unwrap().term;
-        let before = term(&bakery).await;
+        let term =
+            async |fixture: &DeviceCluster| fixture.world.cluster.status(1).await.unwrap().term;
+        let before = term(&fixture).await;
         for _ in 0..4 {
-            bakery.attest().await;
+            fixture.attest().await;
         }
         wait_for("leadership to rotate", PATIENCE, async || {
-            term(&bakery).await > before
+            term(&fixture).await > before
         })
         .await
         .unwrap();
     }
-    for device in &bakery.devices {
+    for device in &fixture.devices {
         assert!(!device.state().signed.is_empty());
     }
-    bakery.has_no_complaints();
+    fixture.assert_no_complaints();
 
-    bakery.device(2).state().trouble = Some(Trouble::Refuses);
-    let key = bakery.key();
-    let level = bakery.world.next_level_round().level.get();
+    fixture.device(2).state().trouble = Some(Trouble::Refuses);
+    let key = fixture.key();
+    let level = fixture.world.next_level_round().level.get();
     for message in crate::support::world::rounds(level).map(|at| attestation(&key, at, 0)) {
-        bakery.world.insist(&[1], &key, &message).await.signature();
-        if bakery.device(2).times_asked(&message) > 0 || began.elapsed() > PATIENCE * 4 {
+        fixture.world.insist(&[1], &key, &message).await.signature();
+        if fixture.device(2).times_asked(&message) > 0 || started.elapsed() > PATIENCE * 4 {
             break;
         }
     }
-    bakery.shows("did not sign attestation").await;
+    fixture.wait_for_status("did not sign attestation").await;
 }
 
 #[tokio::test]
-async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
-    let bakery = Bakery::start(
+async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
+    let fixture = DeviceCluster::start(
         &[Model::Tezsign, Model::OctezSigner],
         &[Curve::Bls12_381],
-        PATIENT,
+        LONG_TIMEOUTS,
     )
     .await;
-    let world = &bakery.world;
-    let key = bakery.key();
+    let world = &fixture.world;
+    let key = fixture.key();
     let hash = key.hash().to_string();
 
     let check = world.quorate(3, &["key", "check"]).await;
@@ -386,7 +394,7 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
         assert!(response.body.contains(text));
     }
 
-    for (words, why) in [
+    for (args, reason) in [
         ("key generate ed25519", "cannot store keys"),
         ("key import", "cannot store keys"),
         ("key delete KEY --yes", "is in a hardware signer"),
@@ -396,10 +404,10 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
             "cannot sign deterministically",
         ),
     ] {
-        let (is_ok, said) = world
-            .said(1, &Vec::from_iter(words.replace("KEY", &hash).split(' ')))
+        let (succeeded, output) = world
+            .said(1, &Vec::from_iter(args.replace("KEY", &hash).split(' ')))
             .await;
-        assert!(!is_ok && said.contains(why), "{words}: {said}");
+        assert!(!succeeded && output.contains(reason), "{args}: {output}");
     }
 
     world
@@ -412,46 +420,49 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
 
     // TezSign refuses operations and octez-signer signs them. Neither causes a leader change.
     for (leader, expected_status) in [(1, 500), (2, 200)] {
-        bakery.device(3 - leader).state().trouble = Some(Trouble::Off);
-        bakery.reload().await;
-        bakery.set_all(None);
-        bakery.reload().await;
+        fixture.device(3 - leader).state().trouble = Some(Trouble::Off);
+        fixture.reload().await;
+        fixture.set_all_faults(None);
+        fixture.reload().await;
 
-        let answer = raw::exchange(world.port(3), &crate::support::world::post(&key, &noop)).await;
-        assert_eq!(answer.status, expected_status);
-        assert_eq!(bakery.device(leader).times_asked(&noop), 1);
+        let response =
+            raw::exchange(world.port(3), &crate::support::world::post(&key, &noop)).await;
+        assert_eq!(response.status, expected_status);
+        assert_eq!(fixture.device(leader).times_asked(&noop), 1);
         world.quorate(3, &["key", "check"]).await;
         assert_eq!(world.leader().await, leader);
     }
 }
 
 #[tokio::test]
-async fn check_fails_if_others_can_ask_the_signer() {
-    let bakery = Bakery::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
-    let check = async || bakery.world.said(1, &["check", "--all"]).await.1;
+async fn check_fails_if_others_can_reach_the_signer() {
+    let fixture = DeviceCluster::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
+    let check = async || fixture.world.said(1, &["check", "--all"]).await.1;
     assert!(check().await.contains("ok: no other host can reach"));
 
-    let socket = std::path::Path::new(bakery.device(1).address.strip_prefix("unix:").unwrap());
+    let socket = std::path::Path::new(fixture.device(1).address.strip_prefix("unix:").unwrap());
     for path in socket.ancestors().take(2) {
         fs::set_permissions(path, Permissions::from_mode(0o777)).unwrap();
     }
     assert!(check().await.contains("is open to every user"));
-    bakery.shows("On n1, a baker can bypass Quorate").await;
+    fixture
+        .wait_for_status("On n1, a baker can bypass Quorate")
+        .await;
 
     let open = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
     let port = open.local_addr().unwrap().port();
-    let file = bakery.world.node(1).config();
+    let file = fixture.world.node(1).config();
     let text = fs::read_to_string(&file).unwrap().replace(
-        &bakery.device(1).address,
+        &fixture.device(1).address,
         &format!("http://127.0.0.1:{port}"),
     );
     raft_store::disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
 
-    let (is_ok, said) = bakery.world.said(1, &["check"]).await;
-    let first_problem = said.lines().find(|line| line.starts_with("1. "));
+    let (succeeded, output) = fixture.world.said(1, &["check"]).await;
+    let first_problem = output.lines().find(|line| line.starts_with("1. "));
     let expected = format!("http://127.0.0.1:{port} is open to other hosts");
     assert!(
-        !is_ok && first_problem.is_some_and(|line| line.contains(&expected)),
-        "{said}"
+        !succeeded && first_problem.is_some_and(|line| line.contains(&expected)),
+        "{output}"
     );
 }

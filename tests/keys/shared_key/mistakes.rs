@@ -4,7 +4,7 @@ use super::*;
 use crate::support::world::{directory, level_round};
 
 /// Returns a cluster with an enrolled key, and the files of its split.
-async fn enrolled() -> (World, Split) {
+async fn start_with_enrolled_key() -> (World, Split) {
     let world = start(&[]).await;
     let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
@@ -12,28 +12,28 @@ async fn enrolled() -> (World, Split) {
     (world, split)
 }
 
-async fn import_whole(world: &World, node: u64, whole: &SecretKey) -> (bool, String) {
+async fn import_full_key(world: &World, node: u64, full_key: &SecretKey) -> (bool, String) {
     let file = world.dir().join("secret_keys");
-    disk::write_atomically(&file, &[whole.reveal().as_bytes()]).unwrap();
+    disk::write_atomically(&file, &[full_key.reveal().as_bytes()]).unwrap();
     world
-        .said(node, &["key", "import", "--file", text(&file)])
+        .said(node, &["key", "import", "--file", path_str(&file)])
         .await
 }
 
 #[tokio::test]
-async fn a_node_without_a_share_knows_that_the_key_is_shared() {
+async fn a_node_without_a_share_refuses_the_full_key() {
     let mut world = start(&[]).await;
     let split = Split::run(&world, "split", &[]).await;
-    let whole = split.whole(&world);
+    let full_key = split.full_key(&world);
 
     // Until a share is imported, the cluster can't tell that this is a threshold key.
-    let (stored, said) = import_whole(&world, 3, &whole).await;
-    assert!(stored, "{said}");
+    let (stored, output) = import_full_key(&world, 3, &full_key).await;
+    assert!(stored, "{output}");
 
     split.import(&world, &[1]).await;
     split.enroll(&world, &[]).await;
     let subject = format!("{} is on n3", split.hash());
-    check_finds(&world, 2, Code::WholeKey, &subject).await;
+    wait_for_finding(&world, 2, Code::WholeKey, &subject).await;
     fails_with(
         &world,
         3,
@@ -49,11 +49,13 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     let to = admin.status().await.unwrap().nodes[1].fingerprint;
     let sent = format!(
         "{:?}",
-        admin.send_keys(&[to], &[whole.public_key().hash()]).await
+        admin
+            .send_keys(&[to], &[full_key.public_key().hash()])
+            .await
     );
     assert!(sent.contains("threshold key are never sent"), "{sent}");
 
-    says(
+    wait_for_output(
         &world,
         2,
         &["watermarks", "export"],
@@ -65,21 +67,21 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     for node in 1..=3 {
         world.kill(node);
     }
-    let (stored, said) = import_whole(&world, 2, &whole).await;
+    let (stored, output) = import_full_key(&world, 2, &full_key).await;
     assert!(
-        !stored && said.contains("full key of the threshold key"),
-        "{said}"
+        !stored && output.contains("full key of the threshold key"),
+        "{output}"
     );
-    assert_eq!([1, 2].map(|node| files(&world, node, "keys")), [1, 0]);
+    assert_eq!([1, 2].map(|node| count_files(&world, node, "keys")), [1, 0]);
 
     let data_dir = world.node(2).data_dir();
-    let args = ["watermarks", "export", "--data-dir", text(&data_dir)];
+    let args = ["watermarks", "export", "--data-dir", path_str(&data_dir)];
     let export = world.quorate(2, &args).await;
     assert!(export.contains(r#""shared":true"#), "{export}");
 }
 
 #[tokio::test]
-async fn a_retired_split_cannot_return() {
+async fn shares_of_a_retired_split_cannot_be_imported() {
     let world = start(&[]).await;
     // A key in the Octez format has no split counter, so its splits are unnumbered, as they were in
     // version 0.6.0.
@@ -87,12 +89,12 @@ async fn a_retired_split_cannot_return() {
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     disk::write_atomically(&key, &[secret.reveal().as_bytes()]).unwrap();
 
-    let split = async |out, more: &[&str]| {
-        Split::run(&world, out, &[&["--key", text(&key)], more].concat()).await
+    let split = async |out, options: &[&str]| {
+        Split::run(&world, out, &[&["--key", path_str(&key)], options].concat()).await
     };
     let is_refused = async |split: &Split, node| {
-        let (stored, said) = split.give(&world, "import", node, node).await;
-        !stored && said.contains("retired split")
+        let (stored, output) = split.store_share(&world, "import", node, node).await;
+        !stored && output.contains("retired split")
     };
 
     let first = split("a", &[]).await;
@@ -109,7 +111,7 @@ async fn a_retired_split_cannot_return() {
     ];
     numbered[1].import(&world, &[1]).await;
     // The other nodes learn about the newer split from peer status messages.
-    check_finds(&world, 1, Code::RetiredShare, "On n2 and n3,").await;
+    wait_for_finding(&world, 1, Code::RetiredShare, "On n2 and n3,").await;
     for other in [
         &numbered[0],
         &split("e", &["--number", "8"]).await,
@@ -124,8 +126,8 @@ async fn a_retired_split_cannot_return() {
 }
 
 #[tokio::test]
-async fn a_node_with_another_baker_does_not_count_as_a_spare() {
-    let (mut world, _split) = enrolled().await;
+async fn a_node_that_distrusts_the_baker_adds_no_fault_tolerance() {
+    let (mut world, _split) = start_with_enrolled_key().await;
     let other = SecretKey::generate(Curve::Ed25519).unwrap();
     let config = world.node(3).dir.join("node.toml");
     let wrong = fs::read_to_string(&config)
@@ -135,7 +137,7 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
 
     world.kill(3);
     world.start(3);
-    says(
+    wait_for_output(
         &world,
         1,
         &["key", "check"],
@@ -149,12 +151,17 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
 }
 
 #[tokio::test]
-async fn old_shares_of_a_disabled_key_are_not_forgotten() {
-    let (world, old) = enrolled().await;
+async fn key_check_deletes_the_old_shares_of_a_disabled_key() {
+    let (world, old) = start_with_enrolled_key().await;
     world
         .quorate(1, &["key", "disable", old.hash(), "--yes"])
         .await;
-    let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
+    let new = Split::run(
+        &world,
+        "new",
+        &["--key", path_str(&old.dir.join("whole.key"))],
+    )
+    .await;
     let check = ["key", "check"];
 
     new.import(&world, &[1, 2]).await;
@@ -165,37 +172,39 @@ async fn old_shares_of_a_disabled_key_are_not_forgotten() {
 }
 
 #[tokio::test]
-async fn a_lost_cluster_is_recovered_without_the_whole_key() {
-    let (mut lost, old) = enrolled().await;
-    let whole = old.whole(&lost);
-    let safe = directory();
-    let dir = safe.path().join("backup");
+async fn a_lost_cluster_is_recovered_while_the_full_key_stays_offline() {
+    let (mut lost, old) = start_with_enrolled_key().await;
+    let full_key = old.full_key(&lost);
+    let offsite = directory();
+    let dir = offsite.path().join("backup");
     let key = old.dir.join("whole.key");
 
     let retired = Split::run(
         &lost,
-        text(&safe.path().join("retired")),
-        &["--key", text(&key)],
+        path_str(&offsite.path().join("retired")),
+        &["--key", path_str(&key)],
     )
     .await;
-    Split::run(&lost, "used", &["--key", text(&key)])
+    Split::run(&lost, "used", &["--key", path_str(&key)])
         .await
         .import(&lost, &[1, 2, 3])
         .await;
-    signs(&mut lost, &whole).await;
+    assert_signs_like(&mut lost, &full_key).await;
 
-    lost.quorate(2, &["watermarks", "export", "--out", text(&dir)])
+    lost.quorate(2, &["watermarks", "export", "--out", path_str(&dir)])
         .await;
     let backup = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
-    let out = safe.path().join("new");
-    let new = Split::run(&lost, text(&out), &["--key", text(&key)]).await;
+    let out = offsite.path().join("new");
+    let new = Split::run(&lost, path_str(&out), &["--key", path_str(&key)]).await;
     drop(lost);
 
     let world = start(&[]).await;
-    let (began, said) = world.said(1, &["setup", "--backup", text(&backup)]).await;
+    let (succeeded, output) = world
+        .said(1, &["setup", "--backup", path_str(&backup)])
+        .await;
     assert!(
-        !began && said.contains("Keep the full key offline"),
-        "{said}"
+        !succeeded && output.contains("Keep the full key offline"),
+        "{output}"
     );
 
     let first = format!("--first-level={CHAIN}=5000");
@@ -205,10 +214,10 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
         "--yes",
         &first,
         "--watermarks",
-        text(&backup),
+        path_str(&backup),
     ];
-    let (stored, said) = import_whole(&world, 3, &whole).await;
-    assert!(stored, "{said}");
+    let (stored, output) = import_full_key(&world, 3, &full_key).await;
+    assert!(stored, "{output}");
     fails_with(&world, 1, &recover, "n3 holds the full key").await;
     world
         .quorate(3, &["key", "delete", new.hash(), "--yes"])
@@ -218,21 +227,21 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
     fails_with(&world, 1, &recover, "retired split").await;
 
     new.import(&world, &[1, 2, 3]).await;
-    let (recovered, said) = world.said(1, &recover).await;
+    let (recovered, output) = world.said(1, &recover).await;
     assert!(
         recovered
-            && said.contains("cannot stop it. Erase its disk")
-            && !said.contains("unless it reaches"),
-        "{said}"
+            && output.contains("cannot stop it. Erase its disk")
+            && !output.contains("unless it reaches"),
+        "{output}"
     );
-    assert!(said.contains("last copy of a key"), "{said}");
+    assert!(output.contains("last copy of a key"), "{output}");
 
-    let key = whole.public_key();
+    let key = full_key.public_key();
     let [below, first] = [4_999, 5_000].map(|level| attestation(key, level_round(level, 0), 0));
-    let outcome = ask(&world, key, &below).await;
+    let outcome = sign(&world, key, &below).await;
     assert!(matches!(outcome, Outcome::Refused(..)));
     assert_eq!(
-        ask(&world, key, &first).await.signature(),
-        whole.sign(&first)
+        sign(&world, key, &first).await.signature(),
+        full_key.sign(&first)
     );
 }

@@ -27,7 +27,7 @@ const SETTINGS: &str = "signer.bakers = ['edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbw
 struct Split {
     dir: PathBuf,
     /// The command's JSON output.
-    made: Value,
+    report: Value,
 }
 
 impl Split {
@@ -36,34 +36,34 @@ impl Split {
     async fn run(world: &World, out: &str, options: &[&str]) -> Self {
         let dir = world.dir().join(out);
         let password = world.dir().join("password");
-        let words = [
+        let args = [
             "key",
             "split",
             "--nodes",
             "1,2,3",
             "--json",
             "--out",
-            text(&dir),
+            path_str(&dir),
             "--password-file",
-            text(&password),
+            path_str(&password),
         ];
-        let made = world.quorate(1, &[&words, options].concat()).await;
-        let made: Value = serde_json::from_str(&made).unwrap();
+        let report = world.quorate(1, &[&args, options].concat()).await;
+        let report: Value = serde_json::from_str(&report).unwrap();
 
-        for share in made["shares"].as_array().unwrap() {
+        for share in report["shares"].as_array().unwrap() {
             let password = share["password"].as_str().unwrap().as_bytes();
             let file = dir.join(format!("password-{}", share["node"]));
             disk::write_atomically(&file, &[password]).unwrap();
         }
 
-        Self { dir, made }
+        Self { dir, report }
     }
 
     fn hash(&self) -> &str {
-        self.made["public_key_hash"].as_str().unwrap()
+        self.report["public_key_hash"].as_str().unwrap()
     }
 
-    fn whole(&self, world: &World) -> SecretKey {
+    fn full_key(&self, world: &World) -> SecretKey {
         let file: Value =
             serde_json::from_slice(&fs::read(self.dir.join("whole.key")).unwrap()).unwrap();
         let encrypted: EncryptedSecretKey =
@@ -75,35 +75,41 @@ impl Split {
     }
 
     /// Stores the share that belongs to `holder` on `node`. `command` is `import` or `seal`.
-    async fn give(&self, world: &World, command: &str, node: u64, holder: u64) -> (bool, String) {
+    async fn store_share(
+        &self,
+        world: &World,
+        command: &str,
+        node: u64,
+        holder: u64,
+    ) -> (bool, String) {
         let file = self.dir.join(format!("node-{holder}.share"));
         let password = self.dir.join(format!("password-{holder}"));
-        let words = [
+        let args = [
             "key",
             command,
             "--file",
-            text(&file),
+            path_str(&file),
             "--password-file",
-            text(&password),
+            path_str(&password),
         ];
-        world.said(node, &words).await
+        world.said(node, &args).await
     }
 
     async fn import(&self, world: &World, nodes: &[u64]) {
         for node in nodes {
-            let (stored, said) = self.give(world, "import", *node, *node).await;
-            assert!(stored && said.contains("experimental"), "{said}");
+            let (stored, output) = self.store_share(world, "import", *node, *node).await;
+            assert!(stored && output.contains("experimental"), "{output}");
         }
     }
 
     async fn enroll(&self, world: &World, options: &[&str]) {
         let chain = format!("{CHAIN}=1");
-        let words = ["key", "enroll", self.hash(), "--chain", &chain, "--yes"];
-        world.quorate(1, &[&words, options].concat()).await;
+        let args = ["key", "enroll", self.hash(), "--chain", &chain, "--yes"];
+        world.quorate(1, &[&args, options].concat()).await;
     }
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
@@ -111,11 +117,11 @@ async fn start(curves: &[Curve]) -> World {
     World::with(curves, "deterministic", SETTINGS).await
 }
 
-async fn ask(world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
-    ask_as(BAKER_SECRET, world, key, message).await
+async fn sign(world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
+    sign_as(BAKER_SECRET, world, key, message).await
 }
 
-async fn ask_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
+async fn sign_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
     let urls = world
         .cluster
         .nodes()
@@ -131,44 +137,46 @@ async fn ask_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) -> 
 }
 
 /// Asserts that the cluster's signature for the next level is identical to the full key's.
-async fn signs(world: &mut World, whole: &SecretKey) {
-    let message = attestation(whole.public_key(), world.next_level_round(), 0);
+async fn assert_signs_like(world: &mut World, full_key: &SecretKey) {
+    let message = attestation(full_key.public_key(), world.next_level_round(), 0);
     assert_eq!(
-        ask(world, whole.public_key(), &message).await.signature(),
-        whole.sign(&message)
+        sign(world, full_key.public_key(), &message)
+            .await
+            .signature(),
+        full_key.sign(&message)
     );
 }
 
 /// Reruns a command until it prints `expected`, and returns whether that run succeeded.
-async fn says(world: &World, node: u64, words: &[&str], expected: &str) -> bool {
-    let look = || async {
-        let (succeeded, said) = world.said(node, words).await;
-        if said.contains(expected) {
+async fn wait_for_output(world: &World, node: u64, args: &[&str], expected: &str) -> bool {
+    let poll = || async {
+        let (succeeded, output) = world.said(node, args).await;
+        if output.contains(expected) {
             Ok(succeeded)
         } else {
-            Err(said)
+            Err(output)
         }
     };
-    wait_for(expected, PATIENCE, look).await.unwrap()
+    wait_for(expected, PATIENCE, poll).await.unwrap()
 }
 
 async fn succeeds_with(world: &World, node: u64, args: &[&str], expected: &str) {
-    let succeeded = says(world, node, args, expected).await;
+    let succeeded = wait_for_output(world, node, args, expected).await;
     assert!(succeeded, "{args:?} printed {expected:?}, but failed");
 }
 
 async fn fails_with(world: &World, node: u64, args: &[&str], expected: &str) {
-    let succeeded = says(world, node, args, expected).await;
+    let succeeded = wait_for_output(world, node, args, expected).await;
     assert!(!succeeded, "{args:?} printed {expected:?}, but succeeded");
 }
 
 async fn wait_for_status(world: &World, node: u64, expected: &str) {
-    says(world, node, &["cluster", "status"], expected).await;
+    wait_for_output(world, node, &["cluster", "status"], expected).await;
 }
 
 /// Waits until `quorate check` has a finding with this code that mentions `subject`.
-async fn check_finds(world: &World, node: u64, code: Code, subject: &str) {
-    let look = || async {
+async fn wait_for_finding(world: &World, node: u64, code: Code, subject: &str) {
+    let poll = || async {
         let (_, output) = world.said(node, &["check", "--json"]).await;
         // If the check fails, an error message follows the JSON.
         let mut values = serde_json::Deserializer::from_str(&output).into_iter::<Value>();
@@ -180,27 +188,30 @@ async fn check_finds(world: &World, node: u64, code: Code, subject: &str) {
             .any(|finding| finding["code"] == json!(code) && finding.to_string().contains(subject));
         if found { Ok(()) } else { Err(output) }
     };
-    wait_for(&format!("{code:?}"), PATIENCE, look)
+    wait_for(&format!("{code:?}"), PATIENCE, poll)
         .await
         .unwrap();
 }
 
-fn files(world: &World, node: u64, dir: &str) -> usize {
+fn count_files(world: &World, node: u64, dir: &str) -> usize {
     fs::read_dir(world.node(node).data_dir().join(dir))
         .unwrap()
         .count()
 }
 
-async fn refuses_strangers_and_operations(world: &mut World, key: &PublicKey) {
-    let unsigned = attestation(key, world.next_level_round(), 0);
-    let refused = world.insist(&[1], key, &unsigned).await;
+async fn assert_refuses_unauthenticated_requests_and_operations(
+    world: &mut World,
+    key: &PublicKey,
+) {
+    let unauthenticated = attestation(key, world.next_level_round(), 0);
+    let refused = world.insist(&[1], key, &unauthenticated).await;
     assert!(matches!(refused, Outcome::Refused(401, _)), "{refused:?}");
 
     // A share never signs an operation, even if the key's policy allows it.
     let edit = format!("key edit {} --operation drain_delegate --yes", key.hash());
     world.quorate(1, &edit.split(' ').collect::<Vec<_>>()).await;
     let drain = [&[3], [7; 32].as_slice(), &[9], &[0; 63]].concat();
-    let refused = ask(world, key, &drain).await;
+    let refused = sign(world, key, &drain).await;
     assert!(
         matches!(&refused, Outcome::Refused(403, text) if text.contains("is a threshold key")),
         "{refused:?}"
@@ -213,10 +224,10 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
     let first = Split::run(&world, "a", &[]).await;
     let second = Split::run(&world, "b", &[]).await;
 
-    let (stored, said) = first.give(&world, "import", 1, 2).await;
+    let (stored, output) = first.store_share(&world, "import", 1, 2).await;
     assert!(
-        !stored && said.contains("belongs to node 2, but n1 is node 1"),
-        "{said}"
+        !stored && output.contains("belongs to node 2, but n1 is node 1"),
+        "{output}"
     );
 
     first.import(&world, &[1, 2, 3]).await;
@@ -244,18 +255,18 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
         let proof = world
             .quorate(2, &["key", "prove-possession", split.hash()])
             .await;
-        assert_eq!(proof.trim(), split.made["proof_of_possession"]);
+        assert_eq!(proof.trim(), split.report["proof_of_possession"]);
 
-        let key = split.whole(&world);
+        let key = split.full_key(&world);
         let proof: Signature = proof.trim().parse().unwrap();
         key.public_key()
             .verify_possession(key.public_key().as_raw(), &proof)
             .unwrap();
     }
 
-    let key = first.whole(&world);
-    let companion = second.whole(&world);
-    refuses_strangers_and_operations(&mut world, key.public_key()).await;
+    let key = first.full_key(&world);
+    let companion = second.full_key(&world);
+    assert_refuses_unauthenticated_requests_and_operations(&mut world, key.public_key()).await;
 
     // Any two nodes can sign.
     for node in [1, 2, 3] {
@@ -264,11 +275,11 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
         for kind in Kind::ALL {
             let message = consensus(Curve::Bls12_381, *kind, CHAIN, at, 0);
             assert_eq!(
-                ask(&world, key.public_key(), &message).await.signature(),
+                sign(&world, key.public_key(), &message).await.signature(),
                 key.sign(&message)
             );
         }
-        signs(&mut world, &companion).await;
+        assert_signs_like(&mut world, &companion).await;
 
         world.start(node);
         wait_for_status(&world, node, "Fault tolerance: 1 node.").await;
@@ -279,7 +290,7 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
 async fn old_shares_stay_until_every_node_has_the_new_one() {
     let mut world = start(&[]).await;
     let old = Split::run(&world, "old", &[]).await;
-    let whole = old.whole(&world);
+    let full_key = old.full_key(&world);
     let check = ["key", "check"];
 
     old.import(&world, &[1]).await;
@@ -288,48 +299,62 @@ async fn old_shares_stay_until_every_node_has_the_new_one() {
 
     old.import(&world, &[2]).await;
     wait_for_status(&world, 1, "Fault tolerance: 0 nodes. Another").await;
-    signs(&mut world, &whole).await;
+    assert_signs_like(&mut world, &full_key).await;
     old.import(&world, &[3]).await;
 
-    let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
+    let new = Split::run(
+        &world,
+        "new",
+        &["--key", path_str(&old.dir.join("whole.key"))],
+    )
+    .await;
     new.import(&world, &[1, 2]).await;
     fails_with(&world, 1, &check, "n3: needs its share").await;
     world.kill(1);
-    signs(&mut world, &whole).await;
+    assert_signs_like(&mut world, &full_key).await;
 
     new.import(&world, &[3]).await;
     fails_with(&world, 2, &check, "n1  unreachable").await;
-    assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [2; 3]);
+    assert_eq!(
+        [1, 2, 3].map(|node| count_files(&world, node, "keys")),
+        [2; 3]
+    );
 
     // A stopped node can't report its ID, but the import sees its existing share of this split.
-    let (stored, said) = new.give(&world, "import", 1, 2).await;
-    assert!(!stored && said.contains("never hold two shares"), "{said}");
+    let (stored, output) = new.store_share(&world, "import", 1, 2).await;
+    assert!(
+        !stored && output.contains("never hold two shares"),
+        "{output}"
+    );
 
     world.start(1);
     wait_for_status(&world, 1, "Fault tolerance: 1 node.").await;
     succeeds_with(&world, 3, &check, "deleted the old shares on n1, n2 and n3").await;
-    assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [1; 3]);
+    assert_eq!(
+        [1, 2, 3].map(|node| count_files(&world, node, "keys")),
+        [1; 3]
+    );
 
     world.kill(2);
-    signs(&mut world, &whole).await;
+    assert_signs_like(&mut world, &full_key).await;
 }
 
 #[tokio::test]
-async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
+async fn a_cluster_keeps_signing_while_migrating_to_a_threshold_key() {
     let mut world = start(&[Curve::Bls12_381]).await;
     let key = world.key(Curve::Bls12_381);
     let hash = key.hash().to_string();
     let file = |world: &World, node| world.node(node).data_dir().join(format!("keys/{hash}.key"));
-    let split = Split::run(&world, "split", &["--key", text(&file(&world, 1))]).await;
+    let split = Split::run(&world, "split", &["--key", path_str(&file(&world, 1))]).await;
 
     let key_file = fs::read_to_string(file(&world, 1)).unwrap();
     let encrypted: EncryptedSecretKey = key_file.trim().parse().unwrap();
     let password = fs::read(world.dir().join("password")).unwrap();
-    let whole = encrypted.decrypt(&password).unwrap();
+    let full_key = encrypted.decrypt(&password).unwrap();
 
     split.import(&world, &[1, 2]).await;
-    let (stored, said) = split.give(&world, "import", 3, 3).await;
-    assert!(stored && said.contains("cannot vote, stake"), "{said}");
+    let (stored, output) = split.store_share(&world, "import", 3, 3).await;
+    assert!(stored && output.contains("cannot vote, stake"), "{output}");
 
     // Shares need an authorized key, so the full key can't be deleted yet.
     let check = ["key", "check"];
@@ -347,7 +372,7 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
 
         succeeds_with(&world, node, &delete, "done").await;
         assert!(!file(&world, node).exists());
-        signs(&mut world, &whole).await;
+        assert_signs_like(&mut world, &full_key).await;
     }
     succeeds_with(&world, 1, &check, "n3  can sign").await;
 }
@@ -362,12 +387,17 @@ async fn an_hsm_seals_a_share() {
     };
     let mut world = World::create(plan, |_node| {}).await;
     let old = Split::run(&world, "old", &[]).await;
-    let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
+    let new = Split::run(
+        &world,
+        "new",
+        &["--key", path_str(&old.dir.join("whole.key"))],
+    )
+    .await;
 
     for split in [&old, &new] {
         split.import(&world, &[1, 3]).await;
-        let (stored, said) = split.give(&world, "seal", 2, 2).await;
-        assert!(stored, "{said}");
+        let (stored, output) = split.store_share(&world, "seal", 2, 2).await;
+        assert!(stored, "{output}");
     }
     old.enroll(&world, &[]).await;
     succeeds_with(
@@ -377,7 +407,10 @@ async fn an_hsm_seals_a_share() {
         "deleted the old shares on n1, n2 and n3",
     )
     .await;
-    assert_eq!(["keys", "sealed"].map(|dir| files(&world, 2, dir)), [0, 1]);
+    assert_eq!(
+        ["keys", "sealed"].map(|dir| count_files(&world, 2, dir)),
+        [0, 1]
+    );
 
     // With node 1 down, signing depends on node 2 unsealing its share after a restart.
     world.kill(1);
@@ -392,6 +425,6 @@ async fn an_hsm_seals_a_share() {
     };
     wait_for("the token", PATIENCE, reload).await.unwrap();
 
-    let whole = old.whole(&world);
-    signs(&mut world, &whole).await;
+    let full_key = old.full_key(&world);
+    assert_signs_like(&mut world, &full_key).await;
 }

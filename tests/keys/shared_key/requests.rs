@@ -4,7 +4,7 @@
 use super::*;
 
 /// Returns the public key and the secret key, in that order.
-fn request_key() -> (String, String) {
+fn generate_authorized_key() -> (String, String) {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     (secret.public_key().to_string(), secret.reveal().to_string())
 }
@@ -16,9 +16,13 @@ async fn authorize(world: &World, split: &Split, baker: &str) {
 }
 
 async fn signs_for(baker: &str, world: &mut World, split: &Split) -> bool {
-    let key: PublicKey = split.made["public_key"].as_str().unwrap().parse().unwrap();
+    let key: PublicKey = split.report["public_key"]
+        .as_str()
+        .unwrap()
+        .parse()
+        .unwrap();
     let message = attestation(&key, world.next_level_round(), 0);
-    match ask_as(baker, world, &key, &message).await {
+    match sign_as(baker, world, &key, &message).await {
         Outcome::Signed(_) => true,
         Outcome::Refused(403, _) => false,
         other => panic!("{other:?}"),
@@ -26,7 +30,7 @@ async fn signs_for(baker: &str, world: &mut World, split: &Split) -> bool {
 }
 
 /// Applies `change` to each node's `node.toml` and restarts the node.
-async fn restart(world: &mut World, change: impl Fn(String) -> String) {
+async fn reconfigure_and_restart(world: &mut World, change: impl Fn(String) -> String) {
     for node in [1, 2, 3] {
         let config = world.node(node).config();
         let changed = change(fs::read_to_string(&config).unwrap());
@@ -39,7 +43,7 @@ async fn restart(world: &mut World, change: impl Fn(String) -> String) {
 }
 
 /// Waits until `key check` passes, which means that every node trusts the current authorized keys.
-async fn is_checked(world: &World) {
+async fn wait_for_key_check(world: &World) {
     let check = || async {
         world
             .node(1)
@@ -51,30 +55,30 @@ async fn is_checked(world: &World) {
 }
 
 #[tokio::test]
-async fn a_replaced_request_key_stays_revoked() {
+async fn a_replaced_authorized_key_stays_revoked() {
     let mut world = start(&[]).await;
-    let (new, new_secret) = request_key();
+    let (new, new_secret) = generate_authorized_key();
     let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
     split.enroll(&world, &[]).await;
 
     // Authorizing an untrusted key by mistake can be undone.
     authorize(&world, &split, &new).await;
-    says(&world, 1, &["key", "check"], "n3: this node does not trust").await;
+    wait_for_output(&world, 1, &["key", "check"], "n3: this node does not trust").await;
     authorize(&world, &split, BAKER).await;
-    is_checked(&world).await;
+    wait_for_key_check(&world).await;
 
-    restart(&mut world, |text| {
+    reconfigure_and_restart(&mut world, |text| {
         text.replace(BAKER, &format!("{BAKER}', '{new}"))
     })
     .await;
     let problem = format!("signs for {new}, which is not its authorized key");
     fails_with(&world, 1, &["key", "check"], &problem).await;
     authorize(&world, &split, &new).await;
-    is_checked(&world).await;
+    wait_for_key_check(&world).await;
 
     // Neither a restart nor a policy edit brings the old key back.
-    restart(&mut world, |text| text).await;
+    reconfigure_and_restart(&mut world, |text| text).await;
     assert!(signs_for(&new_secret, &mut world, &split).await);
     authorize(&world, &split, BAKER).await;
     assert!(!signs_for(BAKER_SECRET, &mut world, &split).await);
@@ -84,15 +88,15 @@ async fn a_replaced_request_key_stays_revoked() {
     for node in [1, 2, 3] {
         world.quorate(node, &trust).await;
     }
-    is_checked(&world).await;
+    wait_for_key_check(&world).await;
     assert!(signs_for(BAKER_SECRET, &mut world, &split).await);
 }
 
 #[tokio::test]
-async fn the_request_key_of_one_baker_gets_nothing_of_another() {
+async fn one_bakers_authorized_key_cannot_use_another_bakers_shares() {
     let mut world = start(&[]).await;
-    let (other, other_secret) = request_key();
-    restart(&mut world, |text| {
+    let (other, other_secret) = generate_authorized_key();
+    reconfigure_and_restart(&mut world, |text| {
         text.replace(BAKER, &format!("{BAKER}', '{other}"))
     })
     .await;
@@ -103,7 +107,7 @@ async fn the_request_key_of_one_baker_gets_nothing_of_another() {
         split.import(&world, &[1, 2, 3]).await;
         split.enroll(&world, &["--authorized-key", baker]).await;
     }
-    is_checked(&world).await;
+    wait_for_key_check(&world).await;
 
     authorize(&world, &ours, &other).await;
     assert!(signs_for(&other_secret, &mut world, &theirs).await);
@@ -111,9 +115,9 @@ async fn the_request_key_of_one_baker_gets_nothing_of_another() {
 }
 
 #[tokio::test]
-async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
+async fn a_bakers_two_keys_can_rotate_their_authorized_key_separately() {
     let mut world = start(&[]).await;
-    let (new, new_secret) = request_key();
+    let (new, new_secret) = generate_authorized_key();
     let splits = [
         Split::run(&world, "a", &[]).await,
         Split::run(&world, "b", &[]).await,
@@ -139,16 +143,16 @@ async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
     }
     assert!(signs_for(&new_secret, &mut world, &splits[1]).await);
     let problem = format!("signs for {new}, which is not its authorized key");
-    says(&world, 1, &["key", "check"], &problem).await;
+    wait_for_output(&world, 1, &["key", "check"], &problem).await;
 
     authorize(&world, &splits[0], &new).await;
     assert!(signs_for(&new_secret, &mut world, &splits[0]).await);
 }
 
 #[tokio::test]
-async fn a_second_baker_of_a_shared_key_still_conflicts() {
+async fn a_second_baker_of_a_threshold_key_still_conflicts() {
     let mut world = start(&[]).await;
-    let (other, other_secret) = request_key();
+    let (other, other_secret) = generate_authorized_key();
     let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
     split.enroll(&world, &[]).await;
@@ -168,12 +172,12 @@ async fn a_second_baker_of_a_shared_key_still_conflicts() {
     let edit = [&["key", "edit", "--yes"], &both[..]].concat();
     succeeds_with(&world, 1, &edit, "so run only one baker").await;
 
-    let key = split.whole(&world).public_key().clone();
+    let key = split.full_key(&world).public_key().clone();
     let at = world.next_level_round();
-    ask(&world, &key, &attestation(&key, at, 0))
+    sign(&world, &key, &attestation(&key, at, 0))
         .await
         .signature();
-    let text = ask_as(&other_secret, &world, &key, &attestation(&key, at, 1))
+    let text = sign_as(&other_secret, &world, &key, &attestation(&key, at, 1))
         .await
         .conflict();
     assert!(
@@ -182,5 +186,5 @@ async fn a_second_baker_of_a_shared_key_still_conflicts() {
     );
 
     assert!(signs_for(&other_secret, &mut world, &split).await);
-    check_finds(&world, 2, Code::SharedBakers, split.hash()).await;
+    wait_for_finding(&world, 2, Code::SharedBakers, split.hash()).await;
 }

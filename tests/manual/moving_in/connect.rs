@@ -6,14 +6,14 @@ use std::process::Command;
 
 use tezos::Curve;
 
-use super::bakery::Bakery;
-use super::{WALLET, key, local};
+use super::host::BakerHost;
+use super::{WALLET, key, local_entry};
 
 const TEST_SIGNATURE_OK: &str = "ok: your baker's wallet received a test signature";
 
 /// Imports the key named `baker` from the wallet in `dir`, and enrolls it with an authorized key.
-pub(super) fn enroll(bakery: &Bakery, hash: &str, dir: &str) {
-    bakery.paste(&format!(
+pub(super) fn enroll(host: &BakerHost, hash: &str, dir: &str) {
+    host.paste(&format!(
         "quorate key import --file {dir}/secret_keys --name baker &&
         quorate key enroll {hash} --role baker --chain mainnet=501 --operation failing_noop --yes \
           --authorized-key $(quorate connect --request-key --yes)"
@@ -29,44 +29,43 @@ pub(super) fn printed_commands(output: &str) -> String {
 }
 
 #[track_caller]
-pub(super) fn has(said: &str, parts: &[&str]) {
+pub(super) fn assert_contains_all(output: &str, parts: &[&str]) {
     for part in parts {
-        assert!(said.contains(part), "no {part:?} in {said}");
+        assert!(output.contains(part), "no {part:?} in {output}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
-    let mut bakery = Bakery::new();
+async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
+    let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Secp256k1);
     let (payouts, _) = key(Curve::Secp256k1);
-    bakery.wallet(
+    host.write_wallet(
         WALLET,
         &[
-            local("baker", &baker),
-            local("alice's key", &baker),
-            local("payouts", &payouts),
+            local_entry("baker", &baker),
+            local_entry("alice's key", &baker),
+            local_entry("payouts", &payouts),
         ],
     );
-    bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
-    let theirs = "defaults\n mode http\nfrontend mine\n bind 127.0.0.1:6732\n http-request return status 404\n";
-    bakery.write("etc/haproxy/haproxy.cfg", theirs);
+    host.write_wallet("root/.tezos-client", &[local_entry("spare", &baker)]);
+    let existing_config = "defaults\n mode http\nfrontend mine\n bind 127.0.0.1:6732\n http-request return status 404\n";
+    host.write("etc/haproxy/haproxy.cfg", existing_config);
 
-    bakery.start("packages", &hash).await;
-    enroll(&bakery, &hash, "$WALLET");
-    bakery
-        .paste("systemctl start haproxy; sha256sum $WALLET/*_key* /etc/haproxy/haproxy.cfg >sums");
-    assert_eq!(bakery.attest(1), "501 old");
+    host.start("packages", &hash).await;
+    enroll(&host, &hash, "$WALLET");
+    host.paste("systemctl start haproxy; sha256sum $WALLET/*_key* /etc/haproxy/haproxy.cfg >sums");
+    assert_eq!(host.attest(1), "501 old");
 
-    bakery.refuses("quorate connect 127.0.0.2", "use `--yes`");
-    bakery.paste("sha256sum --check sums");
-    bakery.check_fails_with("wallet_bypasses", &["alice's key"]);
+    host.refuses("quorate connect 127.0.0.2", "use `--yes`");
+    host.paste("sha256sum --check sums");
+    host.check_fails_with("wallet_bypasses", &["alice's key"]);
 
-    let said = bakery.paste("quorate connect http://127.0.0.2:6732/ --yes");
+    let output = host.paste("quorate connect http://127.0.0.2:6732/ --yes");
     let import = "runuser -u tezos -- /usr/bin/octez-client --base-dir /var/tezos/.tezos-client --endpoint http://127.0.0.1:8732 import";
-    has(
-        &said,
+    assert_contains_all(
+        &output,
         &[
             import,
             "backed up to /var/tezos/.tezos-client/before-quorate-1",
@@ -77,11 +76,11 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
             "systemctl stop octez-baker.service",
         ],
     );
-    assert_eq!(bakery.attest(1), "502 quorate");
+    assert_eq!(host.attest(1), "502 quorate");
 
     // The secret key remains only in the backups of the two wallets.
     let secret = baker.reveal();
-    let files = bakery.paste(&format!(
+    let files = host.paste(&format!(
         "grep -rl {} /var/tezos ~/.tezos-client",
         secret.trim_start_matches("unencrypted:")
     ));
@@ -89,39 +88,39 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     for file in files.lines() {
         assert!(file.ends_with("/before-quorate-1/secret_keys"), "{files}");
     }
-    bakery.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
+    host.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
 
     // Running `connect` again restores a missing node.
-    bakery.paste("systemctl stop quorate-follow && sed -i 's/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
-    bakery.paste("quorate connect && ! grep n9 /etc/quorate/haproxy.cfg");
+    host.paste("systemctl stop quorate-follow && sed -i 's/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
+    host.paste("quorate connect && ! grep n9 /etc/quorate/haproxy.cfg");
 
     // Version 0.7.0 wrote no connection record, so `connect` then needs a node's address. It keeps
     // the operator's own edits and leaves the baker running.
-    bakery.paste("systemctl stop quorate-follow && rm /etc/quorate/connection.json");
-    bakery
+    host.paste("systemctl stop quorate-follow && rm /etc/quorate/connection.json");
+    host
         .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
-    bakery.refuses("quorate connect", "specify a running node");
-    bakery.refuses("quorate connect 127.0.0.2", "127.0.0.2:6732 instead");
-    let said = bakery.paste("quorate connect 127.0.0.2 --yes");
-    assert!(!said.contains("systemctl"), "{said}");
-    bakery
+    host.refuses("quorate connect", "specify a running node");
+    host.refuses("quorate connect 127.0.0.2", "127.0.0.2:6732 instead");
+    let output = host.paste("quorate connect 127.0.0.2 --yes");
+    assert!(!output.contains("systemctl"), "{output}");
+    host
         .paste("grep -q 'retries 1' /etc/quorate/haproxy.cfg && ! grep n9 /etc/quorate/haproxy.cfg && quorate connect");
 
-    bakery.paste("systemctl stop $BAKER quorate-haproxy");
-    bakery.check_fails_with("balancer_down", &["http://127.0.0.1:6733"]);
-    bakery.refuses("quorate connect", "systemctl restart octez-baker.service");
+    host.paste("systemctl stop $BAKER quorate-haproxy");
+    host.check_fails_with("balancer_down", &["http://127.0.0.1:6733"]);
+    host.refuses("quorate connect", "systemctl restart octez-baker.service");
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
 async fn a_stopped_baker_of_octez_manager_is_found() {
-    let mut bakery = Bakery::new();
+    let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
-    bakery.wallet("var/lib/octez/baker-main", &[local("baker", &baker)]);
-    bakery.start("manager", &hash).await;
+    host.write_wallet("var/lib/octez/baker-main", &[local_entry("baker", &baker)]);
+    host.start("manager", &hash).await;
 
-    let output = bakery.paste("quorate connect --show");
-    has(
+    let output = host.paste("quorate connect --show");
+    assert_contains_all(
         &output,
         &[
             "user octez, wallet /var/lib/octez/baker-main",
@@ -129,132 +128,132 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
         ],
     );
 
-    bakery.paste("systemctl stop $BAKER");
-    enroll(&bakery, &hash, "$WALLET");
-    let said = bakery.paste("quorate connect 127.0.0.2 --yes");
+    host.paste("systemctl stop $BAKER");
+    enroll(&host, &hash, "$WALLET");
+    let output = host.paste("quorate connect 127.0.0.2 --yes");
 
     let client = "-u octez -- /opt/octez/octez-client --base-dir /var/lib/octez/baker-main --endpoint http://127.0.0.1:18732";
-    has(
-        &said,
+    assert_contains_all(
+        &output,
         &[
             client,
             "systemctl restart octez-baker@main.service",
             TEST_SIGNATURE_OK,
         ],
     );
-    assert_eq!(bakery.attest(1), "501 quorate");
+    assert_eq!(host.attest(1), "501 quorate");
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
 async fn the_signer_of_tezbake_is_found_and_stopped() {
-    let mut bakery = Bakery::new();
+    let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
     let signer = "bb-default-signer-xtz-signer.service";
-    bakery.wallet(
+    host.write_wallet(
         "bake-buddy/signer/data/.tezos-signer",
-        &[local("baker", &baker)],
+        &[local_entry("baker", &baker)],
     );
-    bakery.wallet(
+    host.write_wallet(
         "bake-buddy/node/data/.tezos-client",
         &[("baker", &baker, format!("remote:{hash}"))],
     );
-    bakery.start("tezbake", &hash).await;
-    bakery.paste(&format!(
+    host.start("tezbake", &hash).await;
+    host.paste(&format!(
         "systemctl enable --now {signer}; curl -s --retry 20 --retry-delay 1 --retry-connrefused 127.0.0.1:20090"
     ));
-    assert_eq!(bakery.attest(1), "501 old");
+    assert_eq!(host.attest(1), "501 old");
 
     let dir = "/bake-buddy/signer/data/.tezos-signer";
     let refused = format!(
         "quorate key import --file {dir}/secret_keys && quorate key enroll {hash} --chain mainnet=501 --yes"
     );
-    bakery.refuses(
+    host.refuses(
         &refused,
         &format!("with `systemctl disable --now {signer}`"),
     );
 
     // Stopping the signer isn't enough, because it would start again at the next boot.
-    bakery.paste(&format!("systemctl stop {signer}"));
-    enroll(&bakery, &hash, dir);
-    bakery.check_fails_with("old_signer", &[signer, "at boot", &hash]);
+    host.paste(&format!("systemctl stop {signer}"));
+    enroll(&host, &hash, dir);
+    host.check_fails_with("old_signer", &[signer, "at boot", &hash]);
 
-    let output = bakery.paste("quorate connect 127.0.0.2 --yes");
-    has(
+    let output = host.paste("quorate connect 127.0.0.2 --yes");
+    assert_contains_all(
         &output,
         &["-u bb -- /bake-buddy/node/bin/client --base-dir"],
     );
-    bakery.refuses(&format!("systemctl is-enabled {signer}"), "disabled");
-    assert_eq!(bakery.attest(1), "502 quorate");
+    host.refuses(&format!("systemctl is-enabled {signer}"), "disabled");
+    assert_eq!(host.attest(1), "502 quorate");
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
-    let mut bakery = Bakery::new();
+async fn connect_rejects_untrusted_programs_and_substituted_public_keys() {
+    let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
     let (other, _) = key(Curve::Ed25519);
-    bakery.wallet(WALLET, &[local("baker", &baker)]);
-    bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
-    bakery.start("packages", &hash).await;
-    enroll(&bakery, &hash, "$WALLET");
+    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
+    host.write_wallet("root/.tezos-client", &[local_entry("spare", &baker)]);
+    host.start("packages", &hash).await;
+    enroll(&host, &hash, "$WALLET");
 
     // Start a root process whose command line points to a directory that Alice controls.
-    bakery.paste(
+    host.paste(
         "runuser -u alice -- sh -c 'mkdir /tmp/a; printf \"#!/bin/sh\\ntouch /hacked\" >/tmp/a/client; chmod +x /tmp/a/client'
         setsid -f bash -c 'exec -a /tmp/a/baker python3 -c \"import time; time.sleep(99)\" run remotely' >/dev/null 2>&1
         timeout 30 sh -c 'until pgrep -f ^/tmp/a/baker; do sleep 0.1; done'",
     );
-    bakery.refuses("quorate connect 127.0.0.2 --yes", "has no unit");
+    host.refuses("quorate connect 127.0.0.2 --yes", "has no unit");
 
     // Make the load balancer return the wrong public key for the baker's address.
-    bakery.paste(
+    host.paste(
         "sed -i 's#unencrypted:[^\"]*#http://127.0.0.1:6732/'$(cat /chain/baker)'#' ~/.tezos-client/secret_keys",
     );
-    bakery.paste("sed -i '/^backend quorate/a\\    http-request return status 200 content-type application/json file /liar if { path_end '$(cat /chain/baker)' }' /etc/quorate/haproxy.cfg");
-    bakery.paste(&format!(
+    host.paste("sed -i '/^backend quorate/a\\    http-request return status 200 content-type application/json file /liar if { path_end '$(cat /chain/baker)' }' /etc/quorate/haproxy.cfg");
+    host.paste(&format!(
         "echo '{{\"public_key\":\"{}\"}}' >/liar",
         other.public_key()
     ));
-    bakery.refuses(
+    host.refuses(
         "quorate connect --yes",
         &format!("is no longer {hash}, so no baker was started"),
     );
-    bakery.check_fails_with("wallet_key_mismatch", &[]);
+    host.check_fails_with("wallet_key_mismatch", &[]);
 
     // Alice's program never ran.
-    bakery.refuses(
+    host.refuses(
         "quorate connect --request-key --base-dir ~/.tezos-client --yes; ls /hacked",
         "No such file",
     );
-    bakery.refuses("systemctl is-active $BAKER", "inactive");
+    host.refuses("systemctl is-active $BAKER", "inactive");
 }
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
-    let mut bakery = Bakery::new();
+async fn a_second_baker_needs_its_own_authorized_key() {
+    let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
-    bakery.wallet(WALLET, &[local("baker", &baker)]);
-    bakery.start("packages", &hash).await;
-    enroll(&bakery, &hash, "$WALLET");
-    bakery.paste("quorate connect 127.0.0.2 --yes");
-    assert_eq!(bakery.attest(1), "501 quorate");
+    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
+    host.start("packages", &hash).await;
+    enroll(&host, &hash, "$WALLET");
+    host.paste("quorate connect 127.0.0.2 --yes");
+    assert_eq!(host.attest(1), "501 quorate");
 
-    bakery.paste("cp -a $WALLET /var/tezos/second");
-    assert_eq!(bakery.attest(1), "502 quorate");
+    host.paste("cp -a $WALLET /var/tezos/second");
+    assert_eq!(host.attest(1), "502 quorate");
 
     let connect = "quorate connect --base-dir /var/tezos/second --yes";
-    let advice = |said: &str, prefix: &str| {
-        let commands: Vec<_> = said
+    let advice = |output: &str, prefix: &str| {
+        let commands: Vec<_> = output
             .lines()
             .filter(|line| line.trim().starts_with(prefix))
             .collect();
         commands.join("\n")
     };
-    let said = bakery.try_paste(connect).unwrap_err();
-    has(
-        &said,
+    let output = host.try_paste(connect).unwrap_err();
+    assert_contains_all(
+        &output,
         &[
             "/var/tezos/second cannot be connected",
             "same authorized key",
@@ -263,24 +262,26 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
 
     // The copy is also refused if its watermarks are recent, as they would be if its own baker were
     // running but couldn't reach a signer yet.
-    bakery.paste("sed -i s/502/900/ /var/tezos/second/*marks; sed -i s/:6732/:6799/ /var/tezos/second/secret_keys");
-    let bakes = "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
-    bakery.refuses(
-        &format!("curl -s 127.0.0.1:9000; {bakes} >/dev/null & trap \"kill $!\" EXIT; {connect}"),
+    host.paste("sed -i s/502/900/ /var/tezos/second/*marks; sed -i s/:6732/:6799/ /var/tezos/second/secret_keys");
+    let bake_loop = "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
+    host.refuses(
+        &format!(
+            "curl -s 127.0.0.1:9000; {bake_loop} >/dev/null & trap \"kill $!\" EXIT; {connect}"
+        ),
         "same authorized key",
     );
 
-    bakery.paste(&advice(&said, "runuser"));
-    has(
-        &bakery.try_paste(connect).unwrap_or_else(|said| said),
+    host.paste(&advice(&output, "runuser"));
+    assert_contains_all(
+        &host.try_paste(connect).unwrap_or_else(|output| output),
         &["gen keys quorate-requests", "`--pre-emptive-forge-time 0`"],
     );
 
     // From here on, this machine acts as the second baker's host.
-    bakery.paste("systemctl stop $BAKER; mv $WALLET /first; mv /var/tezos/second $WALLET");
-    let said = bakery.try_paste("quorate check").unwrap_err();
-    has(
-        &said,
+    host.paste("systemctl stop $BAKER; mv $WALLET /first; mv /var/tezos/second $WALLET");
+    let output = host.try_paste("quorate check").unwrap_err();
+    assert_contains_all(
+        &output,
         &[
             "is not authorized for",
             "Add `--record-state`",
@@ -288,17 +289,14 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
         ],
     );
 
-    let authorize = advice(&said, &format!("quorate key edit {hash} --add-auth"));
-    has(
-        &bakery.paste(&format!("{authorize} --yes")),
-        &["`BindsTo=`"],
-    );
-    bakery.paste(&advice(&said, "systemctl restart octez"));
-    has(&bakery.attest(1), &[" quorate"]);
-    let output = bakery.paste("quorate cluster status");
-    has(&output, &["of 2 bakers active"]);
+    let authorize = advice(&output, &format!("quorate key edit {hash} --add-auth"));
+    assert_contains_all(&host.paste(&format!("{authorize} --yes")), &["`BindsTo=`"]);
+    host.paste(&advice(&output, "systemctl restart octez"));
+    assert_contains_all(&host.attest(1), &[" quorate"]);
+    let output = host.paste("quorate cluster status");
+    assert_contains_all(&output, &["of 2 bakers active"]);
 
-    bakery.refuses(
+    host.refuses(
         &format!(
             "quorate key edit {hash} --authorized-key {}",
             baker.public_key()
@@ -307,10 +305,10 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     );
 
     // Switch back to the first baker's keys after that baker has fallen behind.
-    bakery.attest(60);
-    bakery.attest(1);
-    bakery.paste("cp /first/*_key* $WALLET");
-    bakery.check_fails_with("baker_behind", &["this host is 6"]);
+    host.attest(60);
+    host.attest(1);
+    host.paste("cp /first/*_key* $WALLET");
+    host.check_fails_with("baker_behind", &["this host is 6"]);
 }
 
 /// Returns the `octez-client` commands in the manual and in the product's source.
@@ -343,14 +341,14 @@ fn quoted_client_commands() -> BTreeSet<String> {
 /// Covers the commands quoted in prose and messages. The other tests run the shell blocks.
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn octez_client_knows_each_command_in_our_texts() {
-    let mut bakery = Bakery::new();
+async fn octez_client_accepts_every_command_in_docs_and_messages() {
+    let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
     let (new, _) = key(Curve::Bls12_381);
     for dir in [WALLET, "root/.tezos-client"] {
-        bakery.wallet(dir, &[local("baker", &baker)]);
+        host.write_wallet(dir, &[local_entry("baker", &baker)]);
     }
-    bakery.start("packages", &hash).await;
+    host.start("packages", &hash).await;
 
     let commands = quoted_client_commands();
     assert!(commands.len() >= 9, "{commands:?}");
@@ -362,8 +360,8 @@ async fn octez_client_knows_each_command_in_our_texts() {
     let values = [
         ("WALLET", "$WALLET"),
         ("OCTEZ_NODE", "$ENDPOINT"),
-        ("URL/KEY", &local("baker", &baker).2),
-        ("{url}/{}", &local("baker", &baker).2),
+        ("URL/KEY", &local_entry("baker", &baker).2),
+        ("{url}/{}", &local_entry("baker", &baker).2),
         ("ALIAS", "baker"),
         ("MY_BAKER", "baker"),
         ("NAME", "baker"),
@@ -389,6 +387,6 @@ async fn octez_client_knows_each_command_in_our_texts() {
         for (placeholder, value) in &values {
             command = command.replace(placeholder, value);
         }
-        bakery.paste(&format!("echo words | {command}{rest}"));
+        host.paste(&format!("echo words | {command}{rest}"));
     }
 }

@@ -9,7 +9,7 @@ use tezos::SecretKey;
 
 use crate::support::machine::Machine;
 
-const NODE: &str = r#"
+const NODE_TOML: &str = r#"
 data_dir = "/volumes/quorate"
 data_dir_survives_reboots = true
 peers.listen = "127.0.0.1:7101"
@@ -36,12 +36,12 @@ sleep() {
 "#;
 
 /// Waits until the old signer has opened its port.
-const LISTENS: &str =
+const WAIT_FOR_PORT: &str =
     "timeout 30 sh -c 'until ss -ltn | grep -q 127.0.0.1:[67]732; do sleep 0.1; done'";
 
-pub(super) struct Bakery(Machine);
+pub(super) struct BakerHost(Machine);
 
-impl Deref for Bakery {
+impl Deref for BakerHost {
     type Target = Machine;
 
     fn deref(&self) -> &Machine {
@@ -49,9 +49,9 @@ impl Deref for Bakery {
     }
 }
 
-impl Bakery {
+impl BakerHost {
     pub(super) fn new() -> Self {
-        let machine = Machine::new(NODE);
+        let machine = Machine::new(NODE_TOML);
 
         let mocks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez");
         for file in fs::read_dir(mocks).unwrap().flatten() {
@@ -75,16 +75,16 @@ impl Bakery {
         Self(machine)
     }
 
-    pub(super) fn service(&self, dir: &str, command: &str, user: &str) {
+    pub(super) fn write_signer_unit(&self, dir: &str, command: &str, user: &str) {
         let (name, _) = command.split_once(' ').unwrap();
         let unit = format!(
-            "[Service]\nRestart=always\n{user}\nExecStart={command}\nExecStartPost={LISTENS}\n[Install]\nWantedBy=default.target\n"
+            "[Service]\nRestart=always\n{user}\nExecStart={command}\nExecStartPost={WAIT_FOR_PORT}\n[Install]\nWantedBy=default.target\n"
         );
         self.0.write(&format!("{dir}/{name}.service"), &unit);
     }
 
     /// Writes an Octez base directory. Each entry consists of an alias, a key and a secret key URI.
-    pub(super) fn wallet(&self, dir: &str, keys: &[(&str, &SecretKey, String)]) {
+    pub(super) fn write_wallet(&self, dir: &str, keys: &[(&str, &SecretKey, String)]) {
         for file in ["secret_keys", "public_keys", "public_key_hashs"] {
             let entries = keys.iter().map(|(name, key, secret)| {
                 let value = match file {
@@ -103,14 +103,14 @@ impl Bakery {
 
     /// Starts an empty cluster and a baker for `keys`, a space-separated list of key hashes.
     /// `installation` selects how Octez is installed: `packages`, `manager` or `tezbake`.
-    pub(super) async fn start(&mut self, way: &str, keys: &str) {
+    pub(super) async fn start(&mut self, installation: &str, keys: &str) {
         self.0.boot("basic.target").await;
         self.0.run(INSTALL);
         let member = self.0.run("quorate init");
 
         let baker = keys.split(' ').next().unwrap();
         self.0.run(&format!(
-            "chmod +x /opt/stand-ins/*; /opt/stand-ins/install.sh {way} {baker}; echo {keys} >/chain/keys"
+            "chmod +x /opt/stand-ins/*; /opt/stand-ins/install.sh {installation} {baker}; echo {keys} >/chain/keys"
         ));
         self.paste(". /chain/way; systemctl start quorate $BAKER");
 
@@ -152,9 +152,9 @@ impl Bakery {
 
     /// Advances the chain by `levels` and has the baker attest. Returns the new level and who
     /// signed, such as `501 old` or `502 quorate`.
-    pub(super) fn attest(&self, later: i32) -> String {
+    pub(super) fn attest(&self, levels: i32) -> String {
         self.paste(&format!(
-            "level=$(($(cat /chain/level) + {later})); echo $level >/chain/level
+            "level=$(($(cat /chain/level) + {levels})); echo $level >/chain/level
             echo $level $(curl -s --retry 20 --retry-delay 1 --retry-connrefused 127.0.0.1:9000/ || echo off) | tr -d '\"'"
         ))
     }

@@ -15,20 +15,20 @@ use crate::support::world::{Outcome, PATIENCE, World, attestation, plan};
 
 /// Timeouts for tests that count requests, long enough that a busy machine causes no elections or
 /// late responses.
-pub(super) const PATIENT: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
+pub(super) const LONG_TIMEOUTS: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
                                   hello_interval_ms = 1000\nheartbeat_ms = 400\nelection_min_ms = 900\nsign_timeout_ms = 5000\ndeadline_ms = 8000";
 
 /// Long election timeouts, but the default timeout for a device.
-pub(super) const NO_ELECTION: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
+pub(super) const LONG_ELECTION_TIMEOUTS: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
                                       hello_interval_ms = 1000\ndeadline_ms = 8000";
 
-pub(super) struct Bakery {
+pub(super) struct DeviceCluster {
     pub(super) world: World,
     pub(super) devices: Vec<Arc<Device>>,
     _sockets: TempDir,
 }
 
-impl Bakery {
+impl DeviceCluster {
     pub(super) async fn start(models: &[Model], curves: &[Curve], settings: &'static str) -> Self {
         let secrets: Arc<[_]> = curves
             .iter()
@@ -79,13 +79,13 @@ impl Bakery {
         }
 
         world.cluster.start().await.unwrap();
-        let bakery = Self {
+        let fixture = Self {
             world,
             devices,
             _sockets: sockets,
         };
-        bakery.reload().await;
-        bakery
+        fixture.reload().await;
+        fixture
     }
 
     pub(super) fn key(&self) -> PublicKey {
@@ -96,7 +96,7 @@ impl Bakery {
         &self.devices[usize::try_from(node).unwrap() - 1]
     }
 
-    pub(super) fn set_all(&self, trouble: Option<Trouble>) {
+    pub(super) fn set_all_faults(&self, trouble: Option<Trouble>) {
         for device in &self.devices {
             device.state().trouble = trouble;
         }
@@ -116,22 +116,22 @@ impl Bakery {
         }
 
         for id in 1..=3 {
-            let knows = async || {
+            let has_converged = async || {
                 let status = self.world.cluster.status(id).await.unwrap();
-                let is_right = status
+                let is_accurate = status
                     .nodes
                     .iter()
                     .all(|node| node.can_sign.values().all(|can| *can == works(node.id)));
-                is_right && !status.settling && status.leader.is_some_and(works)
+                is_accurate && !status.settling && status.leader.is_some_and(works)
             };
-            wait_for("the nodes to know the devices", PATIENCE, knows)
+            wait_for("the nodes to know the devices", PATIENCE, has_converged)
                 .await
                 .unwrap();
         }
     }
 
     /// Requests the next attestation from node 3, retrying after a 502. Also returns the message.
-    pub(super) async fn try_next(&mut self) -> (Vec<u8>, Outcome) {
+    pub(super) async fn try_attest(&mut self) -> (Vec<u8>, Outcome) {
         let message = attestation(&self.key(), self.world.next_level_round(), 0);
         let outcome = self.world.insist(&[3], &self.key(), &message).await;
         (message, outcome)
@@ -139,13 +139,13 @@ impl Bakery {
 
     /// Requests the next attestation, asserts that it is signed, and returns the message.
     pub(super) async fn attest(&mut self) -> Vec<u8> {
-        let (message, outcome) = self.try_next().await;
+        let (message, outcome) = self.try_attest().await;
         outcome.signature();
         message
     }
 
     /// Returns the node whose device signs the next attestation.
-    pub(super) async fn signing(&mut self) -> u64 {
+    pub(super) async fn signing_node(&mut self) -> u64 {
         let message = self.attest().await;
         let leader = self.world.leader().await;
 
@@ -159,8 +159,8 @@ impl Bakery {
     }
 
     /// Waits until the cluster status on node 3 contains `text`.
-    pub(super) async fn shows(&self, text: &str) {
-        let look = || async {
+    pub(super) async fn wait_for_status(&self, text: &str) {
+        let poll = || async {
             let screen = self.world.cluster.status(3).await.unwrap().cluster_screen();
             if screen.contains(text) {
                 return Ok(());
@@ -170,10 +170,10 @@ impl Bakery {
             tokio::time::sleep(PATIENCE / 150).await;
             Err(screen)
         };
-        wait_for(text, PATIENCE * 2, look).await.unwrap();
+        wait_for(text, PATIENCE * 2, poll).await.unwrap();
     }
 
-    pub(super) fn has_no_complaints(&self) {
+    pub(super) fn assert_no_complaints(&self) {
         for device in &self.devices {
             assert_eq!(device.state().complaints, [""; 0]);
         }
