@@ -9,7 +9,7 @@
     clippy::print_stdout,
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
-    reason = "a test ends at the first thing that is not as it should be"
+    reason = "tests report failures by panicking"
 )]
 
 mod api;

@@ -1,4 +1,4 @@
-//! Runs key_ceremonies.sh.
+//! Runs `key_ceremonies.sh`, which provisions keys in each of the ways described in `docs/hsm.md`.
 
 use std::fs;
 use std::io::Write as _;
@@ -16,10 +16,10 @@ use crate::support::world::{CHAIN, World, quorate};
 pub(crate) const PIN: &str = "a-pin-of-the-user";
 pub(crate) const PASSWORD: &str = "correct horse battery staple";
 
-/// More than the script takes on two busy cores. It generates two RSA keys.
+/// Generous enough for generating two RSA keys on two busy cores.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The files for the variables of the script, and the keys from the offline medium.
+/// The script's working directory, and the keys that an operator would bring on offline media.
 pub(crate) struct Ceremony {
     pub(crate) dir: PathBuf,
     pub(crate) offline: SecretKey,
@@ -37,11 +37,13 @@ impl Ceremony {
             consensus: SecretKey::generate(Curve::Bls12_381).unwrap(),
             companion: SecretKey::generate(Curve::Bls12_381).unwrap(),
         };
+
         ceremony.write("password", PASSWORD);
         for (name, secret) in ceremony.secrets() {
             let encrypted = secret.encrypt(PASSWORD.as_bytes()).unwrap();
             ceremony.write(name, &encrypted.to_string());
         }
+
         // The nodes belong to the test, so the script asks it to restart them.
         let restart = "#!/bin/sh\nprintf %s \"$1\" > restart.new\nmv restart.new restart\nwhile [ -e \
                        restart ]; do sleep 0.1; done\n";
@@ -66,7 +68,6 @@ impl Ceremony {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     }
 
-    /// Starts the script.
     fn start(&self, world: &World, module: &Path) -> Child {
         let script = include_str!("key_ceremonies.sh");
         let [one, two, three] = world.cluster.nodes() else {
@@ -75,6 +76,7 @@ impl Ceremony {
         let hash = |secret: &SecretKey| secret.public_key().hash().to_string();
         let program = Path::new(quorate()).parent().unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
+
         let mut shell = Command::new("sh");
         shell
             .arg("-c")
@@ -108,26 +110,30 @@ impl Ceremony {
     pub(crate) async fn run(&self, world: &mut World, module: &Path) {
         let mut shell = self.start(world, module);
         let deadline = Deadline::after(TIMEOUT);
-        let ended = loop {
-            let asked = self.dir.join("restart");
-            if let Ok(config) = fs::read_to_string(&asked) {
+        let restart_request = self.dir.join("restart");
+
+        let status = loop {
+            if let Ok(config) = fs::read_to_string(&restart_request) {
                 let nodes = world.cluster.nodes();
                 let node = nodes
                     .iter()
                     .find(|node| node.config() == Path::new(&config));
                 let id = node.unwrap().id();
+
                 world.kill(id);
                 world.start(id);
                 world.ready().await;
-                fs::remove_file(&asked).unwrap();
+                fs::remove_file(&restart_request).unwrap();
             }
-            if let Some(ended) = shell.try_wait().unwrap() {
-                break ended;
+
+            if let Some(status) = shell.try_wait().unwrap() {
+                break status;
             }
-            assert!(!deadline.passed(), "it hangs:\n{}", self.output());
+            assert!(!deadline.passed(), "the script hung:\n{}", self.output());
             tokio::time::sleep(Duration::from_millis(50)).await;
         };
-        assert!(ended.success(), "{ended}:\n{}", self.output());
+
+        assert!(status.success(), "{status}:\n{}", self.output());
     }
 
     pub(crate) fn output(&self) -> String {

@@ -1,5 +1,6 @@
-//! A machine with its own systemd and network. It has the files of this machine, and loses its changes when
-//! it stops, except those in `/volumes`.
+//! A container with its own systemd and network, for testing deployments.
+//!
+//! Its root file system is an overlay on the host's. Only changes in `/volumes` survive a power-off.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use test_kit::wait_for;
 
 use crate::support::world::{PATIENCE, directory, quorate};
 
-/// Starts `$NAME` with the unit `$UNIT`. Everything ends with the thread that starts it.
+/// Boots the container `$NAME` into the unit `$UNIT`. It is killed when the spawning thread exits.
 const BOOT: &str = r#"
 umask 022
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
@@ -31,18 +32,18 @@ exec setpriv --pdeathsig KILL unshare --mount --pid --fork --kill-child --mount-
 		--private-network --bind="$PWD/volumes:/volumes" --boot -- --unit="$UNIT"'
 "#;
 
-/// The shell of a person who follows a page. It keeps its variables and functions in `/shell`, and continues after errors.
+/// A prelude that imitates an interactive shell: variables and functions persist between pastes (in
+/// `/shell`), and errors don't abort the script.
 const SHELL: &str = "cd; . /shell; trap '{ export -p; declare -f; } >/shell' EXIT; set -au\n";
 
 /// Removes the control groups of `$NAME`.
 const CLEAN_UP: &str = r#"find /sys/fs/cgroup -depth -type d -path "*/$NAME*" -exec rmdir {} +"#;
 
-/// The files of a machine, while it runs or is off.
 pub(crate) struct Machine {
     dir: TempDir,
     name: String,
     unshare: Option<Child>,
-    /// The process id of its systemd.
+    /// The host's PID for the container's systemd.
     systemd: String,
 }
 
@@ -56,6 +57,7 @@ impl Machine {
         for name in ["root", "volumes"] {
             fs::create_dir(dir.path().join(name)).unwrap();
         }
+
         let name = dir.path().file_name().unwrap().display();
         let machine = Self {
             name: format!("quorate{}", name.to_string().replace('.', "-")),
@@ -63,6 +65,7 @@ impl Machine {
             systemd: String::new(),
             dir,
         };
+
         let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/quorate.service");
         let unit = fs::read_to_string(unit).unwrap();
         machine.write("etc/systemd/system/quorate.service", &unit);
@@ -70,7 +73,7 @@ impl Machine {
         machine
     }
 
-    /// Writes a file that the machine has from its next start on.
+    /// Adds a file to the machine's image. It appears at the next boot.
     pub(crate) fn write(&self, file: &str, text: &str) {
         let path = self.dir.path().join("files").join(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -78,12 +81,12 @@ impl Machine {
         fs::write(path, text).unwrap();
     }
 
-    /// Returns a directory that the machine has in `/volumes`.
+    /// Returns the host path of `/volumes/<name>`.
     pub(crate) fn volume(&self, name: &str) -> PathBuf {
         self.dir.path().join("volumes").join(name)
     }
 
-    /// Boots the machine until it starts `unit`.
+    /// Boots into `unit`, but waits only for `sysinit.target`.
     pub(crate) async fn boot(&mut self, unit: &str) {
         let log = fs::File::create(self.dir.path().join("console")).unwrap();
         let started = self
@@ -96,6 +99,7 @@ impl Machine {
             .unwrap();
         let id = started.id().to_string();
         self.unshare = Some(started);
+
         let booted = wait_for("the machine to boot", PATIENCE, async || {
             let nspawn = child_of(&id, "systemd-nspawn")?;
             let systemd = child_of(&nspawn, "systemd")?;
@@ -110,13 +114,15 @@ impl Machine {
         let Some(mut unshare) = self.unshare.take() else {
             return;
         };
-        // It ends after all processes of the machine, which end with their first one.
+
+        // Killing PID 1 of the namespace kills the rest, and `unshare` exits only after all of them.
         let id = unshare.id().to_string();
         let killed = Command::new("pkill").args(["-KILL", "-P", &id]).status();
         if !killed.unwrap().success() {
             unshare.kill().unwrap();
         }
         unshare.wait().unwrap();
+
         self.sh(CLEAN_UP).status().unwrap();
     }
 
@@ -185,9 +191,10 @@ fn run_in(process: &str, commands: &str) -> Result<String, String> {
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    match output.status.success() {
-        true => Ok(text),
-        false => Err(text + &String::from_utf8_lossy(&output.stderr)),
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text + &String::from_utf8_lossy(&output.stderr))
     }
 }
 
@@ -196,9 +203,10 @@ fn child_of(process: &str, name: &str) -> Result<String, String> {
         .args(["-P", process, "-x", name])
         .output()
         .unwrap();
+
     let id = String::from_utf8_lossy(&found.stdout).trim().to_owned();
-    match id.is_empty() {
-        true => Err(format!("{process} has no child {name}")),
-        false => Ok(id),
+    if id.is_empty() {
+        return Err(format!("{process} has no child {name}"));
     }
+    Ok(id)
 }

@@ -1,4 +1,4 @@
-//! Finds the commands in a page of the manual.
+//! Extracts commands from the documentation, so that tests can run them as written.
 
 /// Returns the shell blocks of a page.
 pub(crate) fn shell_blocks(page: &str) -> Vec<&str> {
@@ -8,8 +8,8 @@ pub(crate) fn shell_blocks(page: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Returns the first shell block after these words.
-pub(crate) fn block_after<'a>(page: &'a str, words: &str) -> &'a str {
-    let (_, rest) = page.split_once(words).unwrap();
+/// Returns the first shell block that follows `text`.
+pub(crate) fn block_after<'a>(page: &'a str, text: &str) -> &'a str {
+    let (_, rest) = page.split_once(text).unwrap();
     shell_blocks(rest).first().unwrap()
 }

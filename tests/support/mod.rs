@@ -1,4 +1,4 @@
-//! What the tests share. There is no test in here.
+//! Fixtures and helpers shared by the end-to-end tests.
 
 pub(crate) mod ceremony;
 pub(crate) mod checker;

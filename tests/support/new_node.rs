@@ -1,4 +1,4 @@
-//! A node that is created during a test.
+//! An additional node, for tests that replace a node or grow or recover a cluster.
 
 use std::fs;
 use std::path::Path;
@@ -10,9 +10,9 @@ use test_kit::wait_for;
 
 use crate::support::world::{PATIENCE, print_log, quorate};
 
-/// A node and the line that `quorate init` printed.
 pub(crate) struct NewNode {
     pub(crate) process: NodeProcess,
+    /// The address and fingerprint that `quorate init` printed.
     pub(crate) member: String,
 }
 
@@ -21,6 +21,7 @@ pub(crate) fn configure(id: u64, dir: &Path) -> NodeProcess {
     let ports = Ports::plan(0, 1).unwrap().remove(0);
     let home = dir.join(format!("node{id}"));
     fs::create_dir_all(&home).unwrap();
+
     let text = format!(
         "data_dir = \"data\"\npeers.listen = \"127.0.0.1:{}\"\nsigner.listen = \"127.0.0.1:{}\"\n\
          ops.listen = \"127.0.0.1:{}\"\n[[keystore]]\nbackend = \"file\"\n\
@@ -28,6 +29,7 @@ pub(crate) fn configure(id: u64, dir: &Path) -> NodeProcess {
         ports.peers, ports.signer, ports.ops
     );
     fs::write(home.join("node.toml"), text).unwrap();
+
     NodeProcess::new(id, quorate().as_ref(), home, ports)
 }
 
@@ -53,13 +55,14 @@ impl NewNode {
             let key = key.unwrap();
             fs::copy(key.path(), own.join(key.file_name())).unwrap();
         }
+
         process.start().unwrap();
         let node = Self { process, member };
         node.runs(&["status"]).await;
         node
     }
 
-    /// Returns a client that asks only this node.
+    /// Returns a client that connects only to this node.
     pub(crate) fn client(&self) -> Client {
         let url = self.process.signer_url().parse().unwrap();
         Client::new(vec![url], Options::default()).unwrap()

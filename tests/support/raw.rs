@@ -1,4 +1,4 @@
-//! Sends HTTP requests as bytes, because HTTP libraries cannot send all of them.
+//! A minimal HTTP client for sending the malformed and partial requests that libraries won't send.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +23,9 @@ impl Answer {
     pub(crate) fn message(&self) -> String {
         let trace: serde_json::Value = serde_json::from_str(&self.body).unwrap();
         let [error] = trace.as_array().unwrap().as_slice() else {
-            panic!("not one error: {trace}");
+            panic!("expected exactly one error: {trace}");
         };
+
         assert_eq!(error.get("kind").unwrap(), "temporary", "{trace}");
         assert_eq!(error.get("id").unwrap(), "failure", "{trace}");
         error.get("msg").unwrap().as_str().unwrap().to_owned()
@@ -59,7 +60,7 @@ impl Sent {
         let mut bytes = Vec::new();
         while !bytes.ends_with(b"\r\n\r\n") {
             let read = timeout(PATIENCE, self.0.read_u8()).await;
-            bytes.push(read.expect("no interim answer within 20 s").unwrap());
+            bytes.push(read.expect("no interim response within 20 s").unwrap());
         }
         String::from_utf8(bytes).unwrap().trim().to_owned()
     }
@@ -71,11 +72,12 @@ impl Sent {
             if let Some(answer) = parse(&bytes) {
                 return Some(answer);
             }
-            let mut piece = [0; 4096];
-            let read = timeout(PATIENCE, self.0.read(&mut piece)).await;
-            match read.expect("no answer within 20 s") {
+
+            let mut buffer = [0; 4096];
+            let read = timeout(PATIENCE, self.0.read(&mut buffer)).await;
+            match read.expect("no response within 20 s") {
                 Ok(0) | Err(_) => return None,
-                Ok(count) => bytes.extend(piece.iter().take(count)),
+                Ok(count) => bytes.extend_from_slice(&buffer[..count]),
             }
         }
     }
@@ -86,7 +88,7 @@ pub(crate) async fn exchange(port: u16, bytes: &[u8]) -> Answer {
     let sent = send(port, bytes).await;
     sent.answer()
         .await
-        .expect("the connection broke without an answer")
+        .expect("the connection closed without a response")
 }
 
 /// Returns an ordinary POST request.
@@ -107,19 +109,21 @@ pub(crate) fn get(path: &str) -> Vec<u8> {
 fn parse(bytes: &[u8]) -> Option<Answer> {
     let text = String::from_utf8(bytes.to_vec()).unwrap();
     let (head, body) = text.split_once("\r\n\r\n")?;
+
     let mut lines = head.lines();
-    let line = lines.next()?;
+    let status_line = lines.next()?;
     let headers: BTreeMap<String, String> = lines
         .map(|line| {
             let (name, value) = line.split_once(':').unwrap();
             (name.to_ascii_lowercase(), value.trim().to_owned())
         })
         .collect();
+
     let length = headers
         .get("content-length")
         .map_or(0, |length| length.parse().unwrap());
     let body = body.get(..length)?.to_owned();
-    let status = line.split(' ').nth(1)?.parse().unwrap();
+    let status = status_line.split(' ').nth(1)?.parse().unwrap();
     Some(Answer {
         status,
         headers,

@@ -1,4 +1,4 @@
-//! Nodes with keys in SoftHSM tokens, behind the shim.
+//! A cluster that reaches its SoftHSM tokens through a PKCS#11 shim, so that tests can inject faults.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tezos::{Curve, PublicKey};
 
 use crate::support::world::{Outcome, PATIENCE, World, attestation, directory, plan};
 
-/// The curves of PKCS#11.
+/// The curves that PKCS#11 supports.
 pub(crate) const CURVES: [Curve; 3] = [Curve::Ed25519, Curve::Secp256k1, Curve::P256];
 
 /// A request that a fault rule affected.
@@ -44,16 +44,19 @@ impl Shimmed {
             // The directory must exist before the first call of the module.
             drop(FaultRules::new(faults(base.path(), *id)));
         }
+
         let use_shim = |node: &NodeProcess| {
             let softhsm = softhsm().unwrap();
             let faults = faults(base.path(), node.id());
             let variables =
                 format!("{MODULE} = {softhsm:?}, {FAULTS} = {faults:?}, SOFTHSM2_CONF =");
             let shim = format!("module = {:?}", shim().unwrap());
+
             let text = fs::read_to_string(node.config()).unwrap();
             let text = text.replace(&format!("module = {softhsm:?}"), &shim);
             fs::write(node.config(), text.replace("SOFTHSM2_CONF =", &variables)).unwrap();
         };
+
         let plan = Plan {
             signatures,
             settings,
@@ -62,6 +65,7 @@ impl Shimmed {
         };
         let world = World::create(plan, use_shim).await;
         let shimmed = Self { world, base };
+
         // A token does not sign with a key that is set to `deterministic` signatures.
         if signatures == "recorded" {
             shimmed.wait_for_hellos().await;
@@ -73,20 +77,27 @@ impl Shimmed {
     /// without its token does not transfer leadership.
     pub(crate) async fn wait_for_hellos(&self) {
         let cluster = &self.world.cluster;
-        for asked in 1..=3 {
-            let heard = wait_for("what each node can sign", PATIENCE, || async {
-                let status = cluster.status(asked).await;
-                let nodes = status.map_err(|fault| fault.to_string())?.facts.nodes;
-                let able = nodes.iter().filter(|node| {
-                    let mut hashes = cluster.keys().iter().map(PublicKey::hash);
-                    hashes.all(|hash| node.can_sign.get(&hash) == Some(&true))
-                });
-                match able.map(|node| node.id).collect::<Vec<_>>() {
-                    all if all.len() == 3 => Ok(()),
-                    few => Err(format!("node {asked} knows it only of the nodes {few:?}")),
+        for id in 1..=3 {
+            let poll = || async {
+                let status = cluster.status(id).await;
+                let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
+                let signers: Vec<_> = nodes
+                    .iter()
+                    .filter(|node| {
+                        let mut hashes = cluster.keys().iter().map(PublicKey::hash);
+                        hashes.all(|hash| node.can_sign.get(&hash) == Some(&true))
+                    })
+                    .map(|node| node.id)
+                    .collect();
+
+                if signers.len() != 3 {
+                    return Err(format!("node {id} reports that only {signers:?} can sign"));
                 }
-            });
-            heard.await.unwrap();
+                Ok(())
+            };
+            wait_for("every node's key status", PATIENCE, poll)
+                .await
+                .unwrap();
         }
     }
 
@@ -105,20 +116,23 @@ impl Shimmed {
         through: fn(u64) -> u64,
     ) -> AffectedRequest {
         for _ in 0..5 {
-            let (leader, level_round) = (self.world.leader().await, self.world.next_level_round());
+            let leader = self.world.leader().await;
+            let level_round = self.world.next_level_round();
             let faults = self.faults(leader);
             faults.add(name, rule);
+
             let message = attestation(key, level_round, 0);
-            let asked = Instant::now();
+            let started = Instant::now();
             let outcome = self.world.ask(&[through(leader)], key, &message).await;
             if faults.used(name) > 0 {
                 return AffectedRequest {
                     leader,
                     message,
                     outcome,
-                    took: asked.elapsed(),
+                    took: started.elapsed(),
                 };
             }
+
             faults.remove(name);
         }
         panic!("the rule {name} was never used");

@@ -1,4 +1,4 @@
-//! One node that does not run, with a token of SoftHSM.
+//! A fixture for offline commands: a node that is initialized but never started, with a SoftHSM token.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,15 +18,13 @@ use crate::support::world::{directory, quorate};
 
 pub(crate) const PIN: &str = "a-pin-of-the-user";
 
-/// The data directory of a node that does not run, and a token.
 pub(crate) struct StoppedNode {
     dir: TempDir,
     module: PathBuf,
-    /// Variables of the module.
+    /// Environment variables for the PKCS#11 module.
     environment: BTreeMap<String, String>,
 }
 
-/// The exit code and the output of a command.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     pub(crate) exit: i32,
@@ -45,18 +43,20 @@ impl StoppedNode {
         node.write("pin", PIN);
         node.write("password", "a password");
         node.configure("one");
-        let made = node.run(&["init"], "").await;
-        assert_eq!(made.exit, 0, "{made:?}");
+
+        let output = node.run(&["init"], "").await;
+        assert_eq!(output.exit, 0, "{output:?}");
         node
     }
 
-    /// Uses the shim from the next command on.
+    /// Routes the PKCS#11 calls of later commands through the fault-injection shim.
     pub(crate) fn shim(&mut self) -> FaultRules {
         let faults = FaultRules::new(self.path("faults"));
         for (name, value) in faults.environment(&self.module) {
             let value = value.into_string().unwrap();
             self.environment.insert(name.to_owned(), value);
         }
+
         self.module = shim_faults::shim().unwrap();
         self.configure("one");
         faults
@@ -81,6 +81,7 @@ impl StoppedNode {
             .iter()
             .map(|(name, value)| format!("{name} = {value:?}"))
             .collect();
+
         let token = format!(
             "module = \"{module}\"\ntoken = \"{token}\"\npin_file = \"pin\"\nenvironment = {{ \
              {} }}\n",
@@ -95,12 +96,13 @@ impl StoppedNode {
     }
 
     pub(crate) async fn initialize(&self, label: &str) {
-        fs::create_dir_all(self.path("tokens")).unwrap();
         let tokens = self.path("tokens");
+        fs::create_dir_all(&tokens).unwrap();
         self.write(
             "softhsm2.conf",
             &format!("directories.tokendir = {}\n", tokens.display()),
         );
+
         let conf = self.path("softhsm2.conf").display().to_string();
         let launch = LaunchConfig {
             program: quorate().into(),
@@ -108,32 +110,34 @@ impl StoppedNode {
             set: [("SOFTHSM2_CONF".to_owned(), conf)].into(),
             remove: [].into(),
         };
-        let (so_pin, pin) = (Pin::new(b"a-pin-of-the-officer"), Pin::new(PIN.as_bytes()));
+        let so_pin = Pin::new(b"a-pin-of-the-officer");
+        let pin = Pin::new(PIN.as_bytes());
         initialize(&launch, &self.module, label, &so_pin, &pin)
             .await
             .unwrap();
     }
 
-    pub(crate) async fn run(&self, words: &[&str], input: &str) -> CommandOutput {
-        let mut command = Command::new(quorate());
-        command
-            .args(words)
+    pub(crate) async fn run(&self, args: &[&str], input: &str) -> CommandOutput {
+        let mut child = Command::new(quorate())
+            .args(args)
             .arg("--config")
-            .arg(self.path("node.toml"));
-        let piped = command
+            .arg(self.path("node.toml"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut running = piped.spawn().unwrap();
-        let mut stdin = running.stdin.take().unwrap();
-        // A command that reads nothing may have ended.
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+
+        // The write can fail, because a command that reads no input may already have exited.
+        let mut stdin = child.stdin.take().unwrap();
         stdin.write_all(input.as_bytes()).await.ok();
         drop(stdin);
-        let ended = running.wait_with_output().await.unwrap();
+
+        let output = child.wait_with_output().await.unwrap();
         CommandOutput {
-            exit: ended.status.code().unwrap(),
-            out: String::from_utf8(ended.stdout).unwrap(),
-            err: String::from_utf8(ended.stderr).unwrap(),
+            exit: output.status.code().unwrap(),
+            out: String::from_utf8(output.stdout).unwrap(),
+            err: String::from_utf8(output.stderr).unwrap(),
         }
     }
 

@@ -1,4 +1,7 @@
-//! A cluster for one test: three real processes in a temporary directory.
+//! The main test fixture: a cluster of three real node processes in a temporary directory.
+//!
+//! Signatures requested through [`World`] pass through a [`Checker`], so each test that uses it also
+//! checks for double signing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,7 +46,7 @@ pub(crate) enum Outcome {
     Signed(Signature),
     /// Refused, with the HTTP status and the error message.
     Refused(u16, String),
-    /// No node could decide.
+    /// No node was able to sign or refuse, so the request can be retried.
     Failure(#[expect(dead_code, reason = "read when a test fails and shows it")] String),
 }
 
@@ -58,7 +61,7 @@ impl Outcome {
     /// Returns the error message of a response with status 409.
     pub(crate) fn conflict(self) -> String {
         match self {
-            Self::Refused(409, words) => words,
+            Self::Refused(409, message) => message,
             other => panic!("not refused with 409: {other:?}"),
         }
     }
@@ -87,22 +90,26 @@ impl World {
     pub(crate) async fn create(plan: Plan, prepare: impl Fn(&NodeProcess)) -> Self {
         let mut world = Self::stopped(plan, |_dir| {}).await;
         world.cluster.nodes().iter().for_each(prepare);
+
         let started = world.cluster.start().await;
         started.unwrap_or_else(|error| panic!("{error}"));
         world
     }
 
-    /// Creates the files of a cluster in a new directory, but for those that `fill` writes there.
+    /// Creates a cluster without starting it. `fill` can populate the directory first, and the
+    /// files that it writes are kept.
     pub(crate) async fn stopped(plan: Plan, fill: impl FnOnce(&Path)) -> Self {
         if !plan.tokens.is_empty() {
             test_kit::require_some("SoftHSM", shim_faults::softhsm());
         }
+
         let dir = directory();
         fill(dir.path());
         let plan = Plan {
             dir: dir.path().canonicalize().unwrap(),
             ..plan
         };
+
         let created = Cluster::create(&plan).await;
         Self {
             cluster: created.unwrap_or_else(|error| panic!("{error}")),
@@ -145,7 +152,7 @@ impl World {
         self.cluster.leader().await.unwrap()
     }
 
-    /// Returns the running followers.
+    /// Returns every node except the leader, whether or not it is running.
     pub(crate) async fn followers(&self) -> Vec<u64> {
         let leader = self.leader().await;
         (1..=3).filter(|id| *id != leader).collect()
@@ -163,43 +170,45 @@ impl World {
         self.cluster.ready().await.unwrap();
     }
 
-    /// Sends a request to these nodes once. The checker sees the signature.
+    /// Requests a signature from these nodes, without retrying after a failure.
     pub(crate) async fn ask(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
         ask(&self.client(ids), &self.checker, key, message).await
     }
 
-    /// Sends a request to these nodes until one of them decides.
+    /// Retries a request until one of these nodes signs or refuses it.
     pub(crate) async fn insist(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
         insist(&self.client(ids), &self.checker, key, message).await
     }
 
-    /// Runs a `quorate` command on a node. Returns its output.
-    pub(crate) async fn quorate(&self, id: u64, words: &[&str]) -> String {
-        let done = self.node(id).run(words).await;
-        done.unwrap_or_else(|fault| panic!("{fault}"))
+    /// Runs a `quorate` command that must succeed, and returns its output.
+    pub(crate) async fn quorate(&self, id: u64, args: &[&str]) -> String {
+        let result = self.node(id).run(args).await;
+        result.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Runs a `quorate` command on a node. Returns whether it succeeded, and its output.
-    pub(crate) async fn said(&self, id: u64, words: &[&str]) -> (bool, String) {
-        let config = self.node(id).config();
-        let mut command = tokio::process::Command::new(quorate());
-        let done = command
-            .args(words)
+    /// Runs a `quorate` command. Returns whether it succeeded, and its stdout followed by its stderr.
+    pub(crate) async fn said(&self, id: u64, args: &[&str]) -> (bool, String) {
+        let output = tokio::process::Command::new(quorate())
+            .args(args)
             .arg("--config")
-            .arg(config)
+            .arg(self.node(id).config())
             .output()
             .await
             .unwrap();
-        let said = [done.stdout, done.stderr].concat();
-        (done.status.success(), String::from_utf8(said).unwrap())
+
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(text).unwrap())
     }
 
-    /// Removes the token of a node, or puts it back.
-    pub(crate) fn pull(&self, id: u64, away: bool) {
-        let here = self.node(id).dir.join("tokens");
-        let there = here.with_extension("away");
-        let (from, to) = if away { (here, there) } else { (there, here) };
-        std::fs::rename(from, to).unwrap();
+    /// Simulates unplugging a node's SoftHSM token, or plugging it back in.
+    pub(crate) fn pull(&self, id: u64, unplugged: bool) {
+        let tokens = self.node(id).dir.join("tokens");
+        let hidden = tokens.with_extension("away");
+        if unplugged {
+            std::fs::rename(tokens, hidden).unwrap();
+        } else {
+            std::fs::rename(hidden, tokens).unwrap();
+        }
     }
 
     /// Waits until a node reports that it can sign with these keys.
@@ -208,12 +217,14 @@ impl World {
             let status = self.cluster.status(id).await;
             let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
             let own = nodes.iter().find(|node| node.id == id).unwrap();
-            let able = |key: &PublicKey| own.can_sign.get(&key.hash()) == Some(&true);
-            match keys.iter().all(able) {
-                true => Ok(()),
-                false => Err(format!("node {id} reports {:?}", own.can_sign)),
+
+            let can_sign = |key: &PublicKey| own.can_sign.get(&key.hash()) == Some(&true);
+            if !keys.iter().all(can_sign) {
+                return Err(format!("node {id} reports {:?}", own.can_sign));
             }
+            Ok(())
         };
+
         // A process that hangs while it connects is replaced after 20 s.
         let limit = PATIENCE * 2;
         wait_for("a node to sign with its keys", limit, look)
@@ -234,13 +245,15 @@ impl World {
                 .cluster
                 .key_reports(id)
                 .await
-                .map_err(|fault| fault.to_string())?;
+                .map_err(|error| error.to_string())?;
             let report = reports.into_iter().find(|report| report.public_key == *key);
             let watermarks = report
                 .and_then(|report| report.enrolled)
                 .map(|enrolled| enrolled.watermarks);
+
             let reached = watermarks.iter().flatten().any(|watermark| {
-                (watermark.chain, watermark.kind) == (CHAIN, kind)
+                watermark.chain == CHAIN
+                    && watermark.kind == kind
                     && LevelRound::new(watermark.level, watermark.round) >= level_round
             });
             if reached {
@@ -249,6 +262,7 @@ impl World {
                 Err(format!("node {id} has {watermarks:?}"))
             }
         };
+
         wait_for("the watermark", PATIENCE, look).await.unwrap();
     }
 }
@@ -280,11 +294,8 @@ pub(crate) fn plan(curves: &[Curve]) -> Plan {
 pub(crate) fn print_log(node: &NodeProcess) {
     let log = std::fs::read_to_string(node.log()).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
-    let last = lines
-        .get(lines.len().saturating_sub(40)..)
-        .unwrap_or_default()
-        .join("\n");
-    println!("--- the end of the log of node {}:\n{last}", node.id());
+    let tail = lines[lines.len().saturating_sub(40)..].join("\n");
+    println!("--- end of node {}'s log:\n{tail}", node.id());
 }
 
 /// The binary under test.
@@ -302,14 +313,15 @@ pub(crate) fn level_round(level: u32, round: u32) -> LevelRound {
     LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap())
 }
 
-/// Returns the rounds of one level, for tests with many requests: levels may not rise that fast.
+/// Returns successive rounds of one level. Tests with many requests use these, because the signer
+/// limits how fast levels can rise.
 pub(crate) fn rounds(level: u32) -> impl Iterator<Item = LevelRound> {
     (0..).map(move |round| level_round(level, round))
 }
 
-/// Creates an attestation. Another `flavour` gives a conflicting message.
-pub(crate) fn attestation(key: &PublicKey, level_round: LevelRound, flavour: u64) -> Vec<u8> {
-    consensus(key.curve(), Kind::Attestation, CHAIN, level_round, flavour)
+/// Creates an attestation. Two attestations that differ only in `variant` conflict.
+pub(crate) fn attestation(key: &PublicKey, level_round: LevelRound, variant: u64) -> Vec<u8> {
+    consensus(key.curve(), Kind::Attestation, CHAIN, level_round, variant)
 }
 
 /// Returns a signing request as bytes, for [`raw::send`].
@@ -336,12 +348,12 @@ pub(crate) async fn ask(
         Err(ClientError::ErrorResponse {
             status, message, ..
         }) => Outcome::Refused(status, message),
-        Err(fault @ ClientError::AllNodesFailed { .. }) => Outcome::Failure(fault.to_string()),
-        Err(fault) => panic!("{fault}"),
+        Err(error @ ClientError::AllNodesFailed { .. }) => Outcome::Failure(error.to_string()),
+        Err(error) => panic!("{error}"),
     }
 }
 
-/// Repeats the request until a node decides, like octez, because a failure decides nothing.
+/// Retries after each failure, as Octez does, until a node signs or refuses or the time is up.
 pub(crate) async fn insist(
     client: &Client,
     checker: &Checker,
@@ -357,7 +369,7 @@ pub(crate) async fn insist(
     }
 }
 
-/// Waits until `count` more requests were signed.
+/// Waits until `signed` has increased by `count`.
 pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
     let wanted = signed.load(Ordering::Relaxed) + count;
     let look = || async {
@@ -368,5 +380,6 @@ pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
             Err(format!("{now} of {wanted}"))
         }
     };
+
     wait_for("more signatures", PATIENCE, look).await.unwrap();
 }
