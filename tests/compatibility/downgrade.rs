@@ -3,31 +3,16 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use cli::dev::config::Plan;
 use raft_store::disk;
 use test_kit::copy;
 use tezos::{Curve, Kind};
 
 use super::builds::release_build;
-use super::upgrade::{restart, shut_down};
-use crate::cluster::replace_nodes::bake;
-use crate::support::world::{PATIENCE, World, attestation, more, plan, quorate};
+use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
+use crate::support::world::{PATIENCE, World, attestation, quorate};
 
 const RELEASE_0_7_0: &str = "9c812f83";
-
-async fn cluster_of(program: &Path) -> World {
-    World::create(
-        Plan {
-            program: program.to_owned(),
-            ..plan(&[Curve::Ed25519])
-        },
-        |_node| {},
-    )
-    .await
-}
 
 /// Starts a node that must exit with code 65, and returns what it logged.
 async fn refusal(world: &mut World, id: u64, program: &Path) -> String {
@@ -59,25 +44,16 @@ fn stored_files(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
     let earlier = release_build(RELEASE_0_7_0);
     let mut world = cluster_of(&earlier).await;
-    let signed = Arc::<AtomicUsize>::default();
-    let done = Arc::<AtomicBool>::default();
-    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
-    let baker = tokio::spawn(bake(
-        world.client(&[1, 2, 3]),
-        seen,
-        Arc::clone(&signed),
-        Arc::clone(&done),
-    ));
+    let load = SigningLoad::start(&world, &[Curve::Ed25519]);
 
     for program in [Path::new(quorate()), &earlier, Path::new(quorate())] {
         for id in 1..=3 {
             restart(&mut world, id, program).await;
-            more(&signed, 20).await;
+            load.wait_for_progress().await;
         }
     }
 
-    done.store(true, Ordering::Relaxed);
-    baker.await.unwrap();
+    load.stop().await;
 }
 
 #[tokio::test]

@@ -1,19 +1,18 @@
-//! R34: today's nodes start with what the nodes of each released version have stored.
+//! R34: this build starts from the data directories of every release, and keeps their watermarks.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use cli::dev::ports::Ports;
-use node::admin::WatermarkReport;
 use node::config::Config;
 use serde_json::Value;
+use test_kit::releases::{self, releases};
 use test_kit::wait_for;
-use tezos::{Kind, Level, LevelRound, Round};
+use tezos::{Kind, LevelRound, Round};
 
 use crate::cluster::replace_nodes::new_node;
-use crate::support::world::{CHAIN, CURVES, PATIENCE, World, attestation, plan};
-use test_kit::releases::{self, releases};
+use crate::support::world::{CHAIN, CURVES, PATIENCE, World, attestation, level_round, plan};
 
 /// Its data has to pass through every migration.
 const OLDEST_RELEASE: &str = "5d0fd31";
@@ -21,6 +20,7 @@ const OLDEST_RELEASE: &str = "5d0fd31";
 /// Unpacks the nodes of a version, and moves them to free ports.
 fn unpack(release: &Path, dir: &Path) {
     releases::unpack(release, dir);
+
     for (id, ports) in (1..).zip(Ports::plan(0, 3).unwrap()) {
         let file = dir.join(format!("node{id}/node.toml"));
         let old = Config::load(&file).unwrap().peers_listen.port();
@@ -35,13 +35,11 @@ fn unpack(release: &Path, dir: &Path) {
 
 #[tokio::test]
 async fn the_data_of_the_oldest_release_signs_on_r34() {
-    start_from(
-        &releases()
-            .into_iter()
-            .find(|release| release.ends_with(OLDEST_RELEASE))
-            .unwrap(),
-    )
-    .await;
+    let oldest = releases()
+        .into_iter()
+        .find(|release| release.ends_with(OLDEST_RELEASE))
+        .unwrap();
+    start_from(&oldest).await;
 }
 
 #[tokio::test]
@@ -58,7 +56,28 @@ async fn the_data_of_every_later_release_signs_on_r34() {
 async fn start_from(release: &Path) {
     println!("{}", release.display());
     let mut world = World::stopped(plan(&CURVES), |dir| unpack(release, dir)).await;
-    (1..=3).for_each(|id| world.start(id));
+    for id in 1..=3 {
+        world.start(id);
+    }
+    update_peer_addresses(&world).await;
+    world.ready().await;
+
+    assert_watermarks_preserved(&world).await;
+    assert_signing_resumes(&world).await;
+
+    // Nodes compare their states at the same log index, and one that has diverged exits.
+    wait_for_same_applied_index(&world).await;
+    world.ready().await;
+    assert_signing_resumes(&world).await;
+
+    let new = new_node(&world, 4).await;
+    let replace = ["cluster", "replace", "3", &new.member, "--yes"];
+    let output = world.quorate(1, &replace).await;
+    assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
+}
+
+/// Tells the nodes about the ports that [`unpack`] chose.
+async fn update_peer_addresses(world: &World) {
     for (node, peer) in [(1, 2), (1, 3), (2, 3)] {
         let address = format!("127.0.0.1:{}", world.node(peer).ports().peers);
         let words = ["cluster", "address", &peer.to_string(), &address];
@@ -71,78 +90,74 @@ async fn start_from(release: &Path) {
         };
         wait_for("a node to start", PATIENCE, set).await.unwrap();
     }
-    world.ready().await;
-    keeps_its_watermarks(&world, &backup(&world)).await;
-    signs_on(&world).await;
-    let all_compared = || async {
+}
+
+async fn wait_for_same_applied_index(world: &World) {
+    let poll = || async {
         let mut applied = BTreeSet::new();
         for id in 1..=3 {
             let status = world.cluster.status(id).await;
             let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
             applied.extend(nodes.iter().map(|node| node.applied));
         }
+
         match applied.len() {
             1 => Ok(()),
             _ => Err(format!("{applied:?}")),
         }
     };
-    let compared = wait_for("the nodes to compare their states", PATIENCE, all_compared);
-    compared.await.unwrap();
-    // A node whose state differs from that of the others has stopped.
-    world.ready().await;
-    signs_on(&world).await;
-    let new = new_node(&world, 4).await;
-    let replace = ["cluster", "replace", "3", &new.member, "--yes"];
-    let output = world.quorate(1, &replace).await;
-    assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
+
+    wait_for("the nodes to compare their states", PATIENCE, poll)
+        .await
+        .unwrap();
 }
 
-/// Reads the backup that was written shortly before the end.
-fn backup(world: &World) -> (PathBuf, Value) {
+/// Compares the watermarks with the backup that the release wrote shortly before it was killed.
+async fn assert_watermarks_preserved(world: &World) {
     let mut files = fs::read_dir(world.dir().join("backup")).unwrap();
     let file = files.next().unwrap().unwrap().path();
-    let text = fs::read_to_string(&file).unwrap();
-    (file, serde_json::from_str(&text).unwrap())
-}
-
-async fn keeps_its_watermarks(world: &World, (file, backup): &(PathBuf, Value)) {
+    let backup: Value = serde_json::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
     let reports = world.cluster.key_reports(2).await.unwrap();
+
     let mut compared = 0;
     for key in backup["keys"].as_array().unwrap() {
-        let mut reports = reports.iter();
         let hash = key["public_key_hash"].as_str().unwrap();
-        let report = reports.find(|report| report.public_key_hash.to_string() == hash);
-        let now = &report.unwrap().enrolled.as_ref().unwrap().watermarks;
-        let before = key.get("marks").or_else(|| key.get("watermarks")).unwrap();
-        for before in before.as_array().unwrap() {
-            let number = |name: &str| u32::try_from(before[name].as_u64().unwrap()).unwrap();
-            let at = |level, round| {
-                LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap())
-            };
-            let same = |now: &&WatermarkReport| {
-                (now.chain.to_string().as_str(), now.kind.name())
-                    == (
-                        before["chain"].as_str().unwrap(),
-                        before["kind"].as_str().unwrap(),
-                    )
-            };
-            let now = now.iter().find(same).unwrap();
-            assert!(LevelRound::new(now.level, now.round) >= at(number("level"), number("round")));
+        let report = reports
+            .iter()
+            .find(|report| report.public_key_hash.to_string() == hash)
+            .unwrap();
+        let watermarks = &report.enrolled.as_ref().unwrap().watermarks;
+        let saved_watermarks = key.get("marks").or_else(|| key.get("watermarks")).unwrap();
+
+        for saved in saved_watermarks.as_array().unwrap() {
+            let chain = saved["chain"].as_str().unwrap();
+            let kind = saved["kind"].as_str().unwrap();
+            let current = watermarks
+                .iter()
+                .find(|current| current.chain.to_string() == chain && current.kind.name() == kind)
+                .unwrap();
+
+            let number = |name: &str| u32::try_from(saved[name].as_u64().unwrap()).unwrap();
+            let minimum = level_round(number("level"), number("round"));
+            assert!(LevelRound::new(current.level, current.round) >= minimum);
             compared += 1;
         }
     }
+
     assert!(compared >= 4, "{}: {compared}", file.display());
 }
 
 /// Checks that the last message gets the same signature, another one is refused, and the next level is
 /// signed.
-async fn signs_on(world: &World) {
+async fn assert_signing_resumes(world: &World) {
     for report in world.cluster.key_reports(3).await.unwrap() {
         let key = report.public_key;
         let watermarks = report.enrolled.unwrap().watermarks;
-        let last =
-            |found: &&WatermarkReport| (found.chain, found.kind) == (CHAIN, Kind::Attestation);
-        let last = watermarks.iter().find(last).unwrap();
+        let last = watermarks
+            .iter()
+            .find(|watermark| watermark.chain == CHAIN && watermark.kind == Kind::Attestation)
+            .unwrap();
+
         let at = LevelRound::new(last.level, last.round);
         let message = attestation(&key, at, 0);
         let again = world.insist(&[1, 2, 3], &key, &message).await.signature();
@@ -151,6 +166,7 @@ async fn signs_on(world: &World) {
             .insist(&[2, 3, 1], &key, &attestation(&key, at, 1))
             .await
             .conflict();
+
         let next = LevelRound::new(last.level.next().unwrap(), Round::ZERO);
         world
             .insist(&[3, 1, 2], &key, &attestation(&key, next, 0))

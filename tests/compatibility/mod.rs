@@ -1,9 +1,10 @@
-//! What released versions have promised and stored.
+//! Compatibility with earlier releases: their interfaces and stored data, upgrades and downgrades.
 
 pub(crate) mod builds;
 mod downgrade;
 mod earlier_data;
 mod invocations;
 mod released;
+mod rolling;
 mod upgrade;
 mod whole_key;

@@ -1,7 +1,7 @@
-//! R34: what users' programs read stays: JSON, routes, metrics and audit lines. Each folder of
-//! `tests/released` belongs to one version and never changes, so a new version can only add to it.
+//! R34: machine-readable output stays compatible, including JSON, routes, metrics and audit lines.
 //!
-//! `make released` writes the folder of a new version with these tests.
+//! Each directory in `tests/released` records the output of one release and never changes, so later
+//! versions can only add to it. `make released` runs this test to record a new release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -17,19 +17,21 @@ use rules::command::AUTHORIZED_KEYS_MAX;
 use rules::state::{CHAINS_MAX, KEYS_MAX};
 use rustix::process::Signal;
 use serde_json::Value;
+use test_kit::releases::releases;
 use tezos::Curve;
 
 use crate::api::https::{DAY, Issued, issue};
 use crate::support::world::{CURVES, World, attestation, level_round, plan};
-use test_kit::releases::releases;
 
-/// What was found, such as `status --json: .nodes[].id`, with its type.
+/// Maps each observed output, such as `status --json: .nodes[].id`, to its type.
 type Outputs = BTreeMap<String, String>;
 
-/// The folder of a new version, while `make released` writes it.
-const NEW: &str = "QUORATE_RELEASED";
+/// `make released` sets this variable to the directory in which to record the new release.
+const RECORD_TO: &str = "QUORATE_RELEASED";
 
-/// Some metrics exist only with these. Nothing listens at port 9.
+const REFERENCE: &str = include_str!("../../docs/reference.md");
+
+/// Enables the optional features that have their own output. Nothing listens on port 9.
 const SETTINGS: &str = r#"audit_file = "../audit.jsonl"
 octez_node = "NetXby4qoV2Y9gf=http://127.0.0.1:9"
 power = { file = "power" }
@@ -45,7 +47,24 @@ async fn every_released_field_route_and_metric_exists_r34() {
         ..plan(&CURVES)
     };
     let world = World::create(plan, use_https).await;
-    let mut found = Outputs::new();
+    let found = collect_outputs(&world).await;
+
+    for release in releases() {
+        assert_compatible(&release, &found);
+    }
+    assert_outputs_documented(&found);
+    assert_codes_documented();
+    assert_limits_documented();
+
+    if let Some(dir) = env::var_os(RECORD_TO) {
+        record_outputs(&found, Path::new(&dir));
+        archive_data(&world, Path::new(&dir)).await;
+    }
+}
+
+/// Exercises the cluster, and collects the output of its commands, routes and audit log.
+async fn collect_outputs(world: &World) -> Outputs {
+    // Each key sees a new message, a retry and a conflict.
     for curve in CURVES {
         let key = world.key(curve);
         for content in [0, 0, 1] {
@@ -53,7 +72,8 @@ async fn every_released_field_route_and_metric_exists_r34() {
             world.ask(&[1, 2], &key, &message).await;
         }
     }
-    // The first of two authorized keys counts as a baker of what was signed.
+
+    // Adding a second authorized key attributes the earlier signatures to the first one's baker.
     let key = world.key(Curve::Ed25519).hash().to_string();
     let [one, two] = [Curve::Secp256k1, Curve::P256]
         .map(|curve| format!("--authorized-key={}", world.key(curve)));
@@ -63,8 +83,12 @@ async fn every_released_field_route_and_metric_exists_r34() {
     world
         .quorate(1, &["key", "edit", &key, "--yes", &one, &two])
         .await;
-    commands(&world, &mut found).await;
-    routes(&world, &mut found).await;
+
+    let mut found = Outputs::new();
+    collect_commands(world, &mut found).await;
+    collect_routes(world, &mut found).await;
+    collect_metrics(world, &mut found).await;
+
     world
         .quorate(1, &["key", "edit", &key, "--yes", "--authorized-key=none"])
         .await;
@@ -77,90 +101,110 @@ async fn every_released_field_route_and_metric_exists_r34() {
         }
     }
 
-    for release in releases() {
-        let text = fs::read_to_string(release.join("outputs.txt")).unwrap_or_default();
-        let missing = text.lines().filter(|line| {
-            let (name, kind) = line.rsplit_once(' ').unwrap();
-            // The value may be missing in one of the runs.
-            found
-                .get(name)
-                .is_none_or(|now| now != kind && now != "null" && kind != "null")
-        });
-        let missing: Vec<&str> = missing.collect();
-        assert!(missing.is_empty(), "{} had {missing:#?}", release.display());
-    }
-    check_reference(&found);
-    if let Some(folder) = env::var_os(NEW) {
-        // Whether there is a warning depends on the moment.
-        found.retain(|name, _| !name.ends_with(".warnings[]") && !name.contains(".problems[]"));
-        let lines = found.iter().map(|(name, kind)| format!("{name} {kind}\n"));
-        fs::write(
-            Path::new(&folder).join("outputs.txt"),
-            lines.collect::<String>(),
-        )
-        .unwrap();
-        pack(&world, Path::new(&folder)).await;
-    }
+    found
 }
 
-/// Checks that `docs/reference.md` has everything that the program shows, and no other metric or problem.
-fn check_reference(found: &Outputs) {
-    let section = |title: &str| {
-        let (_, rest) = include_str!("../../docs/reference.md")
-            .split_once(&format!("\n## {title}\n"))
-            .unwrap();
-        let words = rest
-            .split("\n## ")
-            .next()
-            .unwrap()
-            .split('`')
-            .skip(1)
-            .step_by(2);
-        words.map(str::to_owned).collect::<BTreeSet<_>>()
-    };
-    let [routes, metrics, json, events] =
-        ["Routes", "Metrics", "JSON", "Audit events"].map(section);
+fn assert_compatible(release: &Path, found: &Outputs) {
+    let recorded = fs::read_to_string(release.join("outputs.txt")).unwrap_or_default();
+
+    let mut missing = Vec::new();
+    for line in recorded.lines() {
+        let (name, old_type) = line.rsplit_once(' ').unwrap();
+        // An optional value can be null in either run.
+        let is_compatible = found.get(name).is_some_and(|new_type| {
+            new_type == old_type || new_type == "null" || old_type == "null"
+        });
+        if !is_compatible {
+            missing.push(line);
+        }
+    }
+
+    assert!(missing.is_empty(), "{} had {missing:#?}", release.display());
+}
+
+fn record_outputs(found: &Outputs, dir: &Path) {
+    let lines: Vec<String> = found
+        .iter()
+        .filter(|(name, _)| !is_transient(name))
+        .map(|(name, kind)| format!("{name} {kind}\n"))
+        .collect();
+    fs::write(dir.join("outputs.txt"), lines.concat()).unwrap();
+}
+
+/// Returns whether an output belongs to a list that can be empty in another run.
+fn is_transient(name: &str) -> bool {
+    name.ends_with(".warnings[]") || name.contains(".problems[]")
+}
+
+/// Returns the code spans in a section of the reference.
+fn documented_names(title: &str) -> BTreeSet<String> {
+    let (_, rest) = REFERENCE.split_once(&format!("\n## {title}\n")).unwrap();
+    let section = rest.split("\n## ").next().unwrap();
+    section
+        .split('`')
+        .skip(1)
+        .step_by(2)
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Checks that the reference covers every output, and lists only metrics that exist.
+fn assert_outputs_documented(found: &Outputs) {
+    let routes = documented_names("Routes");
+    let metrics = documented_names("Metrics");
+    let json = documented_names("JSON");
+    let events = documented_names("Audit events");
+
     let mut missing = BTreeSet::new();
-    let mut needs = |listed: &BTreeSet<String>, name: &str| {
-        missing.extend((!listed.contains(name)).then(|| name.to_owned()))
+    let mut require = |documented: &BTreeSet<String>, name: &str| {
+        if !documented.contains(name) {
+            missing.insert(name.to_owned());
+        }
     };
+
     let mut scraped = BTreeSet::new();
     for name in found.keys() {
-        let (source, path) = name.split_once(": ").unwrap_or((name, ""));
         if name.starts_with("quorate_") {
-            let metric = name.split('{').next().unwrap();
-            let base = ["_bucket", "_count", "_sum"]
-                .iter()
-                .find_map(|end| metric.strip_suffix(end))
-                .unwrap_or(metric);
-            needs(&metrics, base);
-            scraped.insert(base);
+            let family = metric_family(name);
+            require(&metrics, family);
+            scraped.insert(family);
             continue;
-        } else if let Some(event) = source.strip_prefix("audit ") {
-            needs(&events, event);
-        } else if source.starts_with("GET ") {
-            needs(
-                &routes,
-                &source
-                    .split([' ', '?'])
-                    .take(2)
-                    .collect::<Vec<_>>()
-                    .join(" "),
-            );
         }
+
+        let (source, path) = name.split_once(": ").unwrap_or((name, ""));
+        if let Some(event) = source.strip_prefix("audit ") {
+            require(&events, event);
+        } else if source.starts_with("GET ") {
+            require(&routes, source.split('?').next().unwrap());
+        }
+
         let field = path.rsplit('.').next().unwrap().trim_end_matches("[]");
         if path.starts_with('.') && field.starts_with(char::is_alphabetic) {
-            needs(&json, field);
+            require(&json, field);
         }
     }
     assert!(missing.is_empty(), "docs/reference.md lacks {missing:?}");
-    let invented: Vec<_> = metrics
+
+    let unknown: Vec<_> = metrics
         .iter()
-        .filter(|it| it.starts_with("quorate_") && !scraped.contains(it.as_str()))
+        .filter(|name| name.starts_with("quorate_") && !scraped.contains(name.as_str()))
         .collect();
-    assert!(invented.is_empty(), "no node has {invented:?}");
+    assert!(unknown.is_empty(), "no node exports {unknown:?}");
+}
+
+/// Strips the labels and any histogram suffix from a series.
+fn metric_family(series: &str) -> &str {
+    let name = series.split('{').next().unwrap();
+    ["_bucket", "_count", "_sum"]
+        .iter()
+        .find_map(|suffix| name.strip_suffix(suffix))
+        .unwrap_or(name)
+}
+
+fn assert_codes_documented() {
     let codes = status::Code::ALL.iter().map(|code| code.name().to_owned());
-    assert_eq!(section("Problems"), codes.collect());
+    assert_eq!(documented_names("Problems"), codes.collect());
+
     let exits = [
         Exit::Failed,
         Exit::Config,
@@ -170,10 +214,14 @@ fn check_reference(found: &Outputs) {
         Exit::Password,
     ];
     assert_eq!(
-        section("Exit codes"),
+        documented_names("Exit codes"),
         exits.iter().map(|exit| exit.code().to_string()).collect()
     );
-    let limits = include_str!("../../docs/reference.md").replace(',', "");
+}
+
+fn assert_limits_documented() {
+    // The page uses thousands separators.
+    let limits = REFERENCE.replace(',', "");
     for (limit, name) in [
         (KEYS_MAX, "KEYS_MAX"),
         (CHAINS_MAX, "CHAINS_MAX"),
@@ -189,17 +237,20 @@ fn check_reference(found: &Outputs) {
 
 /// Node 3 uses HTTPS, which has its own metric.
 fn use_https(node: &NodeProcess) {
-    if node.id() == 3 {
-        let Issued { pem, key, .. } = issue(DAY);
-        fs::write(node.dir.join("tls.pem"), pem).unwrap();
-        fs::write(node.dir.join("tls.key"), key).unwrap();
-        let settings = fs::read_to_string(node.config()).unwrap();
-        let tls = "\n[signer.tls]\ncertificate = \"tls.pem\"\nkey = \"tls.key\"\n";
-        fs::write(node.config(), settings + tls).unwrap();
+    if node.id() != 3 {
+        return;
     }
+
+    let Issued { pem, key, .. } = issue(DAY);
+    fs::write(node.dir.join("tls.pem"), pem).unwrap();
+    fs::write(node.dir.join("tls.key"), key).unwrap();
+
+    let settings = fs::read_to_string(node.config()).unwrap();
+    let tls = "\n[signer.tls]\ncertificate = \"tls.pem\"\nkey = \"tls.key\"\n";
+    fs::write(node.config(), settings + tls).unwrap();
 }
 
-async fn commands(world: &World, found: &mut Outputs) {
+async fn collect_commands(world: &World, found: &mut Outputs) {
     let key = world.key(Curve::Secp256k1).hash().to_string();
     for command in [
         "status --json",
@@ -215,21 +266,22 @@ async fn commands(world: &World, found: &mut Outputs) {
         "key list --json",
         "watermarks export --include-enabled",
     ] {
-        let words = command.split(' ');
-        let words = words.map(|word| if word == "KEY" { key.as_str() } else { word });
-        let text = world.quorate(1, &Vec::from_iter(words)).await;
-        fields(
-            &format!("{command}: "),
-            &serde_json::from_str(&text).unwrap(),
-            found,
-        );
+        let line = command.replace("KEY", &key);
+        let args: Vec<&str> = line.split(' ').collect();
+        let output = world.quorate(1, &args).await;
+
+        let json = serde_json::from_str(&output).unwrap();
+        fields(&format!("{command}: "), &json, found);
     }
 }
 
-async fn routes(world: &World, found: &mut Outputs) {
-    let [tz1, tz4] = [Curve::Ed25519, Curve::Bls12_381].map(|curve| world.key(curve).hash());
-    let (signer, ops) = (world.node(1).signer_url(), world.node(1).ops_url());
+async fn collect_routes(world: &World, found: &mut Outputs) {
+    let tz1 = world.key(Curve::Ed25519).hash();
+    let tz4 = world.key(Curve::Bls12_381).hash();
+    let signer = world.node(1).signer_url();
+    let ops = world.node(1).ops_url();
     let http = http_client::builder().build().unwrap();
+
     for (url, path) in [
         (&signer, "/authorized_keys".to_owned()),
         (&signer, "/known_keys".to_owned()),
@@ -252,15 +304,22 @@ async fn routes(world: &World, found: &mut Outputs) {
         let path = path
             .replace(&tz1.to_string(), "KEY")
             .replace(&tz4.to_string(), "KEY");
-        // Some reply with 503 if this node is not the leader.
+
+        // Other errors are fine, because some routes respond with 503 on a follower.
         assert_ne!(status, 404, "{path}");
         found.insert(format!("GET {path}"), "route".to_owned());
+
         let text = response.text().await.unwrap();
         if let Ok(value) = serde_json::from_str(&text) {
             fields(&format!("GET {path}: "), &value, found);
         }
     }
-    // Some exist only on the leader.
+}
+
+async fn collect_metrics(world: &World, found: &mut Outputs) {
+    let http = http_client::builder().build().unwrap();
+
+    // Scrape every node, because only the leader exports some of the metrics.
     for id in 1..=3 {
         let url = format!("{}/metrics", world.node(id).ops_url());
         let text = http.get(url).send().await.unwrap().text().await.unwrap();
@@ -269,7 +328,7 @@ async fn routes(world: &World, found: &mut Outputs) {
     }
 }
 
-/// Adds every field of a value with its type. Hashes and ids that are names of fields become `*`.
+/// Recursively adds every field and its type. Object keys that are hashes or IDs become `*`.
 fn fields(at: &str, value: &Value, found: &mut Outputs) {
     let kind = match value {
         Value::Null => "null",
@@ -277,8 +336,9 @@ fn fields(at: &str, value: &Value, found: &mut Outputs) {
         Value::Number(_) => "number",
         Value::String(_) => "string",
         Value::Array(values) => {
-            let each = format!("{at}[]");
-            values.iter().for_each(|value| fields(&each, value, found));
+            for value in values {
+                fields(&format!("{at}[]"), value, found);
+            }
             "array"
         }
         Value::Object(values) => {
@@ -290,6 +350,7 @@ fn fields(at: &str, value: &Value, found: &mut Outputs) {
             "object"
         }
     };
+
     let known = found
         .entry(at.to_owned())
         .or_insert_with(|| kind.to_owned());
@@ -304,6 +365,7 @@ fn metric(line: &str) -> String {
     let Some((name, labels)) = series.split_once('{') else {
         return series.to_owned();
     };
+
     let labels = labels.trim_end_matches('}').split(',').map(|label| {
         let (label, value) = label.split_once('=').unwrap();
         match label {
@@ -315,8 +377,8 @@ fn metric(line: &str) -> String {
     format!("{name}{{{}}}", Vec::from_iter(labels).join(","))
 }
 
-/// Kills all nodes with -9 while they sign, and packs their files.
-async fn pack(world: &World, folder: &Path) {
+/// Signs 40 levels, kills every node, and archives the files for the tests in `earlier_data`.
+async fn archive_data(world: &World, folder: &Path) {
     let keys = CURVES.map(|curve| world.key(curve));
     let sign = |level| {
         let requests = keys.iter().map(|key| {
@@ -326,6 +388,7 @@ async fn pack(world: &World, folder: &Path) {
         });
         futures_util::future::join_all(requests)
     };
+
     for level in 2..=40 {
         sign(level).await;
     }
@@ -333,11 +396,13 @@ async fn pack(world: &World, folder: &Path) {
     world
         .quorate(1, &["watermarks", "export", "--out", &backup])
         .await;
+
     let last = sign(41);
     for node in world.cluster.nodes() {
         node.signal(Signal::KILL).unwrap();
     }
     last.await;
+
     let mut tar = Command::new("tar");
     tar.args([
         "--sort=name",
@@ -346,7 +411,7 @@ async fn pack(world: &World, folder: &Path) {
         "--numeric-owner",
         "--exclude=*.log.txt",
     ]);
-    // Nothing reads these, and they have the paths of this machine.
+    // No test reads these files, and they contain local paths.
     let unused = [
         "node.log",
         "LOG*",

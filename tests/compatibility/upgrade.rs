@@ -1,18 +1,16 @@
-//! R34: a new build is installed on one node after the other, while the cluster signs.
+//! R34: the cluster keeps signing during a rolling upgrade, and new log formats wait for every voter.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use cli::dev::config::Plan;
-use rustix::process::Signal;
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
 use super::builds::{release_build, rolling_upgrade_builds};
-use crate::cluster::replace_nodes::bake;
+use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
 use crate::keys::two_bakers::{Baker, shows};
-use crate::support::world::{PATIENCE, World, attestation, level_round, more, plan, quorate};
+use crate::support::world::{PATIENCE, World, attestation, level_round, plan, quorate};
 
 #[tokio::test]
 #[ignore = "needs earlier releases"]
@@ -28,15 +26,8 @@ async fn a_rolling_upgrade_loses_no_request_r34() {
 #[ignore = "needs earlier releases"]
 async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
     let earlier = release_build("31c1fa0");
-    let mut world = World::create(
-        Plan {
-            program: earlier.clone(),
-            ..plan(&[Curve::Ed25519])
-        },
-        |_node| {},
-    )
-    .await;
-    // After the restart of node 3, a new node leads.
+    let mut world = cluster_of(&earlier).await;
+    // Restarting node 3 last makes an upgraded node the leader.
     for (id, program) in [
         (1, Path::new(quorate())),
         (2, Path::new(quorate())),
@@ -44,10 +35,15 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
     ] {
         restart(&mut world, id, program).await;
     }
-    let [a, b] = Baker::two(&world, Curve::Ed25519).await;
-    a.ask(Kind::Attestation, (1, 0), 0).await.signature();
-    b.ask(Kind::Preattestation, (1, 1), 1).await.signature();
-    // An earlier node stops at an entry that it cannot read. So this also shows that a node can still go back.
+
+    let [first, second] = Baker::two(&world, Curve::Ed25519).await;
+    first.ask(Kind::Attestation, (1, 0), 0).await.signature();
+    second
+        .ask(Kind::Preattestation, (1, 1), 1)
+        .await
+        .signature();
+
+    // An old node stops at an entry that it can't read, so this also proves that a downgrade works.
     restart(&mut world, 2, &earlier).await;
     for id in [2, 3] {
         world
@@ -61,14 +57,11 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
         shows(&world, 1, "/nodes", r#""log_format":2"#).await;
         restart(&mut world, id, Path::new(quorate())).await;
     }
+
     shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
-    a.ask(Kind::Attestation, (2, 0), 0).await.signature();
-    assert!(
-        b.ask(Kind::Preattestation, (2, 1), 1)
-            .await
-            .conflict()
-            .contains("waits for baker")
-    );
+    first.ask(Kind::Attestation, (2, 0), 0).await.signature();
+    let refusal = second.ask(Kind::Preattestation, (2, 1), 1).await.conflict();
+    assert!(refusal.contains("waits for baker"), "{refusal}");
 }
 
 #[tokio::test]
@@ -81,13 +74,8 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
     first.ask(Kind::Attestation, (1, 0), 0).await.signature();
 
     Baker::authorize(&world, &[&first, &second]).await;
-    assert!(
-        second
-            .ask(Kind::Preattestation, (1, 1), 1)
-            .await
-            .conflict()
-            .contains("waits for baker")
-    );
+    let refusal = second.ask(Kind::Preattestation, (1, 1), 1).await.conflict();
+    assert!(refusal.contains("waits for baker"), "{refusal}");
 }
 
 #[tokio::test]
@@ -104,42 +92,23 @@ async fn an_upgrade_from_0_6_0_can_be_rolled_back_under_load_r34() {
 }
 
 async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
-    let mut world = World::create(
-        Plan {
-            program: earlier.to_owned(),
-            ..plan(&[Curve::Ed25519])
-        },
-        |_node| {},
-    )
-    .await;
-    let signed = Arc::<AtomicUsize>::default();
-    let stop = Arc::<AtomicBool>::default();
-    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
-    let baker = tokio::spawn(bake(
-        world.client(&[1, 2, 3]),
-        seen,
-        Arc::clone(&signed),
-        Arc::clone(&stop),
-    ));
+    let mut world = cluster_of(earlier).await;
+    let load = SigningLoad::start(&world, &[Curve::Ed25519]);
 
-    for program in [Path::new(quorate()), earlier] {
-        for id in 1..=3 {
-            restart(&mut world, id, program).await;
-            more(&signed, 20).await;
-        }
-        if program != earlier {
-            shows(&world, 1, "/nodes", r#""log_format":3"#).await;
-            shows(
-                &world,
-                1,
-                "/nodes",
-                &format!(r#""active_log_format":{format}"#),
-            )
-            .await;
-        }
+    for id in 1..=3 {
+        restart(&mut world, id, Path::new(quorate())).await;
+        load.wait_for_progress().await;
     }
-    stop.store(true, Ordering::Relaxed);
-    baker.await.unwrap();
+    let active_format = format!(r#""active_log_format":{format}"#);
+    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    shows(&world, 1, "/nodes", &active_format).await;
+
+    for id in 1..=3 {
+        restart(&mut world, id, earlier).await;
+        load.wait_for_progress().await;
+    }
+
+    load.stop().await;
     world
 }
 
@@ -161,14 +130,11 @@ async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
 #[tokio::test]
 #[ignore = "needs earlier releases"]
 async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
-    let plan = Plan {
-        program: release_build("9c812f83"),
-        ..plan(&[Curve::Ed25519])
-    };
-    let mut world = World::create(plan, |_node| {}).await;
+    let mut world = cluster_of(&release_build("9c812f83")).await;
     let key = world.key(Curve::Ed25519);
     let hash = key.hash().to_string();
     let edit = ["key", "edit", &hash, "--signatures", "auto", "--yes"];
+
     for id in [1, 2] {
         restart(&mut world, id, Path::new(quorate())).await;
     }
@@ -194,6 +160,7 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
             .insist(&[1], &key, &attestation(&key, at, 0))
             .await
             .signature();
+
         let list = world
             .quorate(world.leader().await, &["key", "list", "--json"])
             .await;
@@ -216,67 +183,52 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         ..plan(&curves)
     };
     let mut world = World::create(plan, |_node| {}).await;
-    let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
-    let bakers = curves.map(|curve| {
-        let seen = (Arc::clone(&world.checker), world.key(curve));
-        let client = world.client(&[1, 2, 3]);
-        tokio::spawn(bake(client, seen, Arc::clone(&signed), Arc::clone(&stop)))
-    });
+    let load = SigningLoad::start(&world, &curves);
 
-    // The version changes only with the next release.
-    let differs = !world
-        .quorate(1, &["--version"])
-        .await
-        .contains(env!("CARGO_PKG_VERSION"));
+    // This build has the same version number as the last release until the next one is prepared.
+    let earlier_version = world.quorate(1, &["--version"]).await;
+    let versions_differ = !earlier_version.contains(env!("CARGO_PKG_VERSION"));
+
     let mut order = world.followers().await;
     let leader = world.leader().await;
-    order.insert(if leader_first { 0 } else { order.len() }, leader);
-    for (count, id) in (1..).zip(order) {
-        more(&signed, 20).await;
-        // The package replaces the command before the node restarts.
-        let (is_done, status) = world.said(id, &["cluster", "status"]).await;
-        assert!(is_done, "{status}");
+    if leader_first {
+        order.insert(0, leader);
+    } else {
+        order.push(leader);
+    }
+
+    for (upgraded, id) in (1..).zip(order) {
+        load.wait_for_progress().await;
+
+        // Installing the package replaces the CLI while the old node is still running.
+        let (succeeded, output) = world.said(id, &["cluster", "status"]).await;
+        assert!(succeeded, "{output}");
         restart(&mut world, id, Path::new(quorate())).await;
-        // As the manual says.
+
+        // The manual tells operators to wait for this before upgrading the next node.
         let status = wait_for("fault tolerance to recover", PATIENCE, || async {
             let json = world.quorate(id, &["cluster", "status", "--json"]).await;
             let status: serde_json::Value = serde_json::from_str(&json).unwrap();
-            (status["may_fail"] == 1).then_some(status).ok_or(json)
+            if status["may_fail"] == 1 {
+                Ok(status)
+            } else {
+                Err(json)
+            }
         });
         let status = status.await.unwrap();
+
         let problems = status["problems"].as_array().unwrap();
         assert_eq!(
             problems
                 .iter()
                 .any(|problem| problem["code"] == status::Code::VersionsDiffer.name()),
-            differs && count < 3,
+            versions_differ && upgraded < 3,
             "{status}"
         );
     }
-    shows(
-        &world,
-        1,
-        "/nodes",
-        &format!(r#""log_format":{}"#, rules::command::BAKERS_FORMAT),
-    )
-    .await;
-    more(&signed, 20).await;
-    stop.store(true, Ordering::Relaxed);
-    for baker in bakers {
-        baker.await.unwrap();
-    }
-}
 
-pub(super) async fn shut_down(world: &mut World, id: u64) {
-    let node = world.cluster.node(id).unwrap();
-    node.signal(Signal::TERM).unwrap();
-    assert!(node.wait_ended(PATIENCE).await.unwrap().success());
-}
-
-pub(super) async fn restart(world: &mut World, id: u64, program: &Path) {
-    shut_down(world, id).await;
-    let node = world.cluster.node(id).unwrap();
-    node.program = program.to_owned();
-    node.start().unwrap();
-    world.ready().await;
+    let log_format = format!(r#""log_format":{}"#, rules::command::BAKERS_FORMAT);
+    shows(&world, 1, "/nodes", &log_format).await;
+    load.wait_for_progress().await;
+    load.stop().await;
 }
