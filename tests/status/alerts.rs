@@ -1,4 +1,4 @@
-//! The files for Prometheus, Alertmanager and Grafana in `deploy/`, with real programs.
+//! Tests the monitoring configuration in `deploy/` against real Prometheus and Alertmanager servers.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,7 @@ const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
 const TESTS: &str = include_str!("alerts.yaml");
 const DASHBOARD: &str = include_str!("../../deploy/grafana.json");
 
-/// Only a node with HTTPS has this metric. The nodes of this test have none.
+/// Only exported with HTTPS, which these tests don't enable.
 const HTTPS: &str = "quorate_https_certificate_seconds_left";
 
 #[test]
@@ -32,6 +32,7 @@ fn promtool_passes_a_test_of_each_alert() {
     let mut promtool = test_kit::command("promtool");
     let output = promtool.args(["test", "rules", file]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+
     for rule in RULES.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         let expected = format!("alertname=\"{name}\"");
@@ -53,21 +54,21 @@ impl Monitor {
         let port = Ports::plan(0, 1).unwrap().remove(0).signer;
         let file = dir.path().join("config.yml");
         fs::write(&file, config).unwrap();
-        let data = match program {
-            "prometheus" => "--storage.tsdb.path",
-            _ => "--storage.path",
-        };
+
         let mut command = test_kit::command(program);
-        if program != "prometheus" {
+        if program == "prometheus" {
+            command.arg(format!("--storage.tsdb.path={}", dir.path().display()));
+        } else {
+            command.arg(format!("--storage.path={}", dir.path().display()));
             command.arg("--cluster.listen-address=");
         }
         let process = command
             .arg(format!("--config.file={}", file.display()))
-            .arg(format!("{data}={}", dir.path().display()))
             .arg(format!("--web.listen-address=127.0.0.1:{port}"))
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
+
         Self {
             process,
             url: format!("http://127.0.0.1:{port}"),
@@ -75,12 +76,13 @@ impl Monitor {
         }
     }
 
-    /// Returns the result of a query in Prometheus' language.
+    /// Evaluates a PromQL query.
     async fn query(&self, query: &str) -> Result<Vec<Value>, String> {
         let http = http_client::builder().build().unwrap();
         let mut parameters = form_urlencoded::Serializer::new(String::new());
         let parameters = parameters.append_pair("query", query).finish();
         let url = format!("{}/api/v1/query?{parameters}", self.url);
+
         let answer = http
             .get(url)
             .send()
@@ -96,8 +98,8 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        let stopped = self.process.kill().and_then(|()| self.process.wait());
-        stopped.unwrap();
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
     }
 }
 
@@ -107,6 +109,8 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let settings =
         "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
     let world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
+
+    // Some series only appear after a signature, or once a key has two bakers.
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
     world.ask(&[1], &key, &message).await.signature();
@@ -115,6 +119,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
         .ask(tezos::Kind::Attestation, (2, 0), 0)
         .await
         .signature();
+
     let nodes = (1..=3)
         .map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops))
         .collect::<Vec<_>>()
@@ -130,9 +135,10 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     );
     wait_for("Prometheus to read all nodes", PATIENCE, || async {
         let ready = prometheus.query("quorate_ready == 1").await?;
-        (ready.len() == 3)
-            .then_some(())
-            .ok_or_else(|| format!("{ready:?}"))
+        if ready.len() != 3 {
+            return Err(format!("{ready:?}"));
+        }
+        Ok(())
     })
     .await
     .unwrap();
@@ -144,11 +150,12 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let names: BTreeSet<_> = names.filter(|name| name.starts_with("quorate_")).collect();
     assert!(names.len() > 15, "{names:?}");
     for name in names.into_iter().filter(|name| *name != HTTPS) {
-        // Texts name a histogram without the suffix of its series.
+        // Descriptions refer to histograms without the `_bucket` suffix.
         let series = format!("{{__name__=~\"{name}(_bucket)?\"}}");
         let found = prometheus.query(&series).await.unwrap();
         assert!(!found.is_empty(), "{name} does not exist");
     }
+
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     for panel in dashboard["panels"].as_array().unwrap() {
         for target in panel["targets"].as_array().unwrap() {
@@ -169,6 +176,7 @@ async fn alertmanager_sends_an_alert_to_the_phone() {
         &format!("- api_url: http://{address}\n        bot_token: BOT_TOKEN"),
     );
     let alertmanager = Monitor::start("prometheus-alertmanager", &config);
+
     let alert = json!([{
         "labels": { "alertname": "QuorateNoLeader", "severity": "page" },
         "annotations": { "summary": "Quorate has no leader and cannot sign" },
@@ -186,6 +194,7 @@ async fn alertmanager_sends_an_alert_to_the_phone() {
     })
     .await
     .unwrap();
+
     let (mut message, _) = telegram.accept().await.unwrap();
     let mut text = String::new();
     while !text.contains("cannot sign") {

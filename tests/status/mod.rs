@@ -1,4 +1,4 @@
-//! What is wrong: the status, the page and the alerts.
+//! How problems reach the operator: the status commands, the status page and alerts.
 
 mod alerts;
 mod commands;

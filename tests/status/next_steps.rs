@@ -1,4 +1,4 @@
-//! What commands, the status and the page say about the next step.
+//! Commands and the status page tell the operator what to do next.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ async fn enroll_new_key(world: &World, first_level: u32) -> (String, String) {
     (hash.to_owned(), world.quorate(1, &enroll).await)
 }
 
-/// Checks that `key check` on a node names each of these texts. Returns whether it succeeded.
+/// Asserts that `key check` prints all of `texts`, and returns whether it succeeded.
 async fn checks(world: &World, id: u64, texts: &[&str]) -> bool {
     let (passed, output) = world.said(id, &["key", "check"]).await;
     for text in texts {
@@ -50,12 +50,14 @@ async fn key_check_knows_the_last_change() {
         let import = ["key", "import", "--file", &file];
         world.quorate(id, &import).await;
     }
+
     let complete = format!("{hash}\n  n1  can sign\n  n2  can sign\n  n3  can sign");
     for id in [2, 3, 2, 3] {
         let disable = ["key", "disable", &hash, "--yes"];
         world.quorate(1, &disable).await;
         let (_, output) = world.said(id, &["key", "check"]).await;
         assert!(!output.contains(&hash), "{output}");
+
         world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
         assert!(checks(&world, id, &[&complete]).await);
     }
@@ -63,7 +65,7 @@ async fn key_check_knows_the_last_change() {
     restart(&mut world, 3).await;
     assert!(checks(&world, 3, &[&complete]).await);
 
-    // Without a majority, the last change is unknown.
+    // Without a quorum, the node can't know whether its state is current.
     let config = world.node(3).config();
     let text = fs::read_to_string(&config).unwrap();
     let short = format!("times.operator_deadline_ms = 1500\n{text}");
@@ -74,10 +76,11 @@ async fn key_check_knows_the_last_change() {
     assert!(!checks(&world, 3, &["no quorum"]).await);
 }
 
-/// Starts a node again, and waits only until it takes commands.
+/// Restarts a node and waits for its admin socket, but not for it to catch up.
 async fn restart(world: &mut World, id: u64) {
     world.kill(id);
     world.start(id);
+
     let look = || async {
         world
             .cluster
@@ -90,7 +93,6 @@ async fn restart(world: &mut World, id: u64) {
         .unwrap();
 }
 
-/// Returns the output of `cluster status`.
 async fn status(world: &World, id: u64) -> String {
     world.quorate(id, &["cluster", "status"]).await
 }
@@ -113,6 +115,7 @@ async fn refused_behind_balancer(
         "x-forwarded-for: 10.0.0.7\r\nhost:",
         1,
     );
+
     let answer = raw::exchange(world.port(id), request.as_bytes()).await;
     assert_eq!(answer.status, 409, "{answer:?}");
     answer.message()
@@ -123,6 +126,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let hash = key.hash().to_string();
+
     let title = "Ready to sign, and waiting for your baker";
     let new = status(&world, 1).await;
     assert!(new.starts_with(title), "{new}");
@@ -141,24 +145,28 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     for part in [hash.as_str(), client] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
-    // Another node has it too.
+
+    // The other follower reports the conflict too.
     let other = world.followers().await[1];
     let look = || async {
-        Some(status(&world, other).await)
-            .filter(|it| it.contains(client))
-            .ok_or_else(String::new)
+        let output = status(&world, other).await;
+        if output.contains(client) {
+            Ok(output)
+        } else {
+            Err(output)
+        }
     };
-    let (shown, html) = (
-        wait_for("the conflict", PATIENCE, look).await.unwrap(),
-        page(&world, other).await,
-    );
+    let shown = wait_for("the conflict", PATIENCE, look).await.unwrap();
+    let html = page(&world, other).await;
     assert!(
         shown.starts_with("Your baker needs your attention: Quorate refused to double sign"),
         "{shown}"
     );
+
     let log = fs::read_to_string(world.node(follower).log()).unwrap();
     let logged = log.lines().find(|line| line.contains("10.0.0.7"));
     assert!(logged.is_some_and(|line| line.contains(&hash)), "{log}");
+
     let conflict = format!("already signed with different data for key {hash}");
     for text in [shown, html] {
         for part in [client, &conflict] {
@@ -176,7 +184,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     for key in [&waits, &hash] {
         world.quorate(1, &["key", "disable", key, "--yes"]).await;
     }
-    // An unused key does not hide it.
+    // An enabled key that the baker doesn't use must not hide the disabled one.
     enroll_new_key(&world, 1).await;
     let disabled = status(&world, 1).await;
     assert!(
@@ -200,9 +208,12 @@ async fn a_replacement_ends_with_what_is_still_to_do() {
     let no_keys = world.dir().join("no-keys");
     fs::create_dir(&no_keys).unwrap();
     let new = NewNode::start(4, world.dir(), &no_keys, &[member]).await;
+
     let replace = ["cluster", "replace", "3", &new.member, "--yes"];
     let output = world.quorate(1, &replace).await;
-    let (signer, ops) = (world.port(1), world.node(1).ports().ops);
+
+    let signer = world.port(1);
+    let ops = world.node(1).ports().ops;
     for text in [
         &format!("server n4 127.0.0.1:{signer} check port {ops}"),
         &format!("\"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\""),
@@ -219,6 +230,7 @@ async fn a_new_node_that_does_not_know_the_cluster_is_told_how_to_join() {
     world.kill(3);
     let keys = world.node(1).data_dir().join("keys");
     let mut new = NewNode::start(4, world.dir(), &keys, &[]).await;
+
     let replace = ["cluster", "replace", "3", &new.member, "--yes"];
     let look = || async {
         let status = status(&world, 1).await;
@@ -229,10 +241,12 @@ async fn a_new_node_that_does_not_know_the_cluster_is_told_how_to_join() {
         early = world.quorate(1, &replace) => panic!("{early}"),
         join = wait_for("the next command", PATIENCE, look) => join.unwrap(),
     };
+
     new.process.kill().unwrap();
     let words: Vec<_> = join.split(' ').skip(1).collect();
     let member = new.process.run(&words).await.unwrap();
     new.process.start().unwrap();
+
     let replace = ["cluster", "replace", "4", &member, "--yes"];
     let output = world.quorate(1, &replace).await;
     assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");

@@ -1,4 +1,4 @@
-//! The page on the health port, in Chromium.
+//! Renders the status page in Chromium.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -10,11 +10,12 @@ use tokio::process::Command;
 
 use crate::support::world::{PATIENCE, World, attestation, directory, plan};
 
-/// Opens the page of a node on a small screen, and returns its content. Writes a screenshot, so that
-/// a person can look at it.
+/// Loads a node's status page in a narrow window, and returns the DOM. Also saves a screenshot as
+/// `<name>.png` for manual review.
 pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
     let profile = directory();
     let screenshot = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png"));
+
     let mut chromium = Command::from(test_kit::command("chromium"));
     chromium.args([
         "--headless",
@@ -32,6 +33,7 @@ pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
     if rustix::process::geteuid().is_root() {
         chromium.arg("--no-sandbox");
     }
+
     let output = chromium
         .arg(format!("--user-data-dir={}", profile.path().display()))
         .arg(format!("--screenshot={}", screenshot.display()))
@@ -40,21 +42,24 @@ pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
         .output()
         .await
         .unwrap();
+
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
-    // For example, a style that the content security policy forbids.
+    // Console messages reveal errors such as content security policy violations.
     assert!(!errors.contains("CONSOLE"), "{errors}");
+
     println!("{}", screenshot.display());
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Waits until the page of a node has a text, and returns the page.
+/// Returns a node's status page once it contains `text`.
 async fn shows(world: &World, id: u64, name: &str, text: &str) -> String {
     wait_for(text, PATIENCE, || async {
         let page = open(world, id, name).await;
-        match page.contains(text) {
-            true => Ok(page),
-            false => Err(page),
+        if page.contains(text) {
+            Ok(page)
+        } else {
+            Err(page)
         }
     })
     .await
@@ -73,6 +78,7 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let key = world.key(Curve::P256);
     let at = world.next_level_round();
     let message = |baker| attestation(&key, at, baker);
+
     world.ask(&[1], &key, &message(1)).await.signature();
     shows(&world, 1, "healthy", "Fault tolerance: 1 ").await;
     let page = shows(&world, 1, "healthy", "Last attestation: 1, ").await;
@@ -97,6 +103,7 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let next = attestation(&key, world.next_level_round(), 1);
     world.insist(&[2], &key, &next).await.signature();
     shows(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
+
     world.kill(1);
     let page = shows(&world, 2, "no-majority", "data-code=\"no_majority\"").await;
     assert!(page.contains("only 1 of 3 nodes"), "{page}");

@@ -1,10 +1,10 @@
-//! The alerts in `deploy/quorate.rules.yaml`, with recordings of real nodes in real outages.
+//! Tests the alerts in `deploy/quorate.rules.yaml` against metrics recorded during real outages.
 //!
-//! `make recordings` records them again.
+//! `make recordings` regenerates the recordings.
 
 #![expect(
     clippy::indexing_slicing,
-    reason = "a test ends at the first thing that is not as it should be"
+    reason = "tests report failures by panicking"
 )]
 
 mod recorder;
@@ -61,100 +61,121 @@ enum Outage {
     SmallFaults,
 }
 
-/// Each outage, what happens, the alert that wakes the operator, and the alerts that can wait.
-const OUTAGES: [(Outage, &str, Option<&str>, &[&str]); 16] = [
-    (Outage::None, "nothing happens", None, &[]),
-    (Outage::Upgrade, "each node is restarted once", None, &[]),
-    (
-        Outage::OneOff,
-        "one node is off",
-        None,
-        &["QuorateNodeDown", "QuorateNoNodeMayFail"],
-    ),
-    (
-        Outage::NodeReplaced,
-        "a node was replaced, and Prometheus still has the old one",
-        None,
-        &["QuorateNotMonitored"],
-    ),
-    (
-        Outage::KeyEnrolled,
-        "a first key waits for its first level, then signs",
-        None,
-        &[],
-    ),
-    (
-        Outage::KeyChanged,
-        "the baker changes to a new key, which waits for its first level",
-        None,
-        &[],
-    ),
-    (
-        Outage::KeyDisabled,
-        "The key is disabled",
-        Some("QuorateSignsNothing"),
-        &[],
-    ),
-    (
-        Outage::FollowerLeft,
-        "Two nodes are down, and a follower remains",
-        Some("QuorateNoLeader"),
-        ONE_LEFT,
-    ),
-    (
-        Outage::LeaderLeft,
-        "Two nodes are down, and the leader remains",
-        Some("QuorateNoLeader"),
-        ONE_LEFT,
-    ),
-    (
-        Outage::BalancerMissing,
-        "Two nodes are down, and the baker connects directly to the third",
-        Some("QuorateNoLeader"),
-        ONE_LEFT,
-    ),
-    (
-        Outage::AllOff,
-        "All nodes are down",
-        Some("QuorateNoLeader"),
-        &["QuorateNodeDown"],
-    ),
-    (
-        Outage::BakerStopped,
-        "The baker is down",
-        Some("QuorateBakerStopped"),
-        &[],
-    ),
-    (
-        Outage::BalancerWrong,
-        "The load balancer has wrong addresses",
-        Some("QuorateBakerStopped"),
-        &[],
-    ),
-    (
-        Outage::NewProtocol,
-        "A new protocol changes the message format",
-        Some("QuorateUnknownMessage"),
-        &[],
-    ),
-    (
-        Outage::SecondBaker,
-        "Another baker uses the same key",
-        Some("QuorateConflict"),
-        &[],
-    ),
-    (
-        Outage::SmallFaults,
-        "one node has a battery, one hides it, and one lacks a key and cannot write its audit file",
-        None,
-        &[
+/// An outage and the alerts that it must trigger.
+struct Case {
+    outage: Outage,
+    /// For outages that page, this appears in the table in `docs/watching.md`.
+    description: &'static str,
+    /// The alert that pages the operator.
+    page: Option<&'static str>,
+    /// The alerts that can wait.
+    tickets: &'static [&'static str],
+}
+
+const OUTAGES: [Case; 16] = [
+    Case {
+        outage: Outage::None,
+        description: "nothing happens",
+        page: None,
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::Upgrade,
+        description: "each node is restarted once",
+        page: None,
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::OneOff,
+        description: "one node is off",
+        page: None,
+        tickets: &["QuorateNodeDown", "QuorateNoNodeMayFail"],
+    },
+    Case {
+        outage: Outage::NodeReplaced,
+        description: "a node was replaced, and Prometheus still has the old one",
+        page: None,
+        tickets: &["QuorateNotMonitored"],
+    },
+    Case {
+        outage: Outage::KeyEnrolled,
+        description: "a first key waits for its first level, then signs",
+        page: None,
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::KeyChanged,
+        description: "the baker changes to a new key, which waits for its first level",
+        page: None,
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::KeyDisabled,
+        description: "The key is disabled",
+        page: Some("QuorateSignsNothing"),
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::FollowerLeft,
+        description: "Two nodes are down, and a follower remains",
+        page: Some("QuorateNoLeader"),
+        tickets: ONE_LEFT,
+    },
+    Case {
+        outage: Outage::LeaderLeft,
+        description: "Two nodes are down, and the leader remains",
+        page: Some("QuorateNoLeader"),
+        tickets: ONE_LEFT,
+    },
+    Case {
+        outage: Outage::BalancerMissing,
+        description: "Two nodes are down, and the baker connects directly to the third",
+        page: Some("QuorateNoLeader"),
+        tickets: ONE_LEFT,
+    },
+    Case {
+        outage: Outage::AllOff,
+        description: "All nodes are down",
+        page: Some("QuorateNoLeader"),
+        tickets: &["QuorateNodeDown"],
+    },
+    Case {
+        outage: Outage::BakerStopped,
+        description: "The baker is down",
+        page: Some("QuorateBakerStopped"),
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::BalancerWrong,
+        description: "The load balancer has wrong addresses",
+        page: Some("QuorateBakerStopped"),
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::NewProtocol,
+        description: "A new protocol changes the message format",
+        page: Some("QuorateUnknownMessage"),
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::SecondBaker,
+        description: "Another baker uses the same key",
+        page: Some("QuorateConflict"),
+        tickets: &[],
+    },
+    Case {
+        outage: Outage::SmallFaults,
+        description: "battery power, unknown power, a missing key and a full audit disk",
+        page: None,
+        tickets: &[
             "QuorateAuditLinesLost",
             "QuorateKeyMissing",
             "QuorateOnBattery",
             "QuoratePowerUnknown",
         ],
-    ),
+    },
 ];
+
 const ONE_LEFT: &[&str] = &["QuorateNodeDown", "QuorateNodeNotReady"];
 
 /// When an alert fired.
@@ -164,14 +185,15 @@ struct Firing {
     after: i64,
     /// Seconds from the repair to the last one.
     until: i64,
-    /// Whether it ended in between, so that the phone rings again.
+    /// Whether the alert resolved in between, which would page the operator twice.
     has_gap: bool,
 }
 
 /// Returns whether this alert fires in a recording.
 pub(crate) fn has(alert: &str) -> bool {
-    let mut outages = OUTAGES.iter();
-    outages.any(|(.., page, tickets)| *page == Some(alert) || tickets.contains(&alert))
+    OUTAGES
+        .iter()
+        .any(|case| case.page == Some(alert) || case.tickets.contains(&alert))
 }
 
 /// Returns the file with the recording of an outage.
@@ -180,46 +202,61 @@ fn path(outage: Outage) -> PathBuf {
     PathBuf::from(dir).join(format!("{outage:?}.txt"))
 }
 
-/// Returns the metrics of Quorate that the rules use, and `up`.
+/// Returns the Quorate metrics that the rules refer to.
 fn metrics_in_rules() -> BTreeSet<&'static str> {
     let is_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let names = RULES.split(|char| !is_name(char));
     names.filter(|name| name.starts_with("quorate_")).collect()
 }
 
-/// Runs the rules on all recordings, with every n-th scrape. Returns the alerts that fired in each.
+/// Evaluates the rules on all recordings, keeping one in `every` scrapes. Returns the alerts that
+/// fired, by job and then by label set.
 fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
     let dir = directory();
     let file = dir.path().join("test.yaml");
+    fs::write(&file, promtool_test(every)).unwrap();
+
+    let output = test_kit::command("promtool")
+        .args(["test", "rules"])
+        .arg(&file)
+        .output()
+        .unwrap();
+    parse_alerts(&String::from_utf8(output.stderr).unwrap())
+}
+
+/// Generates a test file that queries when each alert first and last fired, and how often. The file
+/// expects no results, so `promtool` fails and prints the actual ones.
+fn promtool_test(every: usize) -> String {
     let mut text = format!(
         "rule_files: ['{}/../deploy/quorate.rules.yaml']\nevaluation_interval: 15s\n\
          tests:\n  - interval: 15s\n    input_series:\n",
         env!("CARGO_MANIFEST_DIR"),
     );
-    for (outage, ..) in OUTAGES {
+    for Case { outage, .. } in OUTAGES {
         let mut recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
         let waits = matches!(outage, Outage::KeyEnrolled | Outage::KeyChanged);
         recording.stretch(if waits { WAITS } else { REPAIR }, LONGER);
         recording.stretch(START, LONGER);
         text += &recording.input(&job(outage), every);
     }
+
     text += "    promql_expr_test:\n";
     let end = (END + 2 * LONGER * MINUTE) * 15;
     for function in ["min_over_time", "max_over_time", "count_over_time"] {
         let query = format!("{function}(timestamp(ALERTS{{alertstate=\"firing\"}})[1d:15s])");
         writeln!(text, "      - {{ expr: '{query}', eval_time: {end}s }}").unwrap();
     }
-    fs::write(&file, text).unwrap();
-    let mut promtool = test_kit::command("promtool");
-    let output = promtool.args(["test", "rules"]).arg(&file).output();
-    // The file expects no results, so promtool prints all of them:
-    // `got: {alertname="QuorateNoLeader", job="quorate AllOff"} 1.5E+01, {...`
-    let text = String::from_utf8(output.unwrap().stderr).unwrap();
+    text
+}
+
+/// Parses lines such as `got: {alertname="QuorateNoLeader", job="quorate AllOff"} 1.5E+01, {...`.
+fn parse_alerts(text: &str) -> BTreeMap<String, BTreeMap<String, Firing>> {
     let results = text
         .split("got: ")
         .skip(1)
         .filter_map(|rest| rest.lines().next());
     let results = results.flat_map(|line| line.split('{').skip(1));
+
     let mut found = BTreeMap::<_, Vec<i64>>::new();
     for result in results {
         let (labels, value) = result.split_once("} ").unwrap();
@@ -227,6 +264,7 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
         let values = found.entry(labels).or_default();
         values.push(format!("{value:.0}").parse().unwrap());
     }
+
     let mut alerts = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (labels, values) in found {
         let [first, last, count] = values[..] else {
@@ -238,21 +276,16 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
             until: last - seconds(REPAIR + 2 * LONGER * MINUTE),
             has_gap: last - first != (count - 1) * 15,
         };
-        let job = labels
-            .split("job=\"")
-            .nth(1)
-            .unwrap()
-            .split('"')
-            .next()
-            .unwrap()
-            .to_owned();
-        let alerts = alerts.entry(job).or_default();
+
+        let (_, rest) = labels.split_once("job=\"").unwrap();
+        let (job, _) = rest.split_once('"').unwrap();
+        let alerts = alerts.entry(job.to_owned()).or_default();
         alerts.insert(labels.to_owned(), firing);
     }
     alerts
 }
 
-/// Returns the job of Prometheus for the cluster of an outage.
+/// Returns the Prometheus job name for an outage's cluster.
 fn job(outage: Outage) -> String {
     format!("quorate {outage:?}")
 }
@@ -268,17 +301,20 @@ fn each_outage_wakes_the_operator_once_and_soon() {
         let runs = [1, MINUTE].map(|every| scope.spawn(move || alerts(every)));
         runs.map(|run| run.join().unwrap())
     });
+
     let mut table = "| Outage | Alert | 15 s scrape interval | 60 s scrape interval |\n".to_owned();
     table += "|---|---|---|---|\n";
-    for (outage, event, page, tickets) in OUTAGES {
-        let rings = found.each_ref().map(|found| {
-            let found = found.get(&job(outage)).cloned().unwrap_or_default();
-            check(outage, page, tickets, &found)
+    for case in &OUTAGES {
+        let delays = found.each_ref().map(|found| {
+            let found = found.get(&job(case.outage)).cloned().unwrap_or_default();
+            check_alerts(case, &found)
         });
-        if let (Some(page), [Some(quarter), Some(minute)]) = (page, rings) {
-            writeln!(table, "| {event} | {page} | {quarter} s | {minute} s |").unwrap();
+        if let (Some(page), [Some(fast), Some(slow)]) = (case.page, delays) {
+            let description = case.description;
+            writeln!(table, "| {description} | {page} | {fast} s | {slow} s |").unwrap();
         }
     }
+
     println!("{table}");
     assert!(
         MONITORING_PAGE.contains(&table),
@@ -286,26 +322,31 @@ fn each_outage_wakes_the_operator_once_and_soon() {
     );
 }
 
-/// Checks the alerts of an outage. Returns after how many seconds the phone rings.
-fn check(
-    outage: Outage,
-    page: Option<&str>,
-    tickets: &[&str],
-    found: &BTreeMap<String, Firing>,
-) -> Option<i64> {
+/// Checks that exactly the expected alerts fired. Returns the seconds until the page, if any.
+fn check_alerts(case: &Case, found: &BTreeMap<String, Firing>) -> Option<i64> {
+    let Case {
+        outage,
+        page,
+        tickets,
+        ..
+    } = *case;
+
     let name = |labels: &String| labels.split('"').nth(1).unwrap().to_owned();
     let names: BTreeSet<String> = found.keys().map(name).collect();
     let expected = page.iter().chain(tickets).map(|name| (*name).to_owned());
     assert_eq!(names, expected.collect(), "{outage:?}: {found:#?}");
+
     let mut pages = found
         .iter()
         .filter(|(labels, _)| labels.contains("\"page\""));
     let (_, ring) = pages.next()?;
     assert!(pages.next().is_none(), "{outage:?}: {found:#?}");
-    // These two are about everything in the last minutes.
-    let ends_late = page == Some("QuorateConflict") || page == Some("QuorateUnknownMessage");
-    let ends = ring.until >= -15 && (ring.until <= 60 || ends_late);
-    assert!(ends && !ring.has_gap, "{outage:?}: {ring:?}");
+
+    // These alerts look back several minutes, so they outlast the repair.
+    let resolves_late = matches!(page, Some("QuorateConflict" | "QuorateUnknownMessage"));
+    let resolves_on_time = ring.until >= -15 && (ring.until <= 60 || resolves_late);
+    assert!(resolves_on_time && !ring.has_gap, "{outage:?}: {ring:?}");
+
     let limit = match page {
         Some("QuorateBakerStopped") => 360,
         _ => 120,
@@ -320,6 +361,7 @@ async fn the_recordings_have_the_series_of_real_nodes() {
     if let Ok(names) = std::env::var("QUORATE_RECORD") {
         recorder::record(&names).await;
     }
+
     let world = World::with(&[Curve::Ed25519], "deterministic", recorder::SETTINGS).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
@@ -327,11 +369,13 @@ async fn the_recordings_have_the_series_of_real_nodes() {
     let backups = world.dir().join("backups").display().to_string();
     let export = ["watermarks", "export", "--out", &backups];
     world.quorate(1, &export).await;
+
     let http = http_client::builder().build().unwrap();
     let series = recorder::series_of(&http, &world.node(1).ops_url()).await;
     let real = series.unwrap().into_iter();
     let real: BTreeSet<String> = real.map(|(name, _)| comparable(&name)).collect();
-    for (outage, ..) in OUTAGES {
+
+    for Case { outage, .. } in OUTAGES {
         let recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
         for series in recording.series().filter(|name| *name != "up") {
             assert!(

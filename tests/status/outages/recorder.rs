@@ -1,4 +1,4 @@
-//! Records what Prometheus reads from real nodes during real outages. Each outage has its own cluster.
+//! Stages each outage on its own cluster, and records the metrics that Prometheus would scrape.
 
 use std::fs;
 use std::panic::AssertUnwindSafe;
@@ -37,7 +37,7 @@ const LEVELS: u32 = 3;
 /// How many levels a new key waits: a little longer than until `WAITS`.
 const WAITING: u32 = 21;
 
-/// How many clusters run at the same time. With more, two busy cores are too slow for them.
+/// The most clusters that two busy cores can keep up with.
 const AT_ONCE: usize = 5;
 
 /// A cluster with a baker, a load balancer and Prometheus.
@@ -56,20 +56,21 @@ struct Site {
     dir: TempDir,
 }
 
-/// The key that a baker signs with, and the signer that it asks.
+/// The current behavior of a simulated baker.
 #[derive(Clone)]
 struct Baker {
     key: PublicKey,
     signer: Arc<Client>,
-    /// What each message has at its end, after a change of the protocol.
+    /// Bytes appended to each message, to simulate a protocol change.
     extra: &'static [u8],
 }
 
 /// Replaces the recordings of these outages, such as `OneOff,AllOff`, or `all` of them.
 pub(super) async fn record(names: &str) {
     let is_chosen = |outage: &Outage| names == "all" || names.contains(&format!("{outage:?}"));
-    let outages = OUTAGES.into_iter().map(|(outage, ..)| outage);
-    // One after the other, so that they choose different ports.
+    let outages = OUTAGES.into_iter().map(|case| case.outage);
+
+    // Clusters start one at a time, so that they don't pick the same ports.
     let start = tokio::sync::Mutex::new(());
     let recordings = outages.filter(is_chosen).map(|outage| {
         let start = &start;
@@ -77,10 +78,12 @@ pub(super) async fn record(names: &str) {
             let turn = start.lock().await;
             let site = Site::start().await;
             drop(turn);
+
             let recording = site.record(outage).await;
             fs::write(path(outage), recording.text()).unwrap();
         }
     });
+
     let recordings = recordings.map(|recording| AssertUnwindSafe(recording).catch_unwind());
     let results = stream::iter(recordings).buffer_unordered(AT_ONCE);
     let results: Vec<_> = results.collect().await;
@@ -100,6 +103,7 @@ impl Site {
             fs::write(node.dir.join("power"), "mains").unwrap();
         }
         cluster.start().await.unwrap();
+
         let nodes = cluster.nodes().iter();
         let targets = nodes.map(|node| (format!("n{}", node.id()), node.ops_url()));
         let mut site = Self {
@@ -114,24 +118,28 @@ impl Site {
             cluster,
             dir,
         };
+
         let backups = site.dir.path().join("backups").display().to_string();
         site.run(&["watermarks", "export", "--out", &backups]).await;
         site.bake_with(site.cluster.keys()[0].clone());
         site
     }
 
-    /// Causes an outage, and returns what Prometheus reads from before until after it.
+    /// Records a healthy period, the outage and the recovery.
     async fn record(mut self, outage: Outage) -> Recording {
         self.started = Instant::now();
         if outage == Outage::KeyEnrolled {
             self.baker.send_replace(None);
         }
-        let (targets, recording) = (self.targets.subscribe(), Arc::clone(&self.recording));
+
+        let targets = self.targets.subscribe();
+        let recording = Arc::clone(&self.recording);
         self.tasks.spawn(scrape(self.started, targets, recording));
         let bakers = [&self.baker, &self.second_baker].map(watch::Sender::subscribe);
-        for (flavour, baker) in (0..).zip(bakers) {
-            self.tasks.spawn(bake(self.started, baker, flavour));
+        for (variant, baker) in (0..).zip(bakers) {
+            self.tasks.spawn(bake(self.started, baker, variant));
         }
+
         self.at(START).await;
         let leader = self.cluster.leader().await.unwrap();
         let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -146,6 +154,7 @@ impl Site {
             self.cluster.node(*id).unwrap().kill().unwrap();
         }
         self.cause(outage, &followers).await;
+
         self.at(REPAIR).await;
         match outage {
             Outage::KeyDisabled => self.key("enable").await,
@@ -161,16 +170,19 @@ impl Site {
                 self.second_baker.send_replace(None);
             }
         }
-        self.at(if outage == Outage::None { QUARTER } else { END })
-            .await;
+
+        let last_scrape = if outage == Outage::None { QUARTER } else { END };
+        self.at(last_scrape).await;
         self.tasks.shutdown().await;
         std::mem::take(&mut self.recording.lock())
     }
 
-    /// Causes an outage for which it is not enough that nodes are off.
+    /// Injects any faults that an outage involves other than killed nodes.
     async fn cause(&mut self, outage: Outage, followers: &[u64]) {
         match outage {
-            Outage::BakerStopped => drop(self.baker.send_replace(None)),
+            Outage::BakerStopped => {
+                self.baker.send_replace(None);
+            }
             Outage::BalancerWrong => {
                 let others = Ports::plan(0, 3).unwrap();
                 let signer = self.balance(&others);
@@ -196,8 +208,8 @@ impl Site {
         }
     }
 
+    /// Sleeps until halfway between `scrape` and the previous one.
     async fn at(&self, scrape: usize) {
-        // Between two scrapes.
         sleep_until(time(self.started, scrape) - STEP / 2).await;
     }
 
@@ -224,7 +236,7 @@ impl Site {
         self.baker.send_replace(Some(Baker { key, signer, extra }));
     }
 
-    /// Starts HAProxy as we recommend it, in place of the one that runs. Returns its client.
+    /// Restarts HAProxy with our recommended configuration, and returns a client for it.
     fn balance(&mut self, nodes: &[Ports]) -> Arc<Client> {
         let port = Ports::plan(0, 1).unwrap().remove(0).signer;
         let config = include_str!("../../../deploy/haproxy.cfg");
@@ -234,10 +246,12 @@ impl Site {
             assert!(config.contains(&old), "haproxy.cfg has no {old:?}");
             config = config.replace(&old, &format!("127.0.0.1:{signer} check port {ops}"));
         }
+
         // The test may run without root, and many clusters run at the same time.
         let config = config
             .replace("    user haproxy\n    group haproxy\n", "")
             .replace("inter 400ms fastinter 100ms downinter 100ms", "inter 1s");
+
         let file = self.dir.path().join("haproxy.cfg");
         fs::write(&file, config).unwrap();
         let log = fs::File::create(self.dir.path().join("haproxy.log")).unwrap();
@@ -245,6 +259,7 @@ impl Site {
         haproxy.args(["-db", "-f"]).arg(file);
         haproxy.stdout(log).kill_on_drop(true);
         self.balancer = Some(haproxy.spawn().unwrap());
+
         client(&format!("http://127.0.0.1:{port}"))
     }
 
@@ -256,12 +271,14 @@ impl Site {
         let json = self.run(&["key", "generate", "ed25519", "--json"]).await;
         let mut new = files(&dirs[0]).into_iter();
         let new = new.find(|file| !before.contains(file)).unwrap();
+
         for dir in &dirs[1..] {
             fs::copy(&new, dir.join(new.file_name().unwrap())).unwrap();
         }
         for node in self.cluster.nodes() {
             node.run(&["key", "reload"]).await.unwrap();
         }
+
         let generated: serde_json::Value = serde_json::from_str(&json).unwrap();
         let key: PublicKey = generated["public_key"].as_str().unwrap().parse().unwrap();
         let first = format!("{CHAIN}={}", level(self.started) + WAITING);
@@ -269,10 +286,11 @@ impl Site {
         let signatures = ["--signatures", "deterministic"];
         let command = ["key", "enroll", &text, "--yes", "--chain", &first];
         self.run(&[&command[..], &signatures].concat()).await;
+
         self.bake_with(key);
     }
 
-    /// Replaces a node, and adds the new one to the targets of Prometheus. The old one stays there.
+    /// Replaces a node. Prometheus gains the new target, but keeps the old one too.
     async fn replace(&mut self, old: u64) {
         let mut nodes = self.cluster.nodes().iter();
         let alive = nodes.find(|node| node.id() != old).unwrap();
@@ -280,34 +298,39 @@ impl Site {
         let members = status.nodes.iter();
         let members = members.map(|node| format!("{}#{}", node.address, node.fingerprint));
         let members: Vec<_> = members.collect();
+
         let keys = alive.data_dir().join("keys");
         let new = NewNode::start(4, self.dir.path(), &keys, &members).await;
         let command = ["cluster", "replace", &old.to_string(), &new.member, "--yes"];
         alive.run(&command).await.unwrap();
+
         let target = ("n4".to_owned(), new.process.ops_url());
         self.targets.send_modify(|targets| targets.push(target));
         self.added.push(new);
     }
 
-    /// Lets node 1 run on a battery, hides the power supply of node 2, and removes the key and the
-    /// space for the audit file of node 3.
+    /// Puts node 1 on battery and makes node 2's power source unknown. Node 3 loses its key and runs
+    /// out of space for its audit log.
     async fn cause_small_faults(&self) {
         let [one, two, three] = self.cluster.nodes() else {
             panic!("not three nodes");
         };
+
         fs::write(one.dir.join("power"), "battery").unwrap();
         fs::remove_file(two.dir.join("power")).unwrap();
+
         for key in files(&three.data_dir().join("keys")) {
             fs::remove_file(key).unwrap();
         }
         three.run(&["key", "reload"]).await.unwrap();
+
         let audit = three.dir.join("audit");
         fs::remove_file(&audit).unwrap();
         std::os::unix::fs::symlink("/dev/full", audit).unwrap();
         three.signal(Signal::HUP).unwrap();
     }
 
-    /// Restarts the nodes one after the other, as for a new version.
+    /// Performs a rolling restart, as in an upgrade.
     async fn restart(&mut self) {
         for id in 1..=3 {
             let node = self.cluster.node(id).unwrap();
@@ -337,9 +360,9 @@ fn level(started: Instant) -> u32 {
     u32::try_from(levels).unwrap() + 1
 }
 
-/// Asks for one attestation of each level, never at the moment of a scrape. Bakers with another `flavour`
-/// ask for another one.
-async fn bake(started: Instant, baker: watch::Receiver<Option<Baker>>, flavour: u64) {
+/// Requests one attestation per level, timed to avoid the scrapes. Bakers with different values of
+/// `variant` conflict.
+async fn bake(started: Instant, baker: watch::Receiver<Option<Baker>>, variant: u64) {
     let mut requests = JoinSet::new();
     for number in 0.. {
         let level_time = STEP / LEVELS;
@@ -347,7 +370,8 @@ async fn bake(started: Instant, baker: watch::Receiver<Option<Baker>>, flavour: 
         let Some(Baker { key, signer, extra }) = baker.borrow().clone() else {
             continue;
         };
-        let message = attestation(&key, level_round(level(started), 0), flavour);
+
+        let message = attestation(&key, level_round(level(started), 0), variant);
         let message = [&message, extra].concat();
         requests.spawn(async move { drop(signer.sign(&key, &message).await) });
     }
@@ -364,6 +388,7 @@ async fn scrape(
         let targets = targets.borrow().clone();
         let texts = targets.iter().map(|(_, url)| series_of(&http, url));
         let texts = join_all(texts).await;
+
         let mut recording = recording.lock();
         for ((instance, _), series) in targets.iter().zip(texts) {
             recording.add(number, instance, "up", series.is_some().into());
@@ -378,6 +403,7 @@ async fn scrape(
 pub(super) async fn series_of(http: &reqwest::Client, url: &str) -> Option<Vec<(String, i64)>> {
     let answer = http.get(format!("{url}/metrics")).send().await.ok()?;
     let text = answer.text().await.ok()?;
+
     let metrics = metrics_in_rules();
     let samples = text.lines().filter_map(|line| line.rsplit_once(' '));
     let samples = samples.filter(|(series, value)| {
@@ -385,6 +411,7 @@ pub(super) async fn series_of(http: &reqwest::Client, url: &str) -> Option<Vec<(
         // How long a signature takes depends on the machine that records.
         metrics.contains(name) && !name.ends_with("_bucket") && *value != "inf"
     });
+
     let samples = samples.map(|(series, value)| {
         let value: f64 = value.parse().unwrap();
         (series.to_owned(), format!("{value:.0}").parse().unwrap())

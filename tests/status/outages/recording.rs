@@ -1,4 +1,4 @@
-//! What Prometheus read from the nodes, every 15 seconds.
+//! Stores the metrics scraped during an outage, and converts them to input for `promtool`.
 //!
 //! A line has the instances, the series and its values, in the notation of `promtool test rules`:
 //! `1+2x3` is `1 3 5 7`, and `_` is a scrape that did not return the series.
@@ -24,20 +24,25 @@ impl Recording {
         values.push(Some(value));
     }
 
-    /// Leaves out counters that stay 0, except for the first one of each metric and instance: sums and
-    /// increases are the same without them.
+    /// Serializes the recording. To save space, this keeps only the first all-zero series of each
+    /// counter and instance, which doesn't affect sums or increases.
     pub(super) fn text(&self) -> String {
         let mut lines = BTreeMap::<_, Vec<&str>>::new();
         let mut zeros = BTreeSet::new();
         for ((instance, series), values) in &self.0 {
             let metric = series.split('{').next().unwrap();
             let is_zero = values.iter().flatten().all(|value| *value == 0);
-            if metric.ends_with("_total") && is_zero && !zeros.insert((instance, metric)) {
-                continue;
+            if metric.ends_with("_total") && is_zero {
+                let is_first = zeros.insert((instance, metric));
+                if !is_first {
+                    continue;
+                }
             }
+
             let same = lines.entry((series, compress(values))).or_default();
             same.push(instance);
         }
+
         let mut text = String::new();
         for ((series, values), instances) in lines {
             writeln!(text, "{} {series} {values}", instances.join(",")).unwrap();
@@ -67,8 +72,8 @@ impl Recording {
         self.0.values().map(Vec::len).max().unwrap()
     }
 
-    /// Makes a steady phase longer: repeats the minute before the scrape `end`. A counter that rose in
-    /// that minute continues to rise as fast.
+    /// Extends a steady state by repeating the minute before scrape `end`. Counters keep increasing
+    /// at that minute's rate.
     pub(super) fn stretch(&mut self, end: usize, minutes: usize) {
         let length = self.len();
         for values in self.0.values_mut() {
@@ -79,42 +84,46 @@ impl Recording {
                 (Some(first), Some(last)) => last - first,
                 _ => 0,
             };
-            let repeated = (1..).zip(std::iter::repeat_n(minute, minutes));
-            let repeated = repeated.flat_map(|(times, minute)| {
-                let later = move |value: &Option<i64>| value.map(|value| value + times * rise);
-                minute.iter().map(later)
-            });
-            let mut longer: Vec<_> = before.iter().copied().chain(repeated).collect();
-            let mut rise = rise * i64::try_from(minutes).unwrap();
+
+            let mut longer = before.to_vec();
+            let mut offset = 0;
+            for _ in 0..minutes {
+                offset += rise;
+                longer.extend(minute.iter().map(|value| value.map(|value| value + offset)));
+            }
+
             let mut last = before[end - 1];
             for value in after {
-                // A counter starts again with 0 when its node is restarted.
+                // Counters reset when their node restarts.
                 if value.is_some() && *value < last {
-                    rise = 0;
+                    offset = 0;
                 }
                 last = value.or(last);
-                longer.push(value.map(|value| value + rise));
+                longer.push(value.map(|value| value + offset));
             }
             *values = longer;
         }
     }
 
-    /// Returns the input for `promtool` if Prometheus makes only every n-th scrape. It spreads the
-    /// scrapes of its targets over the interval.
+    /// Returns `promtool` input that keeps one in `every` scrapes. Like Prometheus, this staggers
+    /// the targets across the scrape interval.
     pub(super) fn input(&self, job: &str, every: usize) -> String {
         let mut input = String::new();
         let instances = self.0.keys().filter(|(_, series)| series == "up");
         let instances: Vec<_> = instances.map(|(instance, _)| instance).collect();
+
         for ((instance, series), values) in &self.0 {
             let number = instances.iter().position(|other| *other == instance);
             let offset = number.unwrap() * every / instances.len();
+
             let mut existed = false;
             let values = (0..self.len()).map(|scrape| {
                 if scrape % every != offset {
                     return "_".to_owned();
                 }
+
                 let value = values.get(scrape).copied().flatten();
-                // Prometheus ends a series that a scrape does not return.
+                // Prometheus marks a series as stale when it disappears from a scrape.
                 let text = match value {
                     Some(value) => value.to_string(),
                     None if existed => "stale".to_owned(),
@@ -124,6 +133,7 @@ impl Recording {
                 text
             });
             let values = values.collect::<Vec<_>>().join(" ");
+
             let labels = format!("job=\"{job}\",instance=\"{instance}\"");
             let series = match series.split_once('{') {
                 Some((name, others)) => format!("{name}{{{labels},{others}"),
@@ -139,7 +149,7 @@ impl Recording {
     }
 }
 
-/// Writes values that rise by the same number as one term.
+/// Encodes each arithmetic progression as a single term.
 fn compress(values: &[Option<i64>]) -> String {
     let mut terms = Vec::new();
     let mut rest = values;
@@ -153,10 +163,12 @@ fn compress(values: &[Option<i64>]) -> String {
             (None, [None, None]) => first.is_none(),
             _ => false,
         };
+
         let mut count = rest.windows(2).take_while(continues).count();
         if count == 1 && first.is_some() {
             count = 0; // two values are shorter than a term for both
         }
+
         terms.push(match (first, rise.unwrap_or(0)) {
             (None, _) => format!("_x{}", count + 1),
             (Some(value), _) if count == 0 => value.to_string(),
@@ -175,6 +187,7 @@ fn expand(text: &str) -> Vec<Option<i64>> {
         if start == "_" {
             return vec![None; count.try_into().unwrap()];
         }
+
         let sign = start.rfind(['+', '-']).filter(|at| *at > 0);
         let (first, rise) = start.split_at(sign.unwrap_or(start.len()));
         let first: i64 = first.parse().unwrap();
@@ -185,6 +198,7 @@ fn expand(text: &str) -> Vec<Option<i64>> {
         };
         (0..=count).map(|n| Some(first + n * rise)).collect()
     };
+
     text.split(' ').flat_map(expand).collect()
 }
 

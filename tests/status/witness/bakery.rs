@@ -1,4 +1,5 @@
-//! A cluster with one key, its octez-node, and another signer with the same key.
+//! The fixture for chain monitor tests: a cluster with one key, a mock octez-node, and a copy of the
+//! secret key for playing a second signer.
 
 use cli::dev::config::Plan;
 use cli::dev::message::consensus;
@@ -13,10 +14,10 @@ use tezos::{Curve, Kind, PublicKey, SecretKey};
 use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
 
-/// The end of the path of a look into the mempool.
+/// The last path segment of a mempool request.
 pub(super) const LOOK: &str = "pending_operations";
 
-/// Plans a cluster without keys that looks at the chain each `interval_ms`.
+/// Plans a cluster without keys that polls `chain`. `more` is appended to each `node.toml`.
 pub(super) fn watching(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
     let settings =
@@ -27,7 +28,7 @@ pub(super) fn watching(chain: &MockOctezNode, interval_ms: u64, more: &str) -> P
     }
 }
 
-/// Gives a stopped node these keys.
+/// Writes key files into a stopped node's data directory.
 pub(super) fn store(node: &NodeProcess, secrets: &[SecretKey]) {
     let password = PasswordSource::File(node.dir.join("../password"));
     for secret in secrets {
@@ -42,7 +43,6 @@ pub(super) fn preattestation(key: &PublicKey, level: u32, content: u64) -> Vec<u
     consensus(key.curve(), Kind::Preattestation, CHAIN, at, content)
 }
 
-/// A cluster with one key, and its octez-node.
 pub(super) struct Bakery {
     pub(super) world: World,
     pub(super) chain: MockOctezNode,
@@ -52,12 +52,14 @@ pub(super) struct Bakery {
 }
 
 impl Bakery {
-    /// Starts a cluster whose minutes take 1.2 seconds. `$URL` in the settings is that of the octez-node.
+    /// Starts a cluster whose chain monitor runs 50 times faster than usual, so a minute takes 1.2
+    /// seconds. `$URL` in `settings` stands for the mock's URL.
     pub(super) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
         let chain = MockOctezNode::start(CHAIN, level);
         let secrets = [SecretKey::generate(curve).unwrap()];
         let plan = watching(&chain, 100, &settings.replace("$URL", &chain.url));
         let world = World::create(plan, |node| store(node, &secrets)).await;
+
         let [secret] = secrets;
         let key = secret.public_key().clone();
         Self {
@@ -80,7 +82,7 @@ impl Bakery {
         assert!(done, "{said}");
     }
 
-    /// Lets the chain reach a level, at which another signer signs.
+    /// Moves the chain to `level`, and puts another signer's preattestation in the mempool.
     pub(super) fn other_signs(&self, level: u32) {
         let bytes = preattestation(&self.key, level, 1);
         let signature = self.secret.sign(&bytes);
@@ -90,7 +92,7 @@ impl Bakery {
         facts.inject(self.key.hash(), &bytes, &signature);
     }
 
-    /// Lets the chain reach a level, and the cluster sign these messages for it.
+    /// Moves the chain to `level`, and has the cluster sign one message of each kind.
     pub(super) async fn bake(&self, level: u32, kinds: &[Kind]) {
         self.chain.facts().level = level;
         for kind in kinds {
@@ -119,22 +121,28 @@ impl Bakery {
                 .status(id)
                 .await
                 .map_err(|error| error.to_string())?;
-            match fits(&status) {
-                true => Ok(status),
-                false => Err(format!("{status:#?}")),
+            if fits(&status) {
+                Ok(status)
+            } else {
+                Err(format!("{status:#?}"))
             }
         };
         wait_for("the status", PATIENCE, look).await.unwrap()
     }
 
-    /// Waits until `cluster status` and the page of each node have a text.
+    /// Waits until `cluster status` and the status page contain `text` on every node.
     pub(super) async fn shows(&self, text: &str) {
         for id in 1..=3 {
             let look = || async {
                 let (_, status) = self.world.said(id, &["cluster", "status"]).await;
-                let both = [status, self.get(id, "/").await.body];
-                let lacks = both.into_iter().find(|shown| !shown.contains(text));
-                lacks.map_or(Ok(()), Err)
+                let page = self.get(id, "/").await.body;
+
+                for output in [status, page] {
+                    if !output.contains(text) {
+                        return Err(output);
+                    }
+                }
+                Ok(())
             };
             wait_for(text, PATIENCE, look).await.unwrap();
         }
@@ -144,14 +152,19 @@ impl Bakery {
         raw::exchange(self.world.node(id).ports().ops, &raw::get(path)).await
     }
 
-    /// Waits until the leader has looked several times. Each look ends before the next one begins.
+    /// Waits until the leader has processed the current mempool. Polls don't overlap, so a new
+    /// request proves that the previous one has been handled.
     pub(super) async fn looked(&self) {
         self.chain.asked(LOOK, 3).await;
     }
 
     pub(super) async fn restart_all(&mut self) {
-        (1..=3).for_each(|id| self.world.kill(id));
-        (1..=3).for_each(|id| self.world.start(id));
+        for id in 1..=3 {
+            self.world.kill(id);
+        }
+        for id in 1..=3 {
+            self.world.start(id);
+        }
         self.world.ready().await;
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster notices another signer with its key, and never stops a key without one (R24).
+//! R24: the chain monitor disables a key when another signer uses it, and never otherwise.
 
 mod bakery;
 mod headline;
@@ -29,6 +29,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     bakery.enroll(&["--head", &bakery.chain.head()]).await;
     let silent = "starts signing at level 130, in about 3 minutes; no other signer seen so far";
     bakery.shows(silent).await;
+
     bakery.looked().await;
     bakery.other_signs(102);
     bakery.looked().await;
@@ -39,6 +40,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     let signature = bakery.secret.sign(&bytes).to_string();
     let evidence = format!("preattestation for level 103 round 0: {signature}");
     bakery.shows(&evidence).await;
+
     let nodes = bakery.world.cluster.nodes();
     for name in ["node.log", "audit"] {
         let texts = nodes.iter().map(|node| node.dir.join(name));
@@ -47,6 +49,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
             .collect();
         assert!(text.contains(&signature) && text.contains(&hex::encode(&bytes)));
     }
+
     let check = check_json(&bakery.world, 3).await.unwrap();
     let report = &check["reports"][0];
     assert_eq!(report["findings"][0]["code"], "other_signer", "{check}");
@@ -62,17 +65,18 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     // The alert continues after a power cut.
     let stored = || async {
         let mut files = nodes.iter().map(NodeProcess::data_dir);
-        let has_all = files.all(|dir| dir.join("other-signers.json").exists());
-        has_all.then_some(()).ok_or_else(String::new)
+        files.all(|dir| dir.join("other-signers.json").exists())
     };
     wait_for("the files", PATIENCE, stored).await.unwrap();
     bakery.restart_all().await;
+
     let metric = format!("quorate_other_signer_level{{key=\"{}\"}}", bakery.hash);
     for id in 1..=3 {
         reports(&bakery.world, id, &format!("{metric} 103")).await;
         let baking = bakery.get(id, "/baking").await;
         assert!(baking.status == 503 && baking.body.contains("another signer"));
     }
+
     let next = preattestation(&bakery.key, 130, 0);
     let refused = bakery.world.insist(&[1], &bakery.key, &next).await;
     assert!(
@@ -80,7 +84,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
         "{refused:?}"
     );
 
-    // The key has moved on purpose.
+    // Disabling the key confirms that it was migrated on purpose, which clears the alert.
     assert!(bakery.key("disable", &[]).await.0);
     reports(&bakery.world, 1, &format!("{metric} 0")).await;
 }
@@ -100,23 +104,26 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     bakery.world.quorate(1, &apply).await;
     bakery.bake(100, &[Kind::Preattestation]).await;
 
-    // The baker asks for nothing. Then an operator or a script enables the key too early.
+    // Another signer takes over, and an operator or a script re-enables the key too early.
     for (level, command) in [(110, enable), (120, apply), (130, enable)] {
         bakery.looked().await;
         bakery.other_signs(level);
         let found = |status: &Status| status.keys[0].other_signer.is_some();
         bakery.status(1, found).await;
+
         bakery.chain.facts().fault = Fault::Restarts;
         let (done, said) = bakery.world.said(1, &command).await;
         assert!(
             !done && said.contains("needs an observation period"),
             "{said}"
         );
+
         bakery.chain.facts().fault = Fault::None;
         let (done, said) = bakery.world.said(1, &command).await;
         let silent = format!("signing at level {}", level + 30);
         assert!(done && said.contains(&silent), "{said}");
     }
+
     let unchanged = async || bakery.world.quorate(1, &apply).await;
     assert!(unchanged().await.contains("nothing to change"));
     let early = preattestation(&bakery.key, 159, 0);
@@ -135,13 +142,10 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     let (done, said) = bakery.key("enable", &[]).await;
     assert!(done && said.contains("signing immediately"), "{said}");
     bakery.bake(161, &[Kind::Preattestation]).await;
+
     assert!(bakery.key("disable", &[]).await.0);
-    let (done, said) = bakery
-        .key(
-            "enable",
-            &["--head", &MockOctezNode::start(CHAIN, 170).head()],
-        )
-        .await;
+    let other_head = MockOctezNode::start(CHAIN, 170).head();
+    let (done, said) = bakery.key("enable", &["--head", &other_head]).await;
     assert!(
         done && said.contains("200, but Quorate cannot detect"),
         "{said}"
@@ -153,13 +157,14 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     let mut bakery = Bakery::start(Curve::Ed25519, 100, "").await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
     bakery.bake(100, Kind::ALL).await;
+
     let backup = bakery.world.dir().join("backup.json");
-    fs::write(
-        &backup,
-        bakery.world.quorate(1, &["watermarks", "export"]).await,
-    )
-    .unwrap();
-    (1..=3).for_each(|id| bakery.world.kill(id));
+    let exported = bakery.world.quorate(1, &["watermarks", "export"]).await;
+    fs::write(&backup, exported).unwrap();
+    for id in 1..=3 {
+        bakery.world.kill(id);
+    }
+
     let process = configure(4, bakery.world.dir());
     let text = fs::read_to_string(process.config()).unwrap();
     let settings = watching(&bakery.chain, 100, &text).settings;
@@ -169,6 +174,7 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     let new = NewNode::start_with_keys(process, member, &keys).await;
     new.runs(&["cluster", "bootstrap", "--single", &new.member])
         .await;
+
     let recover = [
         "cluster",
         "recover",
@@ -178,14 +184,16 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     ];
     let said = new.runs(&recover).await;
     assert!(said.contains("from level 201"), "{said}");
+
     bakery.looked().await;
     bakery.other_signs(174);
     let stopped = || async {
         let json = new.runs(&["cluster", "status", "--json"]).await;
         let status: serde_json::Value = serde_json::from_str(&json).unwrap();
-        (status["problems"][0]["code"] == "other_signer")
-            .then_some(())
-            .ok_or(json)
+        if status["problems"][0]["code"] != "other_signer" {
+            return Err(json);
+        }
+        Ok(())
     };
     wait_for("the finding", PATIENCE, stopped).await.unwrap();
 }
@@ -193,14 +201,16 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
 #[tokio::test]
 async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
     let bakery = Bakery::start(Curve::Ed25519, 90, "").await;
-    let (chain, hash) = (&bakery.chain, bakery.key.hash());
-    // The old signer has stopped at level 100. An octez-node that lags still gets its signatures.
+    let chain = &bakery.chain;
+
+    // The old signer stopped at level 100, but a lagging octez-node still receives its signatures.
     chain.facts().fault = Fault::Lags;
     bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
     for level in 91..=100 {
         bakery.other_signs(level);
         chain.asked("header", 4).await;
     }
+
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     let faults = [
         Fault::None,
@@ -213,24 +223,8 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
     ];
     for (level, fault) in (101..).step_by(2).zip(faults) {
         bakery.bake(level, Kind::ALL).await;
-        let (at, old) = (
-            level_round(level + 1, 0),
-            preattestation(&bakery.key, 70, 1),
-        );
-        let next = preattestation(&bakery.key, level + 1, 1);
-        let elsewhere = consensus(
-            hash.curve(),
-            Kind::Preattestation,
-            tezos::ChainId::MAINNET,
-            at,
-            1,
-        );
-        chain.facts().inject(hash, &old, &bakery.secret.sign(&old));
-        chain.facts().inject(hash, &next, &stranger.sign(&next));
-        chain.facts().inject(hash, &next, &bakery.secret.sign(&old));
-        chain
-            .facts()
-            .inject(hash, &next, &bakery.secret.sign(&elsewhere));
+        inject_false_evidence(&bakery, &stranger, level + 1);
+
         chain.facts().fault = fault;
         match fault {
             Fault::Hangs => chain.asked(LOOK, 1).await,
@@ -239,18 +233,44 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
         if matches!(fault, Fault::Restarts | Fault::Floods | Fault::NoJson) {
             bakery.shows("cannot detect other signers").await;
         }
+
         bakery.bake(level + 1, Kind::ALL).await;
     }
+
     assert_eq!(bakery.policy().await.generation, 1);
 }
 
-/// A head that is far too low refuses nothing, and one that is far too high hides nothing for long.
+/// Fills the mempool with preattestations that don't prove that another signer is active.
+fn inject_false_evidence(bakery: &Bakery, stranger: &SecretKey, level: u32) {
+    let hash = bakery.key.hash();
+    let old = preattestation(&bakery.key, 70, 1);
+    let current = preattestation(&bakery.key, level, 1);
+    let other_chain = consensus(
+        hash.curve(),
+        Kind::Preattestation,
+        tezos::ChainId::MAINNET,
+        level_round(level, 0),
+        1,
+    );
+
+    for (message, signature) in [
+        (&old, bakery.secret.sign(&old)),
+        (&current, stranger.sign(&current)),
+        (&current, bakery.secret.sign(&old)),
+        (&current, bakery.secret.sign(&other_chain)),
+    ] {
+        bakery.chain.facts().inject(hash, message, &signature);
+    }
+}
+
+/// A head that is far too low causes no refusals, and one that is far too high only delays detection.
 #[tokio::test]
 async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     let bakery = Bakery::start(Curve::Ed25519, 114, "").await;
     let chain = &bakery.chain;
     bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
     bakery.bake(114, Kind::ALL).await;
+
     for lie in [5, 1_000_000] {
         chain.facts().level = lie;
         for id in 1..=3 {
@@ -261,6 +281,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
             )
             .await;
         }
+
         let next = preattestation(&bakery.key, 115, 0);
         bakery
             .world
@@ -269,6 +290,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
             .signature();
     }
     assert_eq!(bakery.policy().await.generation, 1);
+
     assert!(bakery.key("edit", &["--ballot", "yay"]).await.0);
     bakery.looked().await;
     chain.facts().level = 116;
@@ -279,6 +301,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     )
     .await;
     chain.asked(LOOK, 45).await;
+
     bakery.other_signs(120);
     bakery.shows("nother signer is using your key").await;
 }
@@ -287,21 +310,24 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
 async fn a_cluster_says_that_it_would_not_see_another_signer_r24() {
     let bakery = Bakery::start(Curve::Secp256k1, 100, "").await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
+
     let level = std::cell::Cell::new(100);
     for (fault, is_blind) in [(Fault::NoMempool, true), (Fault::None, false)] {
         bakery.chain.facts().fault = fault;
         let bake = || async {
-            bakery
-                .bake(level.replace(level.get() + 1), &[Kind::Preattestation])
-                .await;
-            tokio::time::sleep(std::time::Duration::from_millis(90)).await; // the time of a level
+            bakery.bake(level.get(), &[Kind::Preattestation]).await;
+            level.set(level.get() + 1);
+            let block_time = std::time::Duration::from_millis(90);
+            tokio::time::sleep(block_time).await;
+
             let reason = bakery.status(1, |_| true).await.facts.not_watched;
-            let says_so = reason
+            let warns = reason
                 .as_ref()
-                .is_some_and(|it| it.contains("with a mempool"));
-            (says_so == is_blind)
-                .then_some(())
-                .ok_or_else(|| format!("{reason:?}"))
+                .is_some_and(|reason| reason.contains("with a mempool"));
+            if warns != is_blind {
+                return Err(format!("{reason:?}"));
+            }
+            Ok(())
         };
         wait_for("the reason", PATIENCE * 2, bake).await.unwrap();
     }

@@ -1,4 +1,5 @@
-//! Runs on a chain that grows with the clock, with random times. `make test-witness` has a hundred of each kind.
+//! Randomized trials of the chain monitor on a chain that advances in real time. `make test-witness`
+//! runs a hundred of each kind.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,11 +19,11 @@ use tokio::time::{Instant, interval, sleep};
 use super::bakery::{Bakery, LOOK, preattestation, store, watching};
 use crate::support::world::{CHAIN, CURVES, World, plan};
 
-/// The number of runs of each kind. With it, a look takes five sixths of a level, as on Mainnet. Without
-/// it, levels are longer, so that a busy machine misses nothing.
+/// The variable that sets the number of runs. If set, the poll interval is five sixths of a level, as
+/// on Mainnet. Otherwise, polls are more frequent, so that the tests pass on a busy machine.
 const RUNS: &str = "QUORATE_WITNESS_RUNS";
 
-/// How many keys have a run at the same time.
+/// Each key is a separate run, and this many run concurrently.
 const KEYS: usize = 5;
 
 /// Who else has the keys.
@@ -54,11 +55,16 @@ struct Signed {
 impl Runs {
     async fn start(seed: u64) -> Self {
         let runs: Option<usize> = env::var(RUNS).ok().map(|runs| runs.parse().unwrap());
-        let (interval_ms, level_ms) = runs.map_or((100, 400), |_| (250, 300));
+        let interval_ms = if runs.is_some() { 250 } else { 100 };
+        let level_ms = if runs.is_some() { 300 } else { 400 };
+
         let chain = MockOctezNode::start(CHAIN, 1000);
         let curves = CURVES.into_iter().cycle().take(KEYS);
-        let secrets: Vec<_> = curves.map(|it| SecretKey::generate(it).unwrap()).collect();
+        let secrets: Vec<_> = curves
+            .map(|curve| SecretKey::generate(curve).unwrap())
+            .collect();
         let plan = watching(&chain, interval_ms, "");
+
         Self {
             world: World::create(plan, |node| store(node, &secrets)).await,
             chain,
@@ -78,18 +84,21 @@ impl Runs {
         self.dice.borrow_mut().random_range(0..=last)
     }
 
-    /// Runs all rounds. Returns for each run the levels between the other signer's first signature and the stop.
+    /// Plays all rounds, and returns the sorted detection delays: the number of levels from the other
+    /// signer's first signature until the key was disabled.
     async fn play(&mut self, other: &Other) -> Vec<u32> {
         let mut delays = Vec::new();
         for round in 0..self.rounds {
             let first = self.enable(round).await;
             let all = self.bake(other, first).await;
+
             let reports = self.world.cluster.key_reports(1).await.unwrap();
             let enabled = reports
                 .iter()
                 .filter(|key| key.enrolled.as_ref().unwrap().enabled);
             let is_alone = matches!(other, Other::Nobody);
             assert_eq!(enabled.count(), if is_alone { KEYS } else { 0 }, "{round}");
+
             for signed in all {
                 assert_eq!(signed.own.is_empty(), !is_alone, "{:?}", signed.own);
                 assert!(signed.own.is_disjoint(&signed.other));
@@ -97,38 +106,47 @@ impl Runs {
                 delays.extend(signed.stopped.map(|stopped| stopped - began));
             }
         }
+
         delays.sort_unstable();
         delays
     }
 
-    /// Enrolls or enables all keys in turns, and returns their first level.
+    /// Activates all keys, alternating between `enroll` and `enable`, and returns their first level.
     async fn enable(&self, round: usize) -> u32 {
-        let (hashes, head) = (self.hashes(), self.chain.head());
-        for hash in &hashes {
+        let head = self.chain.head();
+        for hash in &self.hashes() {
             if round > 0 {
                 self.world
                     .quorate(1, &["key", "disable", hash, "--yes"])
                     .await;
             }
+
             let words = match round % 2 {
                 0 => vec!["key", "enroll", hash, "--yes", "--head", &head],
                 _ => vec!["key", "enable", hash, "--yes"],
             };
             self.world.quorate(1, &words).await;
         }
+
         self.chain.facts().level + 30
     }
 
-    /// Lets the chain grow until the cluster signs, or until all keys have stopped. The leader is killed once.
+    /// Advances the chain past the first level, or until all keys are disabled. Kills the leader at a
+    /// random level on the way.
     async fn bake(&mut self, other: &Other, first: u32) -> Vec<Signed> {
         let is_alone = matches!(other, Other::Nobody);
-        let (head, last) = (first - 30, first + if is_alone { 12 } else { 3 });
-        let kill_at = if is_alone { first - 3 } else { head } + self.draw(10);
+        let head = first - 30;
+        let last = if is_alone { first + 12 } else { first + 3 };
+        let earliest_kill = if is_alone { first - 3 } else { head };
+        let kill_at = earliest_kill + self.draw(10);
         let begins: Vec<u32> = (0..KEYS).map(|_| head + self.draw(8)).collect();
         let mut all: Vec<Signed> = (0..KEYS).map(|_| Signed::default()).collect();
+
+        // Randomize the phase between new levels and the monitor's polls.
         sleep(self.level_time * self.draw(100) / 100).await;
         let mut levels = interval(self.level_time);
         levels.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         for level in head + 1..=last {
             levels.tick().await;
             self.chain.facts().level = level;
@@ -137,11 +155,13 @@ impl Runs {
                 self.world.kill(leader);
                 self.world.start(leader);
             }
+
             let keys = self.secrets.iter().zip(&begins).zip(&mut all);
             let turns = keys.map(|((secret, begins), signed)| {
-                let other_signs = match is_alone {
-                    true => level <= head + 2,
-                    false => level >= *begins && self.draw(9) < 8,
+                let other_signs = if is_alone {
+                    level <= head + 2
+                } else {
+                    level >= *begins && self.draw(9) < 8
                 };
                 self.level(secret, level, other_signs.then_some(other), signed)
             });
@@ -150,11 +170,12 @@ impl Runs {
                 break;
             }
         }
+
         self.world.ready().await;
         all
     }
 
-    /// Lets both bakers of a key ask for different messages at one level.
+    /// Has the other signer, if any, and then our cluster try to sign conflicting messages.
     async fn level(
         &self,
         secret: &SecretKey,
@@ -164,6 +185,7 @@ impl Runs {
     ) {
         let key = secret.public_key();
         let [own, theirs] = [0, 1].map(|content| preattestation(key, level, content));
+
         let signature = match other {
             Some(Other::Cluster(client)) => client.sign(key, &theirs).await.ok(),
             Some(Other::Signer | Other::Nobody) => Some(secret.sign(&theirs)),
@@ -173,6 +195,7 @@ impl Runs {
             self.chain.facts().inject(key.hash(), &theirs, &signature);
             signed.other.insert(level);
         }
+
         match self.world.client(&[1, 2, 3]).sign(key, &own).await {
             Ok(signature) => {
                 self.chain.facts().inject(key.hash(), &own, &signature);
@@ -187,11 +210,9 @@ impl Runs {
 }
 
 fn print(other: &str, delays: &[u32]) {
-    let (runs, median, longest) = (
-        delays.len(),
-        delays[delays.len() / 2],
-        delays[delays.len() - 1],
-    );
+    let runs = delays.len();
+    let median = delays[runs / 2];
+    let longest = delays[runs - 1];
     println!(
         "{other}: found in {runs} runs, after {median} levels in the median, {longest} at most"
     );
@@ -199,10 +220,9 @@ fn print(other: &str, delays: &[u32]) {
 
 #[tokio::test]
 async fn a_second_signer_is_found_before_the_first_signature_r24() {
-    print(
-        "a second signer",
-        &Runs::start(1).await.play(&Other::Signer).await,
-    );
+    let mut runs = Runs::start(1).await;
+    let delays = runs.play(&Other::Signer).await;
+    print("a second signer", &delays);
 }
 
 #[tokio::test]
@@ -216,17 +236,20 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
         ..plan(&[])
     };
     let mut first = Cluster::create(&plan).await.unwrap();
-    first
-        .nodes()
-        .iter()
-        .for_each(|node| store(node, &runs.secrets));
+    for node in first.nodes() {
+        store(node, &runs.secrets);
+    }
     first.start().await.unwrap();
-    let (hashes, chain) = (runs.hashes(), format!("{CHAIN}=1000"));
+
+    let hashes = runs.hashes();
+    let chain = format!("{CHAIN}=1000");
     let mut enroll = vec!["key", "enroll", "--yes", "--chain", &chain];
     enroll.extend(hashes.iter().map(String::as_str));
     first.nodes()[0].run(&enroll).await.unwrap();
+
     let other = Other::Cluster(first.client(&[1, 2, 3]).unwrap());
     print("a second cluster", &runs.play(&other).await);
+
     let reports = first.key_reports(1).await.unwrap();
     assert!(
         reports
@@ -246,7 +269,7 @@ async fn no_key_is_disabled_without_a_second_signer_r24() {
     );
 }
 
-/// The bakers have a turn at every level, at half of them, and never. Levels take 120 ms instead of 6 s.
+/// Measures bakers with rights at all, half and none of the levels. A level takes 120 ms, not 6 s.
 #[tokio::test]
 async fn the_requests_of_a_day_have_less_than_20_mb() {
     let bakery = Bakery::start(Curve::Bls12_381, 1000, "").await;
@@ -254,13 +277,16 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
     let key = &bakery.key;
     chain.facts().baker = Some((key.hash(), key.hash()));
     bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
+
     let level_time = Duration::from_millis(120);
-    let (mut levels, mut dice) = (interval(level_time), ChaCha8Rng::seed_from_u64(4));
-    // After a pause of a busy machine, the levels would come all at the same time.
+    let mut dice = ChaCha8Rng::seed_from_u64(4);
+    let mut levels = interval(level_time);
+    // Avoid a burst of levels after a busy machine stalls.
     levels.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let count = if env::var(RUNS).is_ok() { 400 } else { 100 };
-    // The nodes first learn how fast the chain is.
-    for (turns, count) in [
+
+    // The first phase is an unmeasured warm-up, in which the nodes learn the block time.
+    for (share, count) in [
         (None, 30),
         (Some(1.0), count),
         (Some(0.5), count),
@@ -271,19 +297,16 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
         for _ in 0..count {
             levels.tick().await;
             let level = chain.facts().level + 1;
-            let has_turn = dice.random_bool(turns.unwrap_or(1.0));
-            bakery
-                .bake(
-                    level,
-                    if has_turn {
-                        &[Kind::Preattestation]
-                    } else {
-                        &[]
-                    },
-                )
-                .await;
+            let has_rights = dice.random_bool(share.unwrap_or(1.0));
+            let kinds: &[Kind] = if has_rights {
+                &[Kind::Preattestation]
+            } else {
+                &[]
+            };
+            bakery.bake(level, kinds).await;
         }
-        let Some(turns) = turns else { continue };
+
+        let Some(share) = share else { continue };
         let traffic = chain.facts().traffic.clone();
         let per_day = |sum: u64| {
             u128::from(sum) * 14_400 * level_time.as_millis() / started.elapsed().as_millis()
@@ -291,7 +314,7 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
         let requests = per_day(traffic.values().map(|(count, _)| count).sum());
         let kilobytes = per_day(traffic.values().map(|(_, bytes)| bytes).sum()) / 1000;
         println!(
-            "a turn at {turns} of the levels: {requests} requests and {kilobytes} kB a day, {traffic:?}"
+            "rights at {share} of the levels: {requests} requests and {kilobytes} kB a day, {traffic:?}"
         );
         assert!(kilobytes < 20_000, "{traffic:?}");
     }

@@ -1,4 +1,5 @@
-//! What was signed and missed, and the heartbeats that stop when the baker needs attention.
+//! The daily counts of signatures and misses, and the monitoring pings that stop when the baker needs
+//! attention.
 
 use std::fs;
 
@@ -29,6 +30,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     bakery
         .enroll(&["--chain", &chain, "--role", "consensus"])
         .await;
+
     for level in first + 2..first + 10 {
         bakery
             .bake(level, &[Kind::Attestation, Kind::Attestation])
@@ -37,6 +39,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     bakery
         .shows("today 8 attestations, 0 missed; 2 of 3 blocks")
         .await;
+
     bakery.chain.facts().missed = 3;
     let leader = bakery.world.leader().await;
     let missed = format!(
@@ -48,7 +51,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
         .shows("today 8 attestations, 3 missed; 2 of 3 blocks")
         .await;
 
-    // The next leader continues, and the old one learns it.
+    // The new leader continues the count, and the old one catches up after its restart.
     bakery.world.kill(leader);
     bakery.bake(first + 10, &[Kind::Attestation]).await;
     bakery.world.start(leader);
@@ -71,6 +74,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     bakery.bake(2 * CYCLE, Kind::ALL).await;
     bakery.chain.facts().level += 2;
     bakery.shows("today 1 attestation, 0 missed; 1 block").await;
+
     bakery.restart_all().await;
     bakery.shows("today at least ").await;
 }
@@ -81,18 +85,19 @@ async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(5, 0), 0);
     world.insist(&[1], &key, &message).await.signature();
+
     let look = || async {
         let status = world.quorate(2, &["cluster", "status"]).await;
         let counts = status.contains(&format!("{}  today 1 attestation; 0 blocks", key.hash()));
         let lacks = status.contains("has no `octez_node` in node.toml");
-        (counts && lacks).then_some(()).ok_or(status)
+        if counts && lacks { Ok(()) } else { Err(status) }
     };
     let shown = wait_for("the counts", crate::support::world::PATIENCE, look);
     shown.await.unwrap();
 }
 
 impl Bakery {
-    /// Waits until every node says that all is well, and for a heartbeat.
+    /// Waits until every node is healthy and a monitoring ping arrives.
     async fn is_well(&self) {
         for id in 1..=3 {
             self.status(id, |status| status.not_baking.is_none()).await;
@@ -101,16 +106,18 @@ impl Bakery {
         assert_eq!(self.get(1, "/baking").await.status, 200);
     }
 
-    /// Waits until a node names this reason, and checks that two minutes have no heartbeat.
+    /// Waits until a node reports `reason`, then checks that no ping arrives for two simulated minutes.
     async fn is_silent(&self, id: u64, reason: &str) {
-        let says = |status: &status::Status| {
+        let has_reason = |status: &status::Status| {
             let text = status.not_baking.as_ref();
             text.is_some_and(|text| text.contains(reason))
         };
-        self.status(id, says).await;
+        self.status(id, has_reason).await;
         let answer = self.get(id, "/baking").await;
         assert_eq!(answer.status, 503, "{}", answer.body);
-        // One may be on its way. Each node asks for the head at each interval, because the chain stands still.
+
+        // Let any ping in flight arrive first. Header requests serve as a clock, because every node
+        // sends one per interval while the chain isn't advancing.
         self.chain.asked("header", 12).await;
         let before = self.chain.requests("secret");
         let nodes = self.world.cluster.nodes().iter();
@@ -130,11 +137,12 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     bakery.chain.facts().baker = Some((hash, hash));
     let leader = bakery.world.leader().await;
     bakery.is_silent(leader, "No key is enrolled").await;
+
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     bakery.bake(100, Kind::ALL).await;
     bakery.is_well().await;
 
-    // A small baker has no turn for six minutes. Then it has one, and is off.
+    // A small baker has no rights for six minutes, and then misses an attestation.
     bakery.chain.asked("secret", 6).await;
     bakery.chain.facts().missed = 1;
     bakery
@@ -151,7 +159,7 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     bakery.chain.facts().denunciations = 0;
     bakery.is_well().await;
 
-    // The octez-node is stuck, so the baker asks for nothing, and nothing counts as missed.
+    // With a stuck octez-node, the baker sends no requests, yet the chain reports no misses.
     bakery.chain.facts().fault = Fault::Stuck;
     bakery
         .is_silent(leader, "has signed no attestations for")
@@ -184,13 +192,18 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     let leader = bakery.world.leader().await;
+
     let failed = format!(
         "heartbeat_url is not working: {} responded with 404",
         bakery.chain.url
     );
-    let status = bakery.status(leader, |status| status.warnings.concat().contains(&failed));
-    let log = || fs::read_to_string(bakery.world.node(leader).log()).unwrap();
-    assert!(!format!("{:?} {}", status.await, log()).contains("ping/"));
+    let status = bakery
+        .status(leader, |status| status.warnings.concat().contains(&failed))
+        .await;
+
+    // The URL's path is a secret.
+    let log = fs::read_to_string(bakery.world.node(leader).log()).unwrap();
+    assert!(!format!("{status:?} {log}").contains("ping/"));
 
     let follower = bakery.world.followers().await[0];
     let config = bakery.world.node(follower).config();
