@@ -1,10 +1,12 @@
-//! Invents messages of any type as a hacked machine would send them. It follows the type's own `Deserialize`, so a new
-//! field gets the hostile text without a change here.
+//! Generates the messages that a compromised node might send.
+//!
+//! The generator is a serde `Deserializer` that makes up a value whenever a type asks for one, so new
+//! fields receive hostile text without any change here.
 
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::indexing_slicing,
-    reason = "it counts its own choices"
+    reason = "a panic only fails a test"
 )]
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -14,14 +16,14 @@ use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer as _, Visitor,
 };
 
-/// Line breaks, quotes, a command and terminal codes. Each dangerous part has [`MARK`] behind it.
+/// Line breaks, quotes, shell substitutions and terminal escapes, each tagged with [`MARK`].
 pub const TEXT: &str =
     "a\nMARK\rMARK\u{1b}[2JMARK\u{9b}MARK\u{202e}MARK'\" ; $(MARK) `MARK` <MARK>";
 
-/// The word that shows where [`TEXT`] has arrived.
+/// Makes [`TEXT`] recognizable in output, even after escaping.
 pub const MARK: &str = "MARK";
 
-/// Returns whether a printed text has a hidden character of [`TEXT`], or a line that begins inside it.
+/// Returns whether a control character or line break from [`TEXT`] was printed unescaped.
 #[must_use]
 pub fn is_raw(printed: &str) -> bool {
     printed.contains(['\r', '\u{1b}', '\u{9b}', '\u{202e}'])
@@ -33,17 +35,18 @@ pub fn is_raw(printed: &str) -> bool {
 /// Creates messages from a seed.
 #[derive(Debug, Default)]
 pub struct Inventor {
-    /// The texts to try in each field, in this order. Fields with a checked type take one of the later ones.
+    /// The strings to try in each field, in order. Later ones are fallbacks for validated types.
     pub texts: Vec<String>,
-    /// The same for fields with bytes.
+    /// Like `texts`, for byte strings.
     pub bytes: Vec<Vec<u8>>,
-    /// The fields that get an empty text.
+    /// The names of string fields to leave empty.
     pub spared: &'static [&'static str],
     /// Whether the message is JSON.
     pub is_json: bool,
 }
 
-/// One attempt.
+/// The deserializer. It replays the same sequence of choices on each attempt, except for those that
+/// the type has rejected.
 struct Source<'a> {
     inventor: &'a Inventor,
     seed: u64,
@@ -54,7 +57,7 @@ struct Source<'a> {
 }
 
 impl Inventor {
-    /// Returns a message, unless this seed leads to a field that takes none of the values.
+    /// Returns a message, or `None` if this seed leads to a field that rejects every candidate.
     #[must_use]
     pub fn invent<T: DeserializeOwned>(&self, seed: u64) -> Option<T> {
         let mut source = Source {
@@ -64,11 +67,14 @@ impl Inventor {
             position: 0,
             field: "",
         };
+
         loop {
             source.position = 0;
             if let Ok(message) = T::deserialize(&mut source) {
                 return Some(message);
             }
+
+            // Assume that the most recent choice was rejected, and try its next candidate.
             source.failures.truncate(source.position);
             let last = source.failures.last_mut()?;
             *last += 1;
@@ -80,7 +86,7 @@ impl Inventor {
 }
 
 impl Source<'_> {
-    /// Returns how often the next choice has failed.
+    /// Advances to the next choice, and returns how often it has been rejected.
     fn next(&mut self) -> usize {
         self.position += 1;
         self.failures
@@ -106,12 +112,15 @@ impl Source<'_> {
 }
 
 /// The fields of a struct, or the items of a list or map.
-struct Items<'a, 'b>(&'a mut Source<'b>, std::vec::IntoIter<&'static str>);
+struct Items<'a, 'b> {
+    source: &'a mut Source<'b>,
+    fields: std::vec::IntoIter<&'static str>,
+}
 
 impl<'a, 'b> Items<'a, 'b> {
     fn count(source: &'a mut Source<'b>, count: usize) -> Self {
         let fields = vec![source.field; count].into_iter();
-        Self(source, fields)
+        Self { source, fields }
     }
 }
 
@@ -122,11 +131,11 @@ impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        let Some(field) = self.1.next() else {
+        let Some(field) = self.fields.next() else {
             return Ok(None);
         };
-        self.0.field = field;
-        seed.deserialize(&mut *self.0).map(Some)
+        self.source.field = field;
+        seed.deserialize(&mut *self.source).map(Some)
     }
 }
 
@@ -141,20 +150,23 @@ impl<'de> de::MapAccess<'de> for Items<'_, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.0)
+        seed.deserialize(&mut *self.source)
     }
 }
 
-/// The number of a variant.
-struct Variant<'a, 'b>(&'a mut Source<'b>, usize, &'static [&'static str]);
+/// The variant that was chosen for an enum.
+struct Variant<'a, 'b> {
+    source: &'a mut Source<'b>,
+    name: &'static str,
+}
 
 impl<'de> de::EnumAccess<'de> for Variant<'_, '_> {
     type Error = Error;
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        self.0.field = self.2[self.1];
-        Ok((seed.deserialize(self.0.field.into_deserializer())?, self))
+        self.source.field = self.name;
+        Ok((seed.deserialize(self.name.into_deserializer())?, self))
     }
 }
 
@@ -166,11 +178,11 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.0)
+        seed.deserialize(self.source)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, Error> {
-        self.0.deserialize_tuple(count, visitor)
+        self.source.deserialize_tuple(count, visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -178,11 +190,12 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.0.deserialize_struct("", fields, visitor)
+        self.source.deserialize_struct("", fields, visitor)
     }
 }
 
-macro_rules! answers {
+/// Implements each group of `Deserializer` methods with the given expression.
+macro_rules! deserialize_with {
     ($self:ident, $visitor:ident; $($($method:ident)+ => $answer:expr;)+) => {$($(
         fn $method<V: Visitor<'de>>($self, $visitor: V) -> Result<V::Value, Error> {
             $answer
@@ -193,16 +206,34 @@ macro_rules! answers {
 impl<'de> Deserializer<'de> for &mut Source<'_> {
     type Error = Error;
 
-    answers! { self, visitor;
+    deserialize_with! { self, visitor;
         deserialize_bool => visitor.visit_bool(self.random(2) == 1);
-        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_i8 deserialize_i16 deserialize_i32
-            deserialize_i64 deserialize_f32 deserialize_f64 => visitor.visit_u8([1, 2, 3, 0, 19][self.next() % 5]);
-        deserialize_str deserialize_string deserialize_char deserialize_identifier deserialize_any
-            deserialize_ignored_any => visitor.visit_string(self.text());
-        deserialize_bytes deserialize_byte_buf => visitor.visit_bytes(&self.inventor.bytes[self.next() % self.inventor.bytes.len()]);
-        deserialize_option => if self.random(8) == 0 { visitor.visit_none() } else { visitor.visit_some(self) };
+
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64
+        deserialize_f32 deserialize_f64 => visitor.visit_u8([1, 2, 3, 0, 19][self.next() % 5]);
+
+        deserialize_str deserialize_string deserialize_char deserialize_identifier
+        deserialize_any deserialize_ignored_any => visitor.visit_string(self.text());
+
+        deserialize_bytes deserialize_byte_buf => {
+            let index = self.next() % self.inventor.bytes.len();
+            visitor.visit_bytes(&self.inventor.bytes[index])
+        };
+
+        deserialize_option => if self.random(8) == 0 {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(self)
+        };
+
         deserialize_unit => visitor.visit_unit();
-        deserialize_seq => { let count = usize::from(self.random(8) > 0); visitor.visit_seq(Items::count(self, count)) };
+
+        deserialize_seq => {
+            let count = usize::from(self.random(8) > 0);
+            visitor.visit_seq(Items::count(self, count))
+        };
+
         deserialize_map => visitor.visit_map(Items::count(self, 1));
     }
 
@@ -245,7 +276,10 @@ impl<'de> Deserializer<'de> for &mut Source<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items(self, Vec::from(fields).into_iter()))
+        visitor.visit_seq(Items {
+            source: self,
+            fields: Vec::from(fields).into_iter(),
+        })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -254,8 +288,8 @@ impl<'de> Deserializer<'de> for &mut Source<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let number = self.random(variants.len());
-        visitor.visit_enum(Variant(self, number, variants))
+        let name = variants[self.random(variants.len())];
+        visitor.visit_enum(Variant { source: self, name })
     }
 
     fn is_human_readable(&self) -> bool {

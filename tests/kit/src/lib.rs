@@ -5,7 +5,7 @@
     clippy::panic,
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "this is a part of each test"
+    reason = "this crate only runs as part of a test"
 )]
 
 pub mod device;
@@ -36,13 +36,8 @@ pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
 pub fn in_private_network(test: impl FnOnce()) {
     const INSIDE: &str = "QUORATE_PRIVATE_NETWORK";
     if env::var_os(INSIDE).is_some() {
-        assert!(
-            command("ip")
-                .args(["link", "set", "lo", "up"])
-                .status()
-                .unwrap()
-                .success()
-        );
+        let status = command("ip").args(["link", "set", "lo", "up"]).status();
+        assert!(status.unwrap().success());
         return test();
     }
 
@@ -75,8 +70,8 @@ pub fn in_private_network(test: impl FnOnce()) {
     );
 }
 
-/// Returns whether `part` is in `bytes`. A loop in a test is not optimized, and takes minutes for the
-/// files of three nodes.
+/// Returns whether `bytes` contains `part`. In an unoptimized build, a naive search would take
+/// minutes to scan the files of three nodes.
 pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
     memchr::memmem::find(bytes, part).is_some()
 }
@@ -98,11 +93,12 @@ pub fn place_for_nodes(wanted: &Path) -> &Path {
     wanted
 }
 
-/// Copies all files of a directory into another, which is created if it is missing. Leaves out sockets.
+/// Copies a directory recursively, creating `to` if necessary. Skips sockets and other special files.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let (kind, target) = (entry.file_type().unwrap(), to.join(entry.file_name()));
+        let kind = entry.file_type().unwrap();
+        let target = to.join(entry.file_name());
         if kind.is_dir() {
             copy(&entry.path(), &target);
         } else if kind.is_file() {

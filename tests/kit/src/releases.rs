@@ -1,4 +1,4 @@
-//! The folders of the released versions, for the tests of several crates.
+//! Access to `tests/released`, which records the interfaces and stored data of each release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ pub fn releases() -> Vec<PathBuf> {
     folders
 }
 
-/// Unpacks the three nodes of a version, which were killed with -9 while they signed.
+/// Unpacks the files that a release's three nodes left behind after `kill -9`.
 pub fn unpack(release: &Path, dir: &Path) {
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(release.join("data.tar.gz"));

@@ -74,7 +74,7 @@ impl CheckResult for bool {
     type Value = ();
 
     fn into_result(self) -> Result<(), String> {
-        self.then_some(()).ok_or_else(String::new)
+        if self { Ok(()) } else { Err(String::new()) }
     }
 }
 

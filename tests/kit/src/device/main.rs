@@ -1,4 +1,4 @@
-//! Runs the stand-in for a signer with a device as a program.
+//! Runs the mock signer as a standalone program, for tests that need it in a separate process.
 
 use std::error::Error;
 use std::io::{Write as _, stdout};
@@ -10,7 +10,7 @@ use clap::{Parser, ValueEnum as _};
 use test_kit::device::{Device, Model, Trouble};
 use tezos::SecretKey;
 
-/// Run a stand-in for a signer with a device, and print its address
+/// Run a mock remote signer, and print its address
 #[derive(Debug, Parser)]
 struct Args {
     model: Model,
@@ -21,7 +21,7 @@ struct Args {
     /// Time for one signature
     #[arg(long, default_value_t = 0)]
     delay_ms: u64,
-    /// File that says what is wrong now, such as `unplugged`, `locked`, `refuses` or `hangs`
+    /// File that names the current fault, such as `unplugged`, `locked`, `refuses` or `hangs`
     #[arg(long)]
     trouble_file: Option<PathBuf>,
 }
@@ -32,9 +32,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         .lines()
         .map(SecretKey::parse)
         .collect::<Result<_, _>>()?;
+
     let device = Device::start(args.model, &args.address, keys);
     device.state().delay = Duration::from_millis(args.delay_ms);
     writeln!(stdout(), "{}", device.address)?;
+
     loop {
         let text = args
             .trouble_file

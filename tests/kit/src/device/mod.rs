@@ -1,4 +1,5 @@
-//! A stand-in for the signers that Quorate can ask, with the habits in their sources.
+//! A mock of the remote signers that Quorate can use as keystores, with the quirks found in their
+//! source code.
 
 mod serve;
 
@@ -14,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Curve, Digest, Kind, LevelRound, PublicKeyHash, SecretKey, Signature};
 
-/// Whose habits it has. All refuse a level below their watermark.
+/// The signer to imitate. All of them refuse levels below their watermark.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Model {
     /// Repeats its last signature, and closes the socket when asked for an unknown public key
@@ -33,7 +34,7 @@ pub enum Model {
     Tacoinfra,
 }
 
-/// What is wrong with it.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Trouble {
     /// Its signer closes each connection
@@ -44,60 +45,82 @@ pub enum Trouble {
     Locked,
     /// It passes each check, and refuses each consensus message
     Refuses,
-    /// It answers when this ends
+    /// It holds back responses until the fault is cleared
     Hangs,
-    /// It wants signed requests
+    /// It requires request authentication
     WantsAuthentication,
     /// It signs other bytes
     WrongSignature,
-    /// It sends half of each answer
+    /// It sends only half of each response
     CutAnswer,
-    /// It never ends an answer
+    /// It sends an endless response
     EndlessAnswer,
 }
 
-/// What a test may set and read.
+/// The mock's settings, and its record of the requests that it has received.
 #[derive(Debug, Default)]
 pub struct State {
-    /// What is wrong now.
     pub trouble: Option<Trouble>,
     /// If set, every signing request is rejected with status 403 and this message.
     pub forbidden: Option<&'static str>,
-    /// The time that the device needs.
+    /// How long each operation takes.
     pub delay: Duration,
-    /// The same for the next consensus message only.
+    /// Overrides `delay` for the next consensus message.
     pub next_delay: Option<Duration>,
     /// Each message that it was asked to sign.
     pub asked: Vec<Vec<u8>>,
     /// Each consensus message that it has signed. The answer may still be on its way.
     pub signed: Vec<Vec<u8>>,
-    /// What a real one would not have put up with.
+    /// Misuse that would have caused problems with a real device.
     pub complaints: Vec<String>,
-    watermarks: BTreeMap<Place, (LevelRound, Kind, Digest)>,
+    watermarks: BTreeMap<WatermarkScope, Watermark>,
 }
 
-/// What has a watermark.
-type Place = (PublicKeyHash, Option<ChainId>, Option<Kind>);
+/// What a watermark applies to. `None` means that the model shares it across chains or kinds.
+#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct WatermarkScope {
+    key: PublicKeyHash,
+    chain: Option<ChainId>,
+    kind: Option<Kind>,
+}
 
-/// An HTTP status and a text.
+#[derive(Debug, Eq, PartialEq)]
+struct Watermark {
+    level_round: LevelRound,
+    kind: Kind,
+    digest: Digest,
+}
+
+impl Watermark {
+    fn is_above(&self, other: &Self) -> bool {
+        (self.level_round, self.kind) > (other.level_round, other.kind)
+    }
+
+    fn levels_above(&self, other: &Self) -> u32 {
+        let level = self.level_round.level.get();
+        level.saturating_sub(other.level_round.level.get())
+    }
+}
+
+/// An HTTP status and an error message.
 type Refusal = (u16, &'static str);
 
-/// The number of levels that russignol may jump. The real one has four cycles.
+/// The largest level gap that the Russignol mock accepts. The real device allows four cycles.
 pub const JUMP_MAX: u32 = 40;
 
 /// A signer with its device. It runs until the process ends.
 #[derive(Debug)]
 pub struct Device {
-    /// Where it listens, as `node.toml` has it.
+    /// The listening address, in the format of `node.toml`.
     pub address: String,
     model: Model,
     keys: Arc<[SecretKey]>,
     state: Mutex<State>,
+    /// Held during each operation, to detect concurrent requests.
     working: Mutex<()>,
 }
 
 impl Device {
-    /// Returns what a test may set and read.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -121,7 +144,8 @@ impl Device {
 
     fn key(&self, hash: PublicKeyHash) -> Result<&SecretKey, Refusal> {
         let key = self.keys.iter().find(|key| key.public_key().hash() == hash);
-        // It is its own signer, so it answers nothing without the device.
+
+        // Russignol's signer runs on the device itself, so even a key lookup needs the device.
         if self.model == Model::Russignol {
             self.reach()?;
             if key.is_none() {
@@ -135,6 +159,7 @@ impl Device {
         while self.has(Trouble::Hangs) {
             sleep(Duration::from_millis(10));
         }
+
         match self.state().trouble {
             Some(Trouble::Unplugged) => Err((500, "no device")),
             Some(Trouble::Locked) => Err((404, "key not found")),
@@ -148,6 +173,7 @@ impl Device {
         if working.is_none() {
             self.complain("it got two requests at the same time");
         }
+
         let usual = self.state().delay;
         sleep(delay.unwrap_or(usual));
     }
@@ -156,7 +182,9 @@ impl Device {
         if hash.curve() == Curve::Bls12_381 {
             self.complain("it reads the request for a nonce in another layout");
         }
-        self.key(hash).and_then(|_| self.reach())?;
+
+        self.key(hash)?;
+        self.reach()?;
         self.work(None);
         Ok([7; 32])
     }
@@ -169,10 +197,8 @@ impl Device {
             return Err((403, message));
         }
 
-        match (
-            SignableMessage::decode(hash.curve(), bytes.to_vec()),
-            self.model,
-        ) {
+        let decoded = SignableMessage::decode(hash.curve(), bytes.to_vec());
+        match (decoded, self.model) {
             (Ok(SignableMessage::Consensus(message)), _) => {
                 self.raise(hash, &message)?;
                 let delay = self.state().next_delay.take();
@@ -192,6 +218,7 @@ impl Device {
                 return Err((400, "bad payload"));
             }
         }
+
         let bytes = if self.has(Trouble::WrongSignature) {
             b"other"
         } else {
@@ -208,49 +235,62 @@ impl Device {
         })
     }
 
+    /// Advances the watermark to `message`, or refuses the message as this model would.
     fn raise(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Refusal> {
-        let (model, mut state) = (self.model, self.state());
-        let chain = (model != Model::Tezsign).then(|| message.chain());
-        let place = (key, chain, (model != Model::Ledger).then(|| message.kind()));
-        let (new, last) = (
-            (message.level_round(), message.kind(), message.digest()),
-            state.watermarks.get(&place),
-        );
-        let is_higher = last.is_none_or(|last| (new.0, new.1) > (last.0, last.1));
-        let is_repeat =
+        let model = self.model;
+        let scope = WatermarkScope {
+            key,
+            chain: (model != Model::Tezsign).then(|| message.chain()),
+            kind: (model != Model::Ledger).then(|| message.kind()),
+        };
+        let new = Watermark {
+            level_round: message.level_round(),
+            kind: message.kind(),
+            digest: message.digest(),
+        };
+
+        let mut state = self.state();
+        let last = state.watermarks.get(&scope);
+        let is_higher = last.is_none_or(|last| new.is_above(last));
+        let is_allowed_retry =
             last == Some(&new) && matches!(model, Model::OctezSigner | Model::Signatory);
-        let is_far = last
-            .is_some_and(|last| new.0.level.get().saturating_sub(last.0.level.get()) > JUMP_MAX);
-        if model == Model::Russignol
-            && (is_far || state.watermarks.keys().any(|other| other.1 != chain))
-        {
+        let is_large_gap = last.is_some_and(|last| new.levels_above(last) > JUMP_MAX);
+        let is_other_chain = state
+            .watermarks
+            .keys()
+            .any(|other| other.chain != scope.chain);
+
+        if model == Model::Russignol && (is_large_gap || is_other_chain) {
             state
                 .complaints
                 .push("it waits until its screen is touched".to_owned());
             return Err((500, "level gap or chain not allowed"));
         }
-        if state.trouble == Some(Trouble::Refuses) || !is_higher && !is_repeat {
-            return Err((
-                if model == Model::Tacoinfra { 410 } else { 409 },
-                "stale level/round",
-            ));
+
+        let is_stale = !is_higher && !is_allowed_retry;
+        if is_stale || state.trouble == Some(Trouble::Refuses) {
+            let status = if model == Model::Tacoinfra { 410 } else { 409 };
+            return Err((status, "stale level/round"));
         }
-        state.watermarks.insert(place, new);
+
+        state.watermarks.insert(scope, new);
         state.signed.push(message.bytes().to_vec());
         Ok(())
     }
 }
 
-/// Signs as a KMS does. Half of the signatures of a tz3 key have a high s.
+/// Signs with a random ECDSA nonce, like a cloud KMS. Half of all tz3 signatures have a high `s`.
 pub fn sign_randomly(key: &SecretKey, bytes: &[u8]) -> Signature {
-    let (curve, digest) = (key.public_key().curve(), Digest::of(bytes));
+    let curve = key.public_key().curve();
+    let digest = Digest::of(bytes);
+    let rng = &mut ChaCha8Rng::seed_from_u64(getrandom::u64().unwrap());
+
+    // The scalar follows a four-byte Base58 prefix.
     let decoded = bs58::decode(key.reveal().rsplit(':').next().unwrap())
         .into_vec()
         .unwrap();
-    let (scalar, rng) = (
-        decoded.get(4..36).unwrap(),
-        &mut ChaCha8Rng::seed_from_u64(getrandom::u64().unwrap()),
-    );
+    let scalar = decoded.get(4..36).unwrap();
+
     let raw = match curve {
         Curve::Secp256k1 => {
             let made = k256::ecdsa::SigningKey::from_slice(scalar)

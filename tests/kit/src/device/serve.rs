@@ -1,4 +1,5 @@
-//! The two protocols of the stand-in. They share no code with Quorate's side.
+//! The mock signer's HTTP and binary socket protocols. They deliberately share no code with the
+//! client that they test.
 
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -12,8 +13,14 @@ use tezos::{PublicKeyHash, SecretKey};
 
 use super::{Device, Model, Refusal, Trouble};
 
+// Request tags in octez-signer's socket protocol.
+const SIGN: u8 = 0;
+const PUBLIC_KEY: u8 = 1;
+const AUTHORIZED_KEYS: u8 = 2;
+const NONCE_HASH: u8 = 4;
+
 impl Device {
-    /// Starts one at `http://IP:PORT`, `tcp://IP:PORT` or `unix:PATH`. The port may be 0.
+    /// Starts a mock at `http://IP:PORT`, `tcp://IP:PORT` or `unix:PATH`. Port 0 picks a free port.
     pub fn start(model: Model, address: &str, keys: Arc<[SecretKey]>) -> Arc<Self> {
         let new = |address| {
             Arc::new(Self {
@@ -24,10 +31,12 @@ impl Device {
                 working: Mutex::default(),
             })
         };
+
         if let Some(path) = address.strip_prefix("unix:") {
             let listener = UnixListener::bind(path).unwrap();
             return new(address.to_owned()).accept(move || listener.accept().unwrap().0);
         }
+
         let (scheme, socket) = address.split_once("://").unwrap();
         let listener = TcpListener::bind(socket).unwrap();
         new(format!("{scheme}://{}", listener.local_addr().unwrap()))
@@ -40,7 +49,12 @@ impl Device {
     ) -> Arc<Self> {
         let device = Arc::clone(&self);
         thread::spawn(move || {
-            for stream in std::iter::repeat_with(next).filter(|_| !device.has(Trouble::Off)) {
+            loop {
+                let stream = next();
+                if device.has(Trouble::Off) {
+                    continue;
+                }
+
                 let device = Arc::clone(&device);
                 thread::spawn(move || device.serve(stream));
             }
@@ -48,27 +62,24 @@ impl Device {
         self
     }
 
+    /// Handles one request. Returns `None` if the connection is closed early.
     fn serve(&self, mut stream: impl Read + Write) -> Option<()> {
-        let answer = if self.address.starts_with("http") {
-            self.http(&mut stream)
+        let mut response = if self.address.starts_with("http") {
+            self.http(&mut stream)?
         } else {
-            self.socket(&mut stream)
-        }?;
+            self.socket(&mut stream)?
+        };
+
         if self.has(Trouble::EndlessAnswer) {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").ok()?;
             loop {
                 stream.write_all(&[b' '; 4096]).ok()?;
             }
         }
-        stream
-            .write_all(answer.get(
-                ..if self.has(Trouble::CutAnswer) {
-                    answer.len() / 2
-                } else {
-                    answer.len()
-                },
-            )?)
-            .ok()
+        if self.has(Trouble::CutAnswer) {
+            response.truncate(response.len() / 2);
+        }
+        stream.write_all(&response).ok()
     }
 
     fn http(&self, stream: impl Read) -> Option<Vec<u8>> {
@@ -87,6 +98,7 @@ impl Device {
         });
         let mut body = vec![0; length.unwrap_or(0)];
         stream.read_exact(&mut body).ok()?;
+
         let (method, rest) = head.first()?.split_once(" /keys/")?;
         let key = rest.split(['?', ' ']).next()?.parse().ok()?;
         let answer = match method {
@@ -99,25 +111,30 @@ impl Device {
                     .map(|signature| json!({ "signature": signature }))
             }
         };
-        let (status, body) = match (answer, self.model) {
-            (Ok(body), _) => (200, body.to_string()),
-            (Err((status, text)), Model::Tezsign) => (status, json!({ "error": text }).to_string()),
-            (Err((status, text)), Model::Tacoinfra) => (
-                status,
-                format!("<!doctype html>\n<h1>Error</h1>\n<p>{text}</p>"),
-            ),
-            (Err((status, text)), _) => (
-                status,
-                json!([{ "id": "failure", "kind": "temporary", "msg": text }]).to_string(),
-            ),
+
+        let (status, body) = match answer {
+            Ok(body) => (200, body.to_string()),
+            Err((status, text)) => (status, self.http_error_body(text)),
         };
-        Some(
-            format!(
-                "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            )
-            .into_bytes(),
-        )
+        let length = body.len();
+        let response = format!(
+            "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+        );
+        Some(response.into_bytes())
+    }
+
+    fn http_error_body(&self, text: &str) -> String {
+        match self.model {
+            Model::Tezsign => json!({ "error": text }).to_string(),
+            Model::Tacoinfra => format!("<!doctype html>\n<h1>Error</h1>\n<p>{text}</p>"),
+            Model::OctezSigner
+            | Model::Ledger
+            | Model::Russignol
+            | Model::Signatory
+            | Model::SignatoryDynamodb => {
+                json!([{ "id": "failure", "kind": "temporary", "msg": text }]).to_string()
+            }
+        }
     }
 
     fn socket(&self, mut stream: impl Read) -> Option<Vec<u8>> {
@@ -129,32 +146,17 @@ impl Device {
             return None;
         }
 
-        let answer = match self
-            .decide(&request)
-            .unwrap_or(Err((500, "decoding error")))
-        {
-            Ok(value) => [&[0], &*value].concat(),
-            Err((_, text)) => {
-                let field = [
-                    b"\x02error\0",
-                    &*little(text.len(), 1),
-                    text.as_bytes(),
-                    &[0],
-                ]
-                .concat();
-                [
-                    vec![1],
-                    sized(&sized(&[little(field.len(), 5), field, vec![0]].concat())),
-                ]
-                .concat()
-            }
+        let answer = match self.decide(&request) {
+            Some(Ok(value)) => [&[0], &*value].concat(),
+            Some(Err((_, text))) => socket_error(text),
+            None => socket_error("decoding error"),
         };
         Some([&u16::try_from(answer.len()).ok()?.to_be_bytes(), &*answer].concat())
     }
 
     /// octez-signer doesn't send an error when it is asked for a public key that it doesn't have.
     fn hangs_up_on(&self, request: &[u8]) -> bool {
-        let [1, hash @ ..] = request else {
+        let [PUBLIC_KEY, hash @ ..] = request else {
             return false;
         };
         let is_known = self
@@ -164,44 +166,56 @@ impl Device {
         !is_known && matches!(self.model, Model::OctezSigner | Model::Ledger)
     }
 
+    /// Executes a socket request, or returns `None` if it is malformed.
     fn decide(&self, request: &[u8]) -> Option<Result<Vec<u8>, Refusal>> {
-        // The request for the authorized keys. The answer means that no authentication is required.
-        if request == [2] {
+        if request == [AUTHORIZED_KEYS] {
+            // No authentication is required.
             return Some(Ok(vec![0]));
         }
 
+        // In a signing request, a tz4 key is wrapped in an extra tag and a version byte.
         let (tag, rest) = request.split_first()?;
-        let has_version = request.starts_with(&[0, 3]);
-        let (key, rest) = rest.get(usize::from(has_version)..)?.split_first_chunk()?;
-        let (key, rest) = (
-            PublicKeyHash::from_bytes(key).ok()?,
-            if has_version {
-                rest.strip_prefix(&[2])?
-            } else {
-                rest
-            },
-        );
+        let has_version = request.starts_with(&[SIGN, 3]);
+        let (key, mut rest) = rest.get(usize::from(has_version)..)?.split_first_chunk()?;
+        let key = PublicKeyHash::from_bytes(key).ok()?;
+        if has_version {
+            rest = rest.strip_prefix(&[2])?;
+        }
         let data = rest.get(4..).filter(|data| sized(data) == rest);
-        Some(match (tag, rest) {
-            (0, _) => self
+
+        Some(match (*tag, rest) {
+            (SIGN, _) => self
                 .sign(key, data?)
                 .map(|signature| signature.as_raw().to_vec()),
-            (1, []) => self
+            (PUBLIC_KEY, []) => self
                 .key(key)
                 .map(|secret| [&[key.curve().code()], secret.public_key().as_raw()].concat()),
-            (4, _) if data.is_some() => self.nonce_hash(key).map(|hash| sized(&hash)),
+            (NONCE_HASH, _) if data.is_some() => self.nonce_hash(key).map(|hash| sized(&hash)),
             _ => return None,
         })
     }
+}
+
+/// Encodes an error trace that consists of the BSON document `{"error": text}`.
+fn socket_error(text: &str) -> Vec<u8> {
+    let field = [
+        b"\x02error\0",
+        &*bson_length(text.len(), 1),
+        text.as_bytes(),
+        &[0],
+    ]
+    .concat();
+    let document = [bson_length(field.len(), 5), field, vec![0]].concat();
+    [vec![1], sized(&sized(&document))].concat()
 }
 
 fn sized(bytes: &[u8]) -> Vec<u8> {
     [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
 }
 
-/// Returns a length in BSON.
-fn little(length: usize, more: usize) -> Vec<u8> {
-    u32::try_from(length.saturating_add(more))
+/// Encodes a BSON length, which includes `overhead` bytes of framing.
+fn bson_length(length: usize, overhead: usize) -> Vec<u8> {
+    u32::try_from(length.saturating_add(overhead))
         .unwrap()
         .to_le_bytes()
         .to_vec()

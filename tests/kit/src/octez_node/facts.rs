@@ -123,9 +123,11 @@ impl Facts {
 
     /// Adds a signed preattestation to the mempool, where it stays for its level and the next.
     pub fn inject(&mut self, key: PublicKeyHash, bytes: &[u8], signature: &Signature) {
+        // The message ends with the level, the round and the 32-byte payload hash.
         let (start, end) = bytes.split_at(bytes.len() - 40);
         let number = |at: usize| u32::from_be_bytes(end[at..at + 4].try_into().unwrap());
-        // octez does not show the curve of a short signature.
+
+        // Octez uses the generic `sig` prefix for everything but BLS.
         let signature = match key.curve() {
             Curve::Bls12_381 => signature.to_string(),
             Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => {
@@ -195,8 +197,11 @@ impl Facts {
             (_, ["is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),
             (_, ["mempool", "pending_operations"]) => self.pending(query),
             (_, ["helpers", "current_level"]) => json!({
-                "level": self.head_level(), "level_position": self.head_level(), "cycle": self.head_level() / CYCLE,
-                "cycle_position": self.head_level() % CYCLE, "expected_commitment": false,
+                "level": self.head_level(),
+                "level_position": self.head_level(),
+                "cycle": self.head_level() / CYCLE,
+                "cycle_position": self.head_level() % CYCLE,
+                "expected_commitment": false,
             }),
             (_, ["config", "network", "user_activated_upgrades"]) => self
                 .upgrades
@@ -224,7 +229,11 @@ impl Facts {
                 } else {
                     "proposal"
                 };
-                json!({ "voting_period": { "index": 180, "kind": kind, "start_position": 0 }, "position": 7, "remaining": 14 * CYCLE })
+                json!({
+                    "voting_period": { "index": 180, "kind": kind, "start_position": 0 },
+                    "position": 7,
+                    "remaining": 14 * CYCLE,
+                })
             }
             (_, ["votes", "current_proposal"]) => json!(self.adoption),
             (_, ["operations", "0"]) if self.has_empty_blocks => json!([]),
@@ -234,12 +243,11 @@ impl Facts {
                 .map(|level| json!({ "level": level }))
                 .collect(),
             (_, ["metadata"]) => {
-                let is_made = self.made.contains(&block.parse().unwrap());
-                let key = self
-                    .baker
-                    .filter(|_| is_made)
-                    .map(|(_, key)| key.to_string())
-                    .unwrap_or_else(|| "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned());
+                let is_baked = self.made.contains(&block.parse().unwrap());
+                let key = match self.baker {
+                    Some((_, key)) if is_baked => key.to_string(),
+                    _ => "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned(),
+                };
                 json!({ "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
             }
             (_, ["operations", "0"]) => {
@@ -277,13 +285,16 @@ impl Facts {
             | Fault::NoMempool => 0,
         };
         let at_s = UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() - age_s;
+
         let chain = if self.fault == Fault::OtherChain {
             ChainId::MAINNET
         } else {
             self.chain
         };
         json!({
-            "chain_id": chain, "level": self.head_level(), "timestamp": chrono::DateTime::from_timestamp(at_s, 0),
+            "chain_id": chain,
+            "level": self.head_level(),
+            "timestamp": chrono::DateTime::from_timestamp(at_s, 0),
             "hashes_and_signature": "0".repeat(750),
         })
     }

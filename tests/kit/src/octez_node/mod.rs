@@ -84,10 +84,12 @@ impl MockOctezNode {
         let wanted = self.requests(last_segment) + more;
         let have_arrived = || async {
             let count = self.requests(last_segment);
-            (count >= wanted)
-                .then_some(())
-                .ok_or_else(|| format!("{count} of {wanted} requests"))
+            if count < wanted {
+                return Err(format!("{count} of {wanted} requests"));
+            }
+            Ok(())
         };
+
         wait_for(last_segment, REQUEST_WAIT_LIMIT, have_arrived)
             .await
             .unwrap();

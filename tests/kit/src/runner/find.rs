@@ -23,7 +23,7 @@ pub(crate) fn all(
         filters.is_empty() || filters.iter().any(|filter| filter.contains("mutant"));
     let has_mutants = suite != Suite::Quick && wants_mutants;
 
-    // They come first, because they leave a `quorate-chaos` behind that contains them.
+    // Build the mutants first, so that the normal build overwrites their `quorate-chaos` binary.
     let mut tests = Vec::new();
     if has_mutants {
         for mut test in of_cargo("--features chaos/mutants --test mutants")? {
@@ -58,12 +58,16 @@ fn of_cargo(selection: &str) -> Result<Vec<Test>> {
     let build = "build --workspace --locked --message-format json-render-diagnostics";
     let mut cargo = Command::new("cargo");
     let built = output(cargo.args(build.split(' ').chain(selection.split(' '))))?;
+
     let mut tests = Vec::new();
     for line in built.lines() {
         let message: Value = serde_json::from_str(line)?;
+        if message.pointer("/profile/test") != Some(&Value::Bool(true)) {
+            continue;
+        }
+
         let text = |pointer| message.pointer(pointer).and_then(Value::as_str);
-        let (Some(Value::Bool(true)), Some(program), Some(target), Some(manifest)) = (
-            message.pointer("/profile/test"),
+        let (Some(program), Some(target), Some(manifest)) = (
             text("/executable"),
             text("/target/name"),
             text("/manifest_path"),
@@ -116,8 +120,8 @@ fn report(chaos: &Path, results: &Path) -> Test {
 fn output(command: &mut Command) -> Result<String> {
     let output = command.stderr(Stdio::inherit()).output();
     let output = output.map_err(|error| format!("cannot start {command:?}: {error}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout)?),
-        false => Err(format!("{command:?} ended with {}", output.status).into()),
+    if !output.status.success() {
+        return Err(format!("{command:?} failed with {}", output.status).into());
     }
+    Ok(String::from_utf8(output.stdout)?)
 }

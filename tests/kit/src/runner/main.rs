@@ -61,12 +61,15 @@ async fn run(args: &Args) -> Result<bool> {
     let program = env::current_exe()?;
     let programs = program.parent().ok_or("this program has no directory")?;
     let target = programs.parent().ok_or("this program is not in a build")?;
+
     let lock = File::create(target.join("run-tests.lock"))?;
     lock.try_lock().map_err(|_held| {
         let target = target.display();
         format!("another run of the tests uses {target}; wait for it, or set CARGO_TARGET_DIR")
     })?;
-    let (logs, results) = (target.join("test-logs"), target.join("chaos/results"));
+
+    let logs = target.join("test-logs");
+    let results = target.join("chaos/results");
     empty(&logs)?;
     empty(&results)?;
     remove_leftovers(&target.join("tmp"));
@@ -79,6 +82,7 @@ async fn run(args: &Args) -> Result<bool> {
     let places = schedule::Places::new(available_parallelism()?.get(), args.jobs);
     let stop = process::interrupted()?;
     schedule::run(tests, places, &logs, stop, |ended| summary.add(ended)).await?;
+
     println!("{}", summary.text(build, started.elapsed()));
     Ok(summary.is_ok())
 }
@@ -90,7 +94,8 @@ fn empty(dir: &Path) -> Result<()> {
     Ok(fs::create_dir_all(dir)?)
 }
 
-/// Removes the temporary directories of tests that were ended. Newer ones may belong to a plain `cargo test`.
+/// Removes temporary directories that killed tests left behind. Recent ones are kept, because a plain
+/// `cargo test` may still be using them.
 fn remove_leftovers(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let changed = entry.metadata().and_then(|found| found.modified());

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-/// After this time, a test is ended. It is several times what the longest one takes on a busy
-/// machine.
+/// The timeout for each test: several times what the slowest one takes on a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(900);
 
 /// The test that writes the report of the fault tests.
@@ -165,7 +164,11 @@ impl Suite {
     pub(crate) fn has(self, name: &str) -> bool {
         let is_quick =
             lists(SAMPLES, name) || !(lists(VARIATIONS, name) || lists(UNCOMMON_SOFTWARE, name));
-        self == Self::All || is_quick == (self == Self::Quick)
+        match self {
+            Self::Quick => is_quick,
+            Self::Rest => !is_quick,
+            Self::All => true,
+        }
     }
 }
 
@@ -183,14 +186,12 @@ pub(crate) fn is_long(name: &str) -> bool {
 }
 
 fn lists(list: &[&str], name: &str) -> bool {
-    list.iter().any(|start| name.starts_with(start))
+    list.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Checks that each entry fits one of these tests, so that a new name moves no test to another list.
+/// Checks that every prefix still matches a test, so that a rename can't silently reclassify one.
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
-    let is_old =
-        |start: &&&str| **start != MUTANTS && !names.clone().any(|name| name.starts_with(**start));
-    match [
+    let prefixes = [
         UNCOMMON_SOFTWARE,
         VARIATIONS,
         SAMPLES,
@@ -198,11 +199,16 @@ pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<
         IDLES,
         LONG,
     ]
-    .into_iter()
-    .flatten()
-    .find(is_old)
-    {
-        Some(start) => Err(format!("no test begins with {start:?}; update {}", file!())),
-        None => Ok(()),
+    .concat();
+
+    for prefix in prefixes {
+        // The mutants aren't always built.
+        if prefix != MUTANTS && !names.clone().any(|name| name.starts_with(prefix)) {
+            return Err(format!(
+                "no test begins with {prefix:?}; update {}",
+                file!()
+            ));
+        }
     }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The process of one test, and all that it starts.
+//! Runs one test as a process, enforces its timeout, and cleans up everything that it spawned.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,7 +18,7 @@ use crate::plan::{self, Load};
 /// How long a test has to unmount its disks after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A test: a command that ends with 0.
+/// A command that passes by exiting with status 0.
 #[derive(Debug)]
 pub(crate) struct Test {
     pub(crate) name: String,
@@ -32,7 +32,6 @@ pub(crate) struct Test {
     pub(crate) is_ignored: bool,
 }
 
-/// How a test ended.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Outcome {
     Passed,
@@ -40,18 +39,17 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
-/// A test that has ended.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) name: String,
     pub(crate) outcome: Outcome,
     pub(crate) took: Duration,
-    /// The processor time of the test, and of the processes that it has waited for.
+    /// The CPU time of the test, including the child processes that it reaped.
     pub(crate) computed: Duration,
     pub(crate) log: PathBuf,
 }
 
-/// A test that runs. Dropping it kills all its processes.
+/// A test in progress. Dropping it kills all of its processes.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) test: Test,
@@ -68,7 +66,8 @@ impl Test {
         program: impl Into<OsString>,
         arguments: impl IntoIterator<Item: Into<OsString>>,
     ) -> Self {
-        let (name, arguments) = (name.into(), arguments.into_iter().map(Into::into));
+        let name = name.into();
+        let arguments = arguments.into_iter().map(Into::into);
         Self {
             words: [program.into()].into_iter().chain(arguments).collect(),
             variables: Vec::new(),
@@ -95,6 +94,7 @@ impl Test {
             .stdout(out.try_clone()?)
             .stderr(out)
             .spawn()?;
+
         Ok(Running {
             test: self,
             child,
@@ -106,12 +106,14 @@ impl Test {
 }
 
 impl Running {
-    /// Returns the result if the test has ended. Ends it if its time is over.
+    /// Returns the result if the test has finished, and stops the test if it has timed out.
     pub(crate) fn check(&mut self) -> io::Result<Option<Ended>> {
+        // The kernel adds a child's CPU time to our total when `try_wait` reaps it.
         let before = processor_time_of_children();
         let status = self.child.try_wait()?;
+
         let outcome = match (status, &self.stopped) {
-            // A process in a file system that hangs may never end.
+            // The wait is bounded, because a process blocked on a hung file system may never exit.
             (_, Some((at, _))) if at.elapsed() < GRACE && self.group_is_alive() => return Ok(None),
             (_, Some((_, why))) => Outcome::Failed(why.clone()),
             (None, None) => {
@@ -126,6 +128,7 @@ impl Running {
             (Some(status), None) if !status.success() => Outcome::Failed(status.to_string()),
             (Some(_), None) => self.outcome_after_success()?,
         };
+
         Ok(Some(Ended {
             name: self.test.name.clone(),
             outcome,
@@ -150,7 +153,7 @@ impl Running {
         test_kill_process_group(Pid::from_child(&self.child)).is_ok()
     }
 
-    /// Asks the test to end. It has failed for this reason.
+    /// Sends SIGTERM, and marks the test as failed for the given reason.
     pub(crate) fn stop(&mut self, why: &str) {
         if self.stopped.is_none() {
             self.stopped = Some((Instant::now(), why.to_owned()));
@@ -163,6 +166,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.child.kill().ok();
+
         let session = Pid::from_child(&self.child);
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let id = entry.file_name().to_str().and_then(|id| id.parse().ok());
@@ -215,20 +219,24 @@ fn processor_time_of_children() -> Duration {
 /// the start stays ignored, as `nohup` expects.
 pub(crate) fn interrupted() -> io::Result<impl Future<Output = ()>> {
     let status = fs::read_to_string("/proc/self/status")?;
-    let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored =
         u64::from_str_radix(ignored.unwrap_or_default().trim(), 16).map_err(io::Error::other)?;
+
     let mut signals = Vec::new();
     for kind in [Signal::HUP, Signal::INT, Signal::TERM].map(Signal::as_raw) {
         if ignored & (1 << (kind - 1)) == 0 {
             signals.push(signal(SignalKind::from_raw(kind))?);
         }
     }
+
     Ok(poll_fn(move |context| {
-        let mut polled = signals.iter_mut().map(|it| it.poll_recv(context));
-        match polled.any(|poll| poll.is_ready()) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        for listener in &mut signals {
+            let received = listener.poll_recv(context);
+            if received.is_ready() {
+                return Poll::Ready(());
+            }
         }
+        Poll::Pending
     }))
 }

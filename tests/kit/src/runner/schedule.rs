@@ -27,7 +27,7 @@ pub(crate) struct Places {
 
 impl Places {
     pub(crate) fn new(cores: usize, jobs: Option<NonZeroUsize>) -> Self {
-        // More clusters than these would wait for one disk.
+        // Beyond this, the disk becomes the bottleneck.
         let cores = cores.min(8);
         match jobs {
             Some(jobs) => Self {
@@ -69,8 +69,8 @@ impl Places {
     }
 }
 
-/// Runs the tests, and calls `report` at the end of each. After `stop`, it ends those that run, and
-/// starts no other.
+/// Runs the tests, and calls `report` as each one finishes. Once `stop` resolves, running tests are
+/// terminated and the rest are dropped.
 pub(crate) async fn run(
     mut waiting: Vec<Test>,
     places: Places,
@@ -79,20 +79,27 @@ pub(crate) async fn run(
     mut report: impl FnMut(Ended),
 ) -> io::Result<()> {
     waiting.sort_by_cached_key(|test| Reverse(plan::is_long(&test.name)));
-    let (mut running, mut stop, mut is_stopped) = (Vec::new(), pin!(stop), false);
+    let mut running = Vec::new();
+    let mut stop = pin!(stop);
+    let mut is_stopped = false;
+
     while !(waiting.is_empty() && running.is_empty()) {
         if let Some(next) = places.next(&waiting, &running) {
             let test = waiting.remove(next);
-            let name = test.name.replace(|it: char| !it.is_alphanumeric(), "_");
+            let name = test.name.replace(|char: char| !char.is_alphanumeric(), "_");
             running.push(test.start(&logs.join(name).with_extension("log"))?);
         }
+
         if is_stopped {
             tokio::time::sleep(POLL).await;
         } else if timeout(POLL, &mut stop).await.is_ok() {
             is_stopped = true;
             waiting.clear();
-            running.iter_mut().for_each(|it| it.stop("interrupted"));
+            for test in &mut running {
+                test.stop("interrupted");
+            }
         }
+
         for mut test in std::mem::take(&mut running) {
             match test.check()? {
                 Some(ended) => report(ended),
@@ -116,7 +123,8 @@ mod tests {
 
     fn shell(name: &str, script: &str, dir: &Path) -> Test {
         let mut test = Test::new(name, "sh", ["-c", script]);
-        (test.dir, test.limit) = (dir.to_owned(), PATIENCE);
+        dir.clone_into(&mut test.dir);
+        test.limit = PATIENCE;
         test
     }
 
@@ -129,6 +137,7 @@ mod tests {
         let report = |ended: Ended| all.push((ended.name, ended.outcome));
         let places = Places::new(1, NonZeroUsize::new(2));
         run(tests, places, dir, stop, report).await.unwrap();
+
         all.sort_by(|a, b| a.0.cmp(&b.0));
         all
     }
@@ -155,6 +164,7 @@ mod tests {
             ("d", "echo no FUSE >$QUORATE_SKIPS; exit 4"),
         ];
         let tests = tests.map(|(name, script)| shell(name, script, dir.path()));
+
         let expected = [
             ("a".to_owned(), Outcome::Passed),
             failed("b", "exit status: 3"),
@@ -198,10 +208,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         // `timeout` starts a process group, like a node.
         let script = "timeout 600 sh -c 'echo $$ >new; mv new id; exec sleep 600' & wait";
-        let (test, id) = (shell("a", script, dir.path()), dir.path().join("id"));
+        let test = shell("a", script, dir.path());
+        let id = dir.path().join("id");
+
         let stop = until("the test starts", || id.exists());
         let expected = [failed("a", "interrupted")];
         assert_eq!(outcomes(vec![test], dir.path(), stop).await, expected);
+
         let program = format!("/proc/{}/exe", fs::read_to_string(&id).unwrap().trim());
         until("its child ends", || fs::read_link(&program).is_err()).await;
     }
@@ -215,7 +228,11 @@ mod tests {
             ("b", "touch b"),
         ];
         let tests = tests.map(|(name, script)| shell(name, script, dir.path()));
+
         let all = outcomes(tests.into(), dir.path(), pending()).await;
-        assert_eq!(all.iter().filter(|it| it.1 == Outcome::Passed).count(), 3);
+        let passed = all
+            .iter()
+            .filter(|(_, outcome)| *outcome == Outcome::Passed);
+        assert_eq!(passed.count(), 3);
     }
 }

@@ -1,12 +1,13 @@
-//! Prints each result, and the last lines.
+//! Prints each test's result as it arrives, and a summary at the end.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::process::{Ended, Outcome};
 
-/// How much of the output of a failed test is printed. Its log has all.
+/// How much of a failed test's log to print.
 const LINES_SHOWN: usize = 200;
 
 /// The results so far.
@@ -31,9 +32,11 @@ impl Summary {
     }
 
     pub(crate) fn add(&mut self, ended: Ended) {
-        let (name, log) = (ended.name, ended.log.display());
-        let (took, computed) = (ended.took.as_secs_f64(), ended.computed.as_secs_f64());
+        let name = ended.name;
+        let took = ended.took.as_secs_f64();
+        let computed = ended.computed.as_secs_f64();
         let line = format!("{took:6.1} s {computed:6.1} s cpu  {name}");
+
         match ended.outcome {
             Outcome::Passed => {
                 println!("ok   {line}");
@@ -50,11 +53,8 @@ impl Summary {
             }
             Outcome::Failed(why) => {
                 println!("FAIL {line}: {why}");
-                let output = fs::read(&ended.log).unwrap_or_default();
-                let output = String::from_utf8_lossy(&output);
-                let hidden = output.lines().count().saturating_sub(LINES_SHOWN);
-                let shown = output.lines().skip(hidden);
-                shown.for_each(|line| println!("    | {line}"));
+                print_tail(&ended.log);
+                let log = ended.log.display();
                 self.failed.push(format!("{name}: {why}\n    see {log}"));
             }
         }
@@ -64,7 +64,7 @@ impl Summary {
         self.failed.is_empty() && self.not_started() == 0
     }
 
-    /// Returns the last lines. `.ci/run` adds up the very last one.
+    /// Formats the summary. `.ci/run` parses its last line.
     pub(crate) fn text(&self, build: Duration, tests: Duration) -> String {
         let mut lines = vec![String::new()];
         for (why, names) in &self.skipped {
@@ -75,11 +75,15 @@ impl Summary {
         if self.not_started() > 0 {
             lines.push(format!("{} tests did not start", self.not_started()));
         }
+
         let [all, build, tests] = [build + tests, build, tests].map(minutes);
         lines.push(format!(
             "It took {all}: {build} for packages and the build, {tests} for the tests."
         ));
-        let (passed, failed, skipped) = (self.passed, self.failed.len(), self.skipped());
+
+        let passed = self.passed;
+        let failed = self.failed.len();
+        let skipped = self.skipped();
         lines.push(format!(
             "{passed} passed, {failed} failed, {skipped} skipped"
         ));
@@ -92,6 +96,16 @@ impl Summary {
 
     fn not_started(&self) -> usize {
         self.planned - self.passed - self.failed.len() - self.skipped()
+    }
+}
+
+fn print_tail(log: &Path) {
+    let output = fs::read(log).unwrap_or_default();
+    let output = String::from_utf8_lossy(&output);
+
+    let hidden = output.lines().count().saturating_sub(LINES_SHOWN);
+    for line in output.lines().skip(hidden) {
+        println!("    | {line}");
     }
 }
 
@@ -119,12 +133,15 @@ mod tests {
 
     #[test]
     fn a_skipped_test_is_named_and_fails_only_in_ci() {
-        let (summary, time) = (with_a_skip(2, false), Duration::from_secs(45));
+        let time = Duration::from_secs(45);
+
+        let summary = with_a_skip(2, false);
         let expected = "\nSKIPPED: no FUSE\n    power_cut\n\
             It took 1 min 30 s: 0 min 45 s for packages and the build, 0 min 45 s for the tests.\n\
             1 passed, 0 failed, 1 skipped";
         assert_eq!(summary.text(time, time), expected);
         assert!(summary.is_ok());
+
         let summary = with_a_skip(2, true);
         assert!(!summary.is_ok());
         let text = summary.text(time, time);
