@@ -34,7 +34,7 @@ fn unpack(release: &Path, dir: &Path) {
 }
 
 #[tokio::test]
-async fn the_data_of_the_oldest_release_signs_on_r34() {
+async fn the_data_of_the_oldest_release_remains_usable_r34() {
     let oldest = releases()
         .into_iter()
         .find(|release| release.ends_with(OLDEST_RELEASE))
@@ -43,7 +43,7 @@ async fn the_data_of_the_oldest_release_signs_on_r34() {
 }
 
 #[tokio::test]
-async fn the_data_of_every_later_release_signs_on_r34() {
+async fn the_data_of_every_later_release_remains_usable_r34() {
     for release in releases()
         .iter()
         .filter(|release| !release.ends_with(OLDEST_RELEASE))
@@ -80,11 +80,11 @@ async fn start_from(release: &Path) {
 async fn update_peer_addresses(world: &World) {
     for (node, peer) in [(1, 2), (1, 3), (2, 3)] {
         let address = format!("127.0.0.1:{}", world.node(peer).ports().peers);
-        let words = ["cluster", "address", &peer.to_string(), &address];
+        let args = ["cluster", "address", &peer.to_string(), &address];
         let set = || async {
             world
                 .node(node)
-                .run(&words)
+                .run(&args)
                 .await
                 .map_err(|error| error.to_string())
         };

@@ -97,7 +97,7 @@ async fn collect_outputs(world: &World) -> Outputs {
         for line in audit.lines() {
             let line: Value = serde_json::from_str(line).unwrap();
             let event = line["event"].as_str().unwrap();
-            fields(&format!("audit {event}: "), &line, &mut found);
+            collect_fields(&format!("audit {event}: "), &line, &mut found);
         }
     }
 
@@ -271,7 +271,7 @@ async fn collect_commands(world: &World, found: &mut Outputs) {
         let output = world.quorate(1, &args).await;
 
         let json = serde_json::from_str(&output).unwrap();
-        fields(&format!("{command}: "), &json, found);
+        collect_fields(&format!("{command}: "), &json, found);
     }
 }
 
@@ -311,7 +311,7 @@ async fn collect_routes(world: &World, found: &mut Outputs) {
 
         let text = response.text().await.unwrap();
         if let Ok(value) = serde_json::from_str(&text) {
-            fields(&format!("GET {path}: "), &value, found);
+            collect_fields(&format!("GET {path}: "), &value, found);
         }
     }
 }
@@ -324,12 +324,12 @@ async fn collect_metrics(world: &World, found: &mut Outputs) {
         let url = format!("{}/metrics", world.node(id).ops_url());
         let text = http.get(url).send().await.unwrap().text().await.unwrap();
         let series = text.lines().filter(|line| !line.starts_with('#'));
-        found.extend(series.map(|line| (metric(line), "metric".to_owned())));
+        found.extend(series.map(|line| (normalize_series(line), "metric".to_owned())));
     }
 }
 
 /// Recursively adds every field and its type. Object keys that are hashes or IDs become `*`.
-fn fields(at: &str, value: &Value, found: &mut Outputs) {
+fn collect_fields(at: &str, value: &Value, found: &mut Outputs) {
     let kind = match value {
         Value::Null => "null",
         Value::Bool(_) => "bool",
@@ -337,7 +337,7 @@ fn fields(at: &str, value: &Value, found: &mut Outputs) {
         Value::String(_) => "string",
         Value::Array(values) => {
             for value in values {
-                fields(&format!("{at}[]"), value, found);
+                collect_fields(&format!("{at}[]"), value, found);
             }
             "array"
         }
@@ -345,7 +345,7 @@ fn fields(at: &str, value: &Value, found: &mut Outputs) {
             for (name, value) in values {
                 let is_id = name.contains(|char: char| char.is_ascii_digit());
                 let name = if is_id { "*" } else { name };
-                fields(&format!("{at}.{name}"), value, found);
+                collect_fields(&format!("{at}.{name}"), value, found);
             }
             "object"
         }
@@ -360,7 +360,7 @@ fn fields(at: &str, value: &Value, found: &mut Outputs) {
 }
 
 /// Returns the name of a series with its labels. Values that depend on the cluster become `*`.
-fn metric(line: &str) -> String {
+fn normalize_series(line: &str) -> String {
     let (series, _value) = line.rsplit_once(' ').unwrap();
     let Some((name, labels)) = series.split_once('{') else {
         return series.to_owned();

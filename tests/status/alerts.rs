@@ -36,7 +36,7 @@ fn promtool_passes_a_test_of_each_alert() {
     for rule in RULES.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         let expected = format!("alertname=\"{name}\"");
-        let is_tested = outages::has(name) || TESTS.contains(&expected);
+        let is_tested = outages::covers_alert(name) || TESTS.contains(&expected);
         assert!(is_tested, "{name} has no test");
     }
 }
@@ -83,15 +83,15 @@ impl Monitor {
         let parameters = parameters.append_pair("query", query).finish();
         let url = format!("{}/api/v1/query?{parameters}", self.url);
 
-        let answer = http
+        let response = http
             .get(url)
             .send()
             .await
             .map_err(|error| error.to_string())?;
-        let answer: Value = answer.json().await.map_err(|error| error.to_string())?;
-        match answer.pointer("/data/result") {
+        let response: Value = response.json().await.map_err(|error| error.to_string())?;
+        match response.pointer("/data/result") {
             Some(Value::Array(results)) => Ok(results.clone()),
-            _ => Err(format!("{query}: {answer}")),
+            _ => Err(format!("{query}: {response}")),
         }
     }
 }
@@ -167,7 +167,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
 
 #[tokio::test]
 #[ignore = "needs prometheus-alertmanager"]
-async fn alertmanager_sends_an_alert_to_the_phone() {
+async fn alertmanager_delivers_an_alert_to_telegram() {
     let telegram = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = telegram.local_addr().unwrap();
     let config = include_str!("../../deploy/alertmanager.yml");

@@ -19,7 +19,7 @@ async fn enroll_new_key(world: &World, first_level: u32) -> (String, String) {
 }
 
 /// Asserts that `key check` prints all of `texts`, and returns whether it succeeded.
-async fn checks(world: &World, id: u64, texts: &[&str]) -> bool {
+async fn run_key_check(world: &World, id: u64, texts: &[&str]) -> bool {
     let (passed, output) = world.said(id, &["key", "check"]).await;
     for text in texts {
         assert!(output.contains(text), "{text:?} is missing:\n{output}");
@@ -28,7 +28,7 @@ async fn checks(world: &World, id: u64, texts: &[&str]) -> bool {
 }
 
 #[tokio::test]
-async fn key_check_knows_the_last_change() {
+async fn key_check_reflects_the_latest_committed_change() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let (hash, enrolled) = enroll_new_key(&world, 1).await;
     let missing = [
@@ -38,7 +38,7 @@ async fn key_check_knows_the_last_change() {
     for text in missing {
         assert!(enrolled.contains(text), "{text:?} is missing:\n{enrolled}");
     }
-    assert!(!checks(&world, 3, &missing).await);
+    assert!(!run_key_check(&world, 3, &missing).await);
 
     let file = world
         .node(1)
@@ -59,11 +59,11 @@ async fn key_check_knows_the_last_change() {
         assert!(!output.contains(&hash), "{output}");
 
         world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
-        assert!(checks(&world, id, &[&complete]).await);
+        assert!(run_key_check(&world, id, &[&complete]).await);
     }
 
     restart(&mut world, 3).await;
-    assert!(checks(&world, 3, &[&complete]).await);
+    assert!(run_key_check(&world, 3, &[&complete]).await);
 
     // Without a quorum, the node can't know whether its state is current.
     let config = world.node(3).config();
@@ -73,7 +73,7 @@ async fn key_check_knows_the_last_change() {
     world.kill(1);
     world.kill(2);
     restart(&mut world, 3).await;
-    assert!(!checks(&world, 3, &["no quorum"]).await);
+    assert!(!run_key_check(&world, 3, &["no quorum"]).await);
 }
 
 /// Restarts a node and waits for its admin socket, but not for it to catch up.
@@ -81,14 +81,14 @@ async fn restart(world: &mut World, id: u64) {
     world.kill(id);
     world.start(id);
 
-    let look = || async {
+    let poll = || async {
         world
             .cluster
             .status(id)
             .await
             .map_err(|error| error.to_string())
     };
-    wait_for("the node to take commands", PATIENCE, look)
+    wait_for("the node to take commands", PATIENCE, poll)
         .await
         .unwrap();
 }
@@ -116,9 +116,9 @@ async fn refused_behind_balancer(
         1,
     );
 
-    let answer = raw::exchange(world.port(id), request.as_bytes()).await;
-    assert_eq!(answer.status, 409, "{answer:?}");
-    answer.message()
+    let response = raw::exchange(world.port(id), request.as_bytes()).await;
+    assert_eq!(response.status, 409, "{response:?}");
+    response.message()
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
 
     // The other follower reports the conflict too.
     let other = world.followers().await[1];
-    let look = || async {
+    let poll = || async {
         let output = status(&world, other).await;
         if output.contains(client) {
             Ok(output)
@@ -156,7 +156,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
             Err(output)
         }
     };
-    let shown = wait_for("the conflict", PATIENCE, look).await.unwrap();
+    let shown = wait_for("the conflict", PATIENCE, poll).await.unwrap();
     let html = page(&world, other).await;
     assert!(
         shown.starts_with("Your baker needs your attention: Quorate refused to double sign"),
@@ -174,14 +174,16 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
         }
     }
 
-    let (waits, _) = enroll_new_key(&world, 101).await;
+    let (pending, _) = enroll_new_key(&world, 101).await;
     let shown = status(&world, 1).await;
     assert!(
-        shown.contains(&format!("{waits}  starts signing at level 101, in about ")),
+        shown.contains(&format!(
+            "{pending}  starts signing at level 101, in about "
+        )),
         "{shown}"
     );
 
-    for key in [&waits, &hash] {
+    for key in [&pending, &hash] {
         world.quorate(1, &["key", "disable", key, "--yes"]).await;
     }
     // An enabled key that the baker doesn't use must not hide the disabled one.
@@ -201,7 +203,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
 }
 
 #[tokio::test]
-async fn a_replacement_ends_with_what_is_still_to_do() {
+async fn a_replacement_lists_the_remaining_steps() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     world.kill(3);
     let member = world.cluster.status(1).await.unwrap().facts.member;
@@ -232,19 +234,19 @@ async fn a_new_node_that_does_not_know_the_cluster_is_told_how_to_join() {
     let mut new = NewNode::start(4, world.dir(), &keys, &[]).await;
 
     let replace = ["cluster", "replace", "3", &new.member, "--yes"];
-    let look = || async {
+    let poll = || async {
         let status = status(&world, 1).await;
         let join = status.split('`').find(|part| part.contains(" --again "));
         join.map(str::to_owned).ok_or(status)
     };
     let join = tokio::select! {
         early = world.quorate(1, &replace) => panic!("{early}"),
-        join = wait_for("the next command", PATIENCE, look) => join.unwrap(),
+        join = wait_for("the next command", PATIENCE, poll) => join.unwrap(),
     };
 
     new.process.kill().unwrap();
-    let words: Vec<_> = join.split(' ').skip(1).collect();
-    let member = new.process.run(&words).await.unwrap();
+    let args: Vec<_> = join.split(' ').skip(1).collect();
+    let member = new.process.run(&args).await.unwrap();
     new.process.start().unwrap();
 
     let replace = ["cluster", "replace", "4", &member, "--yes"];

@@ -53,7 +53,7 @@ pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
 }
 
 /// Returns a node's status page once it contains `text`.
-async fn shows(world: &World, id: u64, name: &str, text: &str) -> String {
+async fn wait_for_text(world: &World, id: u64, name: &str, text: &str) -> String {
     wait_for(text, PATIENCE, || async {
         let page = open(world, id, name).await;
         if page.contains(text) {
@@ -80,8 +80,8 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let message = |baker| attestation(&key, at, baker);
 
     world.ask(&[1], &key, &message(1)).await.signature();
-    shows(&world, 1, "healthy", "Fault tolerance: 1 ").await;
-    let page = shows(&world, 1, "healthy", "Last attestation: 1, ").await;
+    wait_for_text(&world, 1, "healthy", "Fault tolerance: 1 ").await;
+    let page = wait_for_text(&world, 1, "healthy", "Last attestation: 1, ").await;
     let age = [" seconds ago. ", " 1 second ago. "];
     assert!(age.iter().any(|age| page.contains(age)), "{page}");
     let title = "Quorate is signing - Quorate";
@@ -89,22 +89,22 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     assert!(page.contains("Signed in the last hour: 1."), "{page}");
 
     world.ask(&[1], &key, &message(2)).await.conflict();
-    shows(&world, 1, "conflict", "already signed with different data").await;
+    wait_for_text(&world, 1, "conflict", "already signed with different data").await;
 
     world.pull(1, true);
-    let page = shows(&world, 2, "no-hsm", "cannot sign with 1 of 1 keys").await;
+    let page = wait_for_text(&world, 2, "no-hsm", "cannot sign with 1 of 1 keys").await;
     assert!(page.contains("data-code=\"key_missing\""), "{page}");
 
     world.kill(3);
     world.start(3);
-    shows(&world, 3, "restarted", "Last attestation: 1, ").await;
+    wait_for_text(&world, 3, "restarted", "Last attestation: 1, ").await;
 
     world.kill(3);
     let next = attestation(&key, world.next_level_round(), 1);
     world.insist(&[2], &key, &next).await.signature();
-    shows(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
+    wait_for_text(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
 
     world.kill(1);
-    let page = shows(&world, 2, "no-majority", "data-code=\"no_majority\"").await;
+    let page = wait_for_text(&world, 2, "no-majority", "data-code=\"no_majority\"").await;
     assert!(page.contains("only 1 of 3 nodes"), "{page}");
 }

@@ -155,13 +155,13 @@ impl Machine {
     #[track_caller]
     pub(crate) fn paste(&self, commands: &str) -> String {
         self.try_paste(commands)
-            .unwrap_or_else(|said| panic!("{commands}: {said}"))
+            .unwrap_or_else(|output| panic!("{commands}: {output}"))
     }
 
     #[track_caller]
-    pub(crate) fn refuses(&self, commands: &str, why: &str) {
-        let said = self.try_paste(commands).unwrap_err();
-        assert!(said.contains(why), "{said}");
+    pub(crate) fn refuses(&self, commands: &str, reason: &str) {
+        let output = self.try_paste(commands).unwrap_err();
+        assert!(output.contains(reason), "{output}");
     }
 
     fn sh(&self, script: &str) -> Command {

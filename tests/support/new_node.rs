@@ -50,10 +50,10 @@ impl NewNode {
         member: String,
         keys: &Path,
     ) -> Self {
-        let own = process.data_dir().join("keys");
+        let keys_dir = process.data_dir().join("keys");
         for key in fs::read_dir(keys).unwrap() {
             let key = key.unwrap();
-            fs::copy(key.path(), own.join(key.file_name())).unwrap();
+            fs::copy(key.path(), keys_dir.join(key.file_name())).unwrap();
         }
 
         process.start().unwrap();
@@ -71,8 +71,8 @@ impl NewNode {
     /// Runs a command until it succeeds, and returns its output.
     pub(crate) async fn runs(&self, command: &[&str]) -> String {
         let run = || async {
-            let done = self.process.run(command).await;
-            done.map_err(|error| error.to_string())
+            let result = self.process.run(command).await;
+            result.map_err(|error| error.to_string())
         };
         wait_for("a command to succeed", PATIENCE, run)
             .await

@@ -213,7 +213,7 @@ impl World {
 
     /// Waits until a node reports that it can sign with these keys.
     pub(crate) async fn can_sign(&self, id: u64, keys: &[PublicKey]) {
-        let look = || async {
+        let poll = || async {
             let status = self.cluster.status(id).await;
             let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
             let own = nodes.iter().find(|node| node.id == id).unwrap();
@@ -227,7 +227,7 @@ impl World {
 
         // A process that hangs while it connects is replaced after 20 s.
         let limit = PATIENCE * 2;
-        wait_for("a node to sign with its keys", limit, look)
+        wait_for("a node to sign with its keys", limit, poll)
             .await
             .unwrap();
     }
@@ -240,7 +240,7 @@ impl World {
         kind: Kind,
         level_round: LevelRound,
     ) {
-        let look = || async {
+        let poll = || async {
             let reports = self
                 .cluster
                 .key_reports(id)
@@ -263,7 +263,7 @@ impl World {
             }
         };
 
-        wait_for("the watermark", PATIENCE, look).await.unwrap();
+        wait_for("the watermark", PATIENCE, poll).await.unwrap();
     }
 }
 
@@ -372,7 +372,7 @@ pub(crate) async fn insist(
 /// Waits until `signed` has increased by `count`.
 pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
     let wanted = signed.load(Ordering::Relaxed) + count;
-    let look = || async {
+    let poll = || async {
         let now = signed.load(Ordering::Relaxed);
         if now >= wanted {
             Ok(())
@@ -381,5 +381,5 @@ pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
         }
     };
 
-    wait_for("more signatures", PATIENCE, look).await.unwrap();
+    wait_for("more signatures", PATIENCE, poll).await.unwrap();
 }

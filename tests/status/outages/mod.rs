@@ -31,14 +31,14 @@ const REPAIR: usize = START + 9;
 const END: usize = REPAIR + 5;
 
 /// The last scrape if nothing happens: a quarter of an hour.
-const QUARTER: usize = 60;
+const BASELINE_END: usize = 60;
 
 /// A scrape at which a new key still waits for its first level.
-const WAITS: usize = START + 6;
+const KEY_PENDING: usize = START + 6;
 
-/// The minutes by which each recording is stretched at `START`, and at `REPAIR`, or at `WAITS` if a key
+/// The minutes by which each recording is stretched at `START`, and at `REPAIR`, or at `KEY_PENDING` if a key
 /// waits. The rules look at the last hour, and the recordings are shorter.
-const LONGER: usize = 65;
+const STRETCH_MINUTES: usize = 65;
 
 /// What happens to a cluster of three nodes with a baker and HAProxy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -190,7 +190,7 @@ struct Firing {
 }
 
 /// Returns whether this alert fires in a recording.
-pub(crate) fn has(alert: &str) -> bool {
+pub(crate) fn covers_alert(alert: &str) -> bool {
     OUTAGES
         .iter()
         .any(|case| case.page == Some(alert) || case.tickets.contains(&alert))
@@ -235,13 +235,13 @@ fn promtool_test(every: usize) -> String {
     for Case { outage, .. } in OUTAGES {
         let mut recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
         let waits = matches!(outage, Outage::KeyEnrolled | Outage::KeyChanged);
-        recording.stretch(if waits { WAITS } else { REPAIR }, LONGER);
-        recording.stretch(START, LONGER);
+        recording.stretch(if waits { KEY_PENDING } else { REPAIR }, STRETCH_MINUTES);
+        recording.stretch(START, STRETCH_MINUTES);
         text += &recording.input(&job(outage), every);
     }
 
     text += "    promql_expr_test:\n";
-    let end = (END + 2 * LONGER * MINUTE) * 15;
+    let end = (END + 2 * STRETCH_MINUTES * MINUTE) * 15;
     for function in ["min_over_time", "max_over_time", "count_over_time"] {
         let query = format!("{function}(timestamp(ALERTS{{alertstate=\"firing\"}})[1d:15s])");
         writeln!(text, "      - {{ expr: '{query}', eval_time: {end}s }}").unwrap();
@@ -272,8 +272,8 @@ fn parse_alerts(text: &str) -> BTreeMap<String, BTreeMap<String, Firing>> {
         };
         let firing = Firing {
             // The outage started in the middle between this scrape and the one before.
-            after: first - seconds(START + LONGER * MINUTE) + 8,
-            until: last - seconds(REPAIR + 2 * LONGER * MINUTE),
+            after: first - seconds(START + STRETCH_MINUTES * MINUTE) + 8,
+            until: last - seconds(REPAIR + 2 * STRETCH_MINUTES * MINUTE),
             has_gap: last - first != (count - 1) * 15,
         };
 
@@ -296,7 +296,7 @@ fn seconds(scrapes: usize) -> i64 {
 
 #[test]
 #[ignore = "needs promtool"]
-fn each_outage_wakes_the_operator_once_and_soon() {
+fn each_outage_fires_the_expected_alerts_promptly() {
     let found = thread::scope(|scope| {
         let runs = [1, MINUTE].map(|every| scope.spawn(move || alerts(every)));
         runs.map(|run| run.join().unwrap())
@@ -339,20 +339,26 @@ fn check_alerts(case: &Case, found: &BTreeMap<String, Firing>) -> Option<i64> {
     let mut pages = found
         .iter()
         .filter(|(labels, _)| labels.contains("\"page\""));
-    let (_, ring) = pages.next()?;
+    let (_, firing) = pages.next()?;
     assert!(pages.next().is_none(), "{outage:?}: {found:#?}");
 
     // These alerts look back several minutes, so they outlast the repair.
     let resolves_late = matches!(page, Some("QuorateConflict" | "QuorateUnknownMessage"));
-    let resolves_on_time = ring.until >= -15 && (ring.until <= 60 || resolves_late);
-    assert!(resolves_on_time && !ring.has_gap, "{outage:?}: {ring:?}");
+    let resolves_on_time = firing.until >= -15 && (firing.until <= 60 || resolves_late);
+    assert!(
+        resolves_on_time && !firing.has_gap,
+        "{outage:?}: {firing:?}"
+    );
 
     let limit = match page {
         Some("QuorateBakerStopped") => 360,
         _ => 120,
     };
-    assert!((1..=limit).contains(&ring.after), "{outage:?}: {ring:?}");
-    Some(ring.after)
+    assert!(
+        (1..=limit).contains(&firing.after),
+        "{outage:?}: {firing:?}"
+    );
+    Some(firing.after)
 }
 
 /// With `QUORATE_RECORD=all`, this replaces the recordings first. That takes 20 minutes.

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::recording::{Recording, STEP_SECONDS};
-use super::{END, OUTAGES, Outage, QUARTER, REPAIR, START, metrics_in_rules, path};
+use super::{BASELINE_END, END, OUTAGES, Outage, REPAIR, START, metrics_in_rules, path};
 use crate::support::new_node::NewNode;
 use crate::support::world::{CHAIN, PATIENCE, attestation, directory, level_round, plan};
 
@@ -32,13 +32,13 @@ pub(super) const SETTINGS: &str = "audit_file = \"audit\"\npower = { file = \"po
 const STEP: Duration = Duration::from_secs(STEP_SECONDS);
 
 /// How many levels the chain gains between two scrapes.
-const LEVELS: u32 = 3;
+const LEVELS_PER_SCRAPE: u32 = 3;
 
-/// How many levels a new key waits: a little longer than until `WAITS`.
-const WAITING: u32 = 21;
+/// How many levels a new key waits: a little longer than until `KEY_PENDING`.
+const OBSERVATION_LEVELS: u32 = 21;
 
 /// The most clusters that two busy cores can keep up with.
-const AT_ONCE: usize = 5;
+const CONCURRENT_CLUSTERS: usize = 5;
 
 /// A cluster with a baker, a load balancer and Prometheus.
 struct Site {
@@ -75,9 +75,9 @@ pub(super) async fn record(names: &str) {
     let recordings = outages.filter(is_chosen).map(|outage| {
         let start = &start;
         async move {
-            let turn = start.lock().await;
+            let guard = start.lock().await;
             let site = Site::start().await;
-            drop(turn);
+            drop(guard);
 
             let recording = site.record(outage).await;
             fs::write(path(outage), recording.text()).unwrap();
@@ -85,7 +85,7 @@ pub(super) async fn record(names: &str) {
     });
 
     let recordings = recordings.map(|recording| AssertUnwindSafe(recording).catch_unwind());
-    let results = stream::iter(recordings).buffer_unordered(AT_ONCE);
+    let results = stream::iter(recordings).buffer_unordered(CONCURRENT_CLUSTERS);
     let results: Vec<_> = results.collect().await;
     assert!(results.iter().all(Result::is_ok), "some outages failed");
 }
@@ -140,22 +140,22 @@ impl Site {
             self.tasks.spawn(bake(self.started, baker, variant));
         }
 
-        self.at(START).await;
+        self.sleep_until_before(START).await;
         let leader = self.cluster.leader().await.unwrap();
         let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-        let off = match outage {
+        let killed = match outage {
             Outage::FollowerLeft | Outage::BalancerMissing => vec![leader, followers[0]],
             Outage::LeaderLeft => followers.clone(),
             Outage::AllOff => vec![1, 2, 3],
             Outage::OneOff | Outage::NodeReplaced => vec![followers[0]],
             _ => Vec::new(),
         };
-        for id in &off {
+        for id in &killed {
             self.cluster.node(*id).unwrap().kill().unwrap();
         }
         self.cause(outage, &followers).await;
 
-        self.at(REPAIR).await;
+        self.sleep_until_before(REPAIR).await;
         match outage {
             Outage::KeyDisabled => self.key("enable").await,
             Outage::KeyEnrolled
@@ -163,7 +163,7 @@ impl Site {
             | Outage::NodeReplaced
             | Outage::SmallFaults => {}
             _ => {
-                for id in off {
+                for id in killed {
                     self.cluster.node(id).unwrap().start().unwrap();
                 }
                 self.bake_with(self.cluster.keys()[0].clone());
@@ -171,8 +171,12 @@ impl Site {
             }
         }
 
-        let last_scrape = if outage == Outage::None { QUARTER } else { END };
-        self.at(last_scrape).await;
+        let last_scrape = if outage == Outage::None {
+            BASELINE_END
+        } else {
+            END
+        };
+        self.sleep_until_before(last_scrape).await;
         self.tasks.shutdown().await;
         std::mem::take(&mut self.recording.lock())
     }
@@ -185,12 +189,12 @@ impl Site {
             }
             Outage::BalancerWrong => {
                 let others = Ports::plan(0, 3).unwrap();
-                let signer = self.balance(&others);
-                self.ask(signer);
+                let signer = self.start_haproxy(&others);
+                self.redirect_baker(signer);
             }
             Outage::BalancerMissing => {
                 let alone = self.cluster.node(followers[1]).unwrap().signer_url();
-                self.ask(client(&alone));
+                self.redirect_baker(client(&alone));
             }
             Outage::KeyDisabled => self.key("disable").await,
             Outage::KeyEnrolled | Outage::KeyChanged => self.enroll().await,
@@ -209,11 +213,11 @@ impl Site {
     }
 
     /// Sleeps until halfway between `scrape` and the previous one.
-    async fn at(&self, scrape: usize) {
-        sleep_until(time(self.started, scrape) - STEP / 2).await;
+    async fn sleep_until_before(&self, scrape: usize) {
+        sleep_until(scrape_time(self.started, scrape) - STEP / 2).await;
     }
 
-    fn ask(&self, signer: Arc<Client>) {
+    fn redirect_baker(&self, signer: Arc<Client>) {
         self.baker
             .send_modify(|baker| baker.as_mut().unwrap().signer = signer);
     }
@@ -231,13 +235,13 @@ impl Site {
     fn bake_with(&mut self, key: PublicKey) {
         let nodes = self.cluster.nodes().iter();
         let ports: Vec<Ports> = nodes.map(|node| node.ports()).collect();
-        let signer = self.balance(&ports);
+        let signer = self.start_haproxy(&ports);
         let extra = &[];
         self.baker.send_replace(Some(Baker { key, signer, extra }));
     }
 
     /// Restarts HAProxy with our recommended configuration, and returns a client for it.
-    fn balance(&mut self, nodes: &[Ports]) -> Arc<Client> {
+    fn start_haproxy(&mut self, nodes: &[Ports]) -> Arc<Client> {
         let port = Ports::plan(0, 1).unwrap().remove(0).signer;
         let config = include_str!("../../../deploy/haproxy.cfg");
         let mut config = config.replace("127.0.0.1:6732", &format!("127.0.0.1:{port}"));
@@ -281,7 +285,7 @@ impl Site {
 
         let generated: serde_json::Value = serde_json::from_str(&json).unwrap();
         let key: PublicKey = generated["public_key"].as_str().unwrap().parse().unwrap();
-        let first = format!("{CHAIN}={}", level(self.started) + WAITING);
+        let first = format!("{CHAIN}={}", level(self.started) + OBSERVATION_LEVELS);
         let text = key.to_string();
         let signatures = ["--signatures", "deterministic"];
         let command = ["key", "enroll", &text, "--yes", "--chain", &first];
@@ -351,12 +355,12 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     files.map(|file| file.unwrap().path()).collect()
 }
 
-fn time(started: Instant, scrape: usize) -> Instant {
+fn scrape_time(started: Instant, scrape: usize) -> Instant {
     started + STEP * u32::try_from(scrape).unwrap()
 }
 
 fn level(started: Instant) -> u32 {
-    let levels = started.elapsed().as_millis() / (STEP / LEVELS).as_millis();
+    let levels = started.elapsed().as_millis() / (STEP / LEVELS_PER_SCRAPE).as_millis();
     u32::try_from(levels).unwrap() + 1
 }
 
@@ -365,7 +369,7 @@ fn level(started: Instant) -> u32 {
 async fn bake(started: Instant, baker: watch::Receiver<Option<Baker>>, variant: u64) {
     let mut requests = JoinSet::new();
     for number in 0.. {
-        let level_time = STEP / LEVELS;
+        let level_time = STEP / LEVELS_PER_SCRAPE;
         sleep_until(started + level_time * number + level_time / 2).await;
         let Some(Baker { key, signer, extra }) = baker.borrow().clone() else {
             continue;
@@ -384,7 +388,7 @@ async fn scrape(
 ) {
     let http = http_client::builder().timeout(STEP / 5).build().unwrap();
     for number in 0.. {
-        sleep_until(time(started, number)).await;
+        sleep_until(scrape_time(started, number)).await;
         let targets = targets.borrow().clone();
         let texts = targets.iter().map(|(_, url)| series_of(&http, url));
         let texts = join_all(texts).await;
@@ -401,8 +405,8 @@ async fn scrape(
 
 /// Reads the series that the rules use from a node, with rounded values.
 pub(super) async fn series_of(http: &reqwest::Client, url: &str) -> Option<Vec<(String, i64)>> {
-    let answer = http.get(format!("{url}/metrics")).send().await.ok()?;
-    let text = answer.text().await.ok()?;
+    let response = http.get(format!("{url}/metrics")).send().await.ok()?;
+    let text = response.text().await.ok()?;
 
     let metrics = metrics_in_rules();
     let samples = text.lines().filter_map(|line| line.rsplit_once(' '));

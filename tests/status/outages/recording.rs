@@ -203,7 +203,7 @@ fn expand(text: &str) -> Vec<Option<i64>> {
 }
 
 #[test]
-fn a_recording_is_the_same_after_it_was_stored() {
+fn compressed_values_round_trip() {
     let values = [
         None,
         None,

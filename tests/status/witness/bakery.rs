@@ -15,10 +15,10 @@ use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
 
 /// The last path segment of a mempool request.
-pub(super) const LOOK: &str = "pending_operations";
+pub(super) const MEMPOOL_RPC: &str = "pending_operations";
 
 /// Plans a cluster without keys that polls `chain`. `more` is appended to each `node.toml`.
-pub(super) fn watching(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
+pub(super) fn monitoring_plan(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
     let settings =
         format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
@@ -29,7 +29,7 @@ pub(super) fn watching(chain: &MockOctezNode, interval_ms: u64, more: &str) -> P
 }
 
 /// Writes key files into a stopped node's data directory.
-pub(super) fn store(node: &NodeProcess, secrets: &[SecretKey]) {
+pub(super) fn store_keys(node: &NodeProcess, secrets: &[SecretKey]) {
     let password = PasswordSource::File(node.dir.join("../password"));
     for secret in secrets {
         let encrypted = secret.encrypt(password.read().unwrap().as_bytes()).unwrap();
@@ -57,8 +57,8 @@ impl Bakery {
     pub(super) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
         let chain = MockOctezNode::start(CHAIN, level);
         let secrets = [SecretKey::generate(curve).unwrap()];
-        let plan = watching(&chain, 100, &settings.replace("$URL", &chain.url));
-        let world = World::create(plan, |node| store(node, &secrets)).await;
+        let plan = monitoring_plan(&chain, 100, &settings.replace("$URL", &chain.url));
+        let world = World::create(plan, |node| store_keys(node, &secrets)).await;
 
         let [secret] = secrets;
         let key = secret.public_key().clone();
@@ -73,13 +73,13 @@ impl Bakery {
 
     /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.
     pub(super) async fn key(&self, command: &str, options: &[&str]) -> (bool, String) {
-        let words = [&["key", command, &self.hash, "--yes"], options].concat();
-        self.world.said(2, &words).await
+        let args = [&["key", command, &self.hash, "--yes"], options].concat();
+        self.world.said(2, &args).await
     }
 
     pub(super) async fn enroll(&self, options: &[&str]) {
-        let (done, said) = self.key("enroll", options).await;
-        assert!(done, "{said}");
+        let (succeeded, output) = self.key("enroll", options).await;
+        assert!(succeeded, "{output}");
     }
 
     /// Moves the chain to `level`, and puts another signer's preattestation in the mempool.
@@ -113,27 +113,27 @@ impl Bakery {
     }
 
     /// Waits until the status of a node is as expected.
-    pub(super) async fn status(&self, id: u64, fits: impl Fn(&Status) -> bool) -> Status {
-        let look = || async {
+    pub(super) async fn status(&self, id: u64, predicate: impl Fn(&Status) -> bool) -> Status {
+        let poll = || async {
             let status = self
                 .world
                 .cluster
                 .status(id)
                 .await
                 .map_err(|error| error.to_string())?;
-            if fits(&status) {
+            if predicate(&status) {
                 Ok(status)
             } else {
                 Err(format!("{status:#?}"))
             }
         };
-        wait_for("the status", PATIENCE, look).await.unwrap()
+        wait_for("the status", PATIENCE, poll).await.unwrap()
     }
 
     /// Waits until `cluster status` and the status page contain `text` on every node.
-    pub(super) async fn shows(&self, text: &str) {
+    pub(super) async fn wait_for_text(&self, text: &str) {
         for id in 1..=3 {
-            let look = || async {
+            let poll = || async {
                 let (_, status) = self.world.said(id, &["cluster", "status"]).await;
                 let page = self.get(id, "/").await.body;
 
@@ -144,7 +144,7 @@ impl Bakery {
                 }
                 Ok(())
             };
-            wait_for(text, PATIENCE, look).await.unwrap();
+            wait_for(text, PATIENCE, poll).await.unwrap();
         }
     }
 
@@ -154,8 +154,8 @@ impl Bakery {
 
     /// Waits until the leader has processed the current mempool. Polls don't overlap, so a new
     /// request proves that the previous one has been handled.
-    pub(super) async fn looked(&self) {
-        self.chain.asked(LOOK, 3).await;
+    pub(super) async fn wait_for_mempool_polls(&self) {
+        self.chain.asked(MEMPOOL_RPC, 3).await;
     }
 
     pub(super) async fn restart_all(&mut self) {

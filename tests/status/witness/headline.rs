@@ -21,12 +21,12 @@ async fn monitored_bakery(first_level: u32) -> Bakery {
     bakery
         .enroll(&["--chain", &format!("{CHAIN}={first_level}")])
         .await;
-    counted(&bakery, 1, 0).await;
+    wait_for_misses(&bakery, 1, 0).await;
     bakery
 }
 
 /// Returns the first status in which a node knows of exactly this many misses.
-async fn counted(bakery: &Bakery, id: u64, missed: u32) -> Status {
+async fn wait_for_misses(bakery: &Bakery, id: u64, missed: u32) -> Status {
     bakery
         .status(id, |status| {
             status.keys.iter().any(|key| key.missed == Some(missed))
@@ -41,7 +41,7 @@ fn miss(bakery: &Bakery, level: u32) {
     chain.level = level + 1;
 }
 
-fn has(status: &Status, code: Code) -> bool {
+fn has_problem(status: &Status, code: Code) -> bool {
     status.problems().iter().any(|problem| problem.code == code)
 }
 
@@ -53,12 +53,15 @@ async fn every_node_reports_the_first_right_that_passes_without_a_request() {
     // The delegate has no rights at the next three levels.
     bakery.chain.facts().level = 104;
     bakery.chain.asked("participation", 12).await;
-    assert!(!has(&counted(&bakery, 1, 0).await, Code::BakerSilent));
+    assert!(!has_problem(
+        &wait_for_misses(&bakery, 1, 0).await,
+        Code::BakerSilent
+    ));
 
     miss(&bakery, 104);
     for id in 1..=3 {
-        let status = counted(&bakery, id, 1).await;
-        assert!(has(&status, Code::BakerSilent), "{status:#?}");
+        let status = wait_for_misses(&bakery, id, 1).await;
+        assert!(has_problem(&status, Code::BakerSilent), "{status:#?}");
         assert_eq!(status.signing.outlook, Outlook::Bad);
     }
 
@@ -81,7 +84,7 @@ async fn every_node_reports_the_first_right_that_passes_without_a_request() {
 
     bakery.bake(105, &[Kind::Attestation]).await;
     bakery
-        .status(3, |status| !has(status, Code::BakerSilent))
+        .status(3, |status| !has_problem(status, Code::BakerSilent))
         .await;
 }
 
@@ -99,15 +102,18 @@ async fn a_quiet_key_is_checked_between_the_regular_polls() {
 async fn observation_periods_and_late_attestations_are_not_mistaken_for_a_stopped_baker() {
     let bakery = monitored_bakery(103).await;
     miss(&bakery, 102);
-    assert!(!has(&counted(&bakery, 1, 1).await, Code::BakerSilent));
+    assert!(!has_problem(
+        &wait_for_misses(&bakery, 1, 1).await,
+        Code::BakerSilent
+    ));
 
     // A lagging octez-node reports minutes later that this attestation wasn't included.
     bakery.bake(103, &[Kind::Attestation]).await;
     bakery.chain.asked("denunciations", 3).await;
     miss(&bakery, 103);
 
-    let status = counted(&bakery, 1, 2).await;
-    assert!(!has(&status, Code::BakerSilent), "{status:#?}");
+    let status = wait_for_misses(&bakery, 1, 2).await;
+    assert!(!has_problem(&status, Code::BakerSilent), "{status:#?}");
     assert_eq!(status.signing.outlook, Outlook::Warning);
 }
 
@@ -116,17 +122,22 @@ async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
     let bakery = monitored_bakery(90).await;
     // Mainnet's configuration still lists upgrades to protocols that predate Quorate.
     bakery.chain.facts().upgrades = vec![(28, "PsYLVpVv"), (150, UNKNOWN_PROTOCOL)];
-    bakery.shows("PtVersai activates at level 151").await;
+    bakery
+        .wait_for_text("PtVersai activates at level 151")
+        .await;
 
     // An unusable response doesn't clear the warning.
     bakery.chain.stub("user_activated_upgrades", "<html>");
     bakery.chain.asked("user_activated_upgrades", 1).await;
     bakery.chain.asked("denunciations", 2).await;
-    assert!(has(&counted(&bakery, 1, 0).await, Code::NewProtocol));
+    assert!(has_problem(
+        &wait_for_misses(&bakery, 1, 0).await,
+        Code::NewProtocol
+    ));
 
     bakery.chain.facts().level = 151;
     bakery
-        .status(1, |status| !has(status, Code::NewProtocol))
+        .status(1, |status| !has_problem(status, Code::NewProtocol))
         .await;
 }
 
@@ -144,7 +155,7 @@ async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
             &format!("{other}=1"),
         ])
         .await;
-    counted(&bakery, 1, 0).await;
+    wait_for_misses(&bakery, 1, 0).await;
 
     let attest_elsewhere = async |level: u32| {
         // Ages are in whole seconds, so let one pass to make this the newest signature.
@@ -167,11 +178,17 @@ async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
     miss(&bakery, 101);
     bakery.bake(102, &[Kind::Attestation]).await;
     attest_elsewhere(5).await;
-    assert!(!has(&counted(&bakery, 1, 1).await, Code::BakerSilent));
+    assert!(!has_problem(
+        &wait_for_misses(&bakery, 1, 1).await,
+        Code::BakerSilent
+    ));
 
     attest_elsewhere(500).await;
     miss(&bakery, 103);
-    assert!(has(&counted(&bakery, 1, 2).await, Code::BakerSilent));
+    assert!(has_problem(
+        &wait_for_misses(&bakery, 1, 2).await,
+        Code::BakerSilent
+    ));
 }
 
 #[tokio::test]

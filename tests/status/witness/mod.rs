@@ -16,7 +16,7 @@ use test_kit::octez_node::{Fault, MockOctezNode};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
-use self::bakery::{Bakery, LOOK, preattestation, watching};
+use self::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation};
 use crate::cluster::power::reports;
 use crate::status::commands::check_json;
 use crate::support::new_node::{NewNode, configure};
@@ -27,19 +27,19 @@ use crate::support::world::{CHAIN, PATIENCE, level_round};
 async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     let mut bakery = Bakery::start(Curve::Bls12_381, 100, "audit_file = \"audit\"").await;
     bakery.enroll(&["--head", &bakery.chain.head()]).await;
-    let silent = "starts signing at level 130, in about 3 minutes; no other signer seen so far";
-    bakery.shows(silent).await;
+    let observing = "starts signing at level 130, in about 3 minutes; no other signer seen so far";
+    bakery.wait_for_text(observing).await;
 
-    bakery.looked().await;
+    bakery.wait_for_mempool_polls().await;
     bakery.other_signs(102);
-    bakery.looked().await;
+    bakery.wait_for_mempool_polls().await;
     assert!(bakery.policy().await.enabled);
 
     bakery.other_signs(103);
     let bytes = preattestation(&bakery.key, 103, 1);
     let signature = bakery.secret.sign(&bytes).to_string();
     let evidence = format!("preattestation for level 103 round 0: {signature}");
-    bakery.shows(&evidence).await;
+    bakery.wait_for_text(&evidence).await;
 
     let nodes = bakery.world.cluster.nodes();
     for name in ["node.log", "audit"] {
@@ -95,7 +95,7 @@ fn write_keys_file(file: &Path, key: &PublicKey) {
 }
 
 #[tokio::test]
-async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
+async fn a_reenabled_key_gets_an_observation_period_r24() {
     let bakery = Bakery::start(Curve::P256, 100, "").await;
     let file = bakery.world.dir().join("keys.toml");
     write_keys_file(&file, &bakery.key);
@@ -106,22 +106,22 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
 
     // Another signer takes over, and an operator or a script re-enables the key too early.
     for (level, command) in [(110, enable), (120, apply), (130, enable)] {
-        bakery.looked().await;
+        bakery.wait_for_mempool_polls().await;
         bakery.other_signs(level);
         let found = |status: &Status| status.keys[0].other_signer.is_some();
         bakery.status(1, found).await;
 
         bakery.chain.facts().fault = Fault::Restarts;
-        let (done, said) = bakery.world.said(1, &command).await;
+        let (succeeded, output) = bakery.world.said(1, &command).await;
         assert!(
-            !done && said.contains("needs an observation period"),
-            "{said}"
+            !succeeded && output.contains("needs an observation period"),
+            "{output}"
         );
 
         bakery.chain.facts().fault = Fault::None;
-        let (done, said) = bakery.world.said(1, &command).await;
-        let silent = format!("signing at level {}", level + 30);
-        assert!(done && said.contains(&silent), "{said}");
+        let (succeeded, output) = bakery.world.said(1, &command).await;
+        let observing = format!("signing at level {}", level + 30);
+        assert!(succeeded && output.contains(&observing), "{output}");
     }
 
     let unchanged = async || bakery.world.quorate(1, &apply).await;
@@ -139,16 +139,19 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     bakery.chain.facts().fault = Fault::Restarts;
     assert!(unchanged().await.contains("nothing to change"));
     assert!(bakery.key("disable", &[]).await.0);
-    let (done, said) = bakery.key("enable", &[]).await;
-    assert!(done && said.contains("signing immediately"), "{said}");
+    let (succeeded, output) = bakery.key("enable", &[]).await;
+    assert!(
+        succeeded && output.contains("signing immediately"),
+        "{output}"
+    );
     bakery.bake(161, &[Kind::Preattestation]).await;
 
     assert!(bakery.key("disable", &[]).await.0);
     let other_head = MockOctezNode::start(CHAIN, 170).head();
-    let (done, said) = bakery.key("enable", &["--head", &other_head]).await;
+    let (succeeded, output) = bakery.key("enable", &["--head", &other_head]).await;
     assert!(
-        done && said.contains("200, but Quorate cannot detect"),
-        "{said}"
+        succeeded && output.contains("200, but Quorate cannot detect"),
+        "{output}"
     );
 }
 
@@ -167,7 +170,7 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
 
     let process = configure(4, bakery.world.dir());
     let text = fs::read_to_string(process.config()).unwrap();
-    let settings = watching(&bakery.chain, 100, &text).settings;
+    let settings = monitoring_plan(&bakery.chain, 100, &text).settings;
     fs::write(process.config(), settings).unwrap();
     let member = process.run(&["init"]).await.unwrap();
     let keys = bakery.world.node(1).data_dir().join("keys");
@@ -182,10 +185,10 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
         "--watermarks",
         backup.to_str().unwrap(),
     ];
-    let said = new.runs(&recover).await;
-    assert!(said.contains("from level 201"), "{said}");
+    let output = new.runs(&recover).await;
+    assert!(output.contains("from level 201"), "{output}");
 
-    bakery.looked().await;
+    bakery.wait_for_mempool_polls().await;
     bakery.other_signs(174);
     let stopped = || async {
         let json = new.runs(&["cluster", "status", "--json"]).await;
@@ -227,11 +230,11 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
 
         chain.facts().fault = fault;
         match fault {
-            Fault::Hangs => chain.asked(LOOK, 1).await,
-            _ => bakery.looked().await,
+            Fault::Hangs => chain.asked(MEMPOOL_RPC, 1).await,
+            _ => bakery.wait_for_mempool_polls().await,
         }
         if matches!(fault, Fault::Restarts | Fault::Floods | Fault::NoJson) {
-            bakery.shows("cannot detect other signers").await;
+            bakery.wait_for_text("cannot detect other signers").await;
         }
 
         bakery.bake(level + 1, Kind::ALL).await;
@@ -271,13 +274,13 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
     bakery.bake(114, Kind::ALL).await;
 
-    for lie in [5, 1_000_000] {
-        chain.facts().level = lie;
+    for forged_level in [5, 1_000_000] {
+        chain.facts().level = forged_level;
         for id in 1..=3 {
             reports(
                 &bakery.world,
                 id,
-                &format!("quorate_chain_head_level {lie}"),
+                &format!("quorate_chain_head_level {forged_level}"),
             )
             .await;
         }
@@ -292,7 +295,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     assert_eq!(bakery.policy().await.generation, 1);
 
     assert!(bakery.key("edit", &["--ballot", "yay"]).await.0);
-    bakery.looked().await;
+    bakery.wait_for_mempool_polls().await;
     chain.facts().level = 116;
     reports(
         &bakery.world,
@@ -300,14 +303,16 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
         "quorate_chain_head_level 116",
     )
     .await;
-    chain.asked(LOOK, 45).await;
+    chain.asked(MEMPOOL_RPC, 45).await;
 
     bakery.other_signs(120);
-    bakery.shows("nother signer is using your key").await;
+    bakery
+        .wait_for_text("nother signer is using your key")
+        .await;
 }
 
 #[tokio::test]
-async fn a_cluster_says_that_it_would_not_see_another_signer_r24() {
+async fn a_cluster_warns_when_it_cannot_detect_other_signers_r24() {
     let bakery = Bakery::start(Curve::Secp256k1, 100, "").await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
 

@@ -16,7 +16,7 @@ use test_kit::octez_node::MockOctezNode;
 use tezos::{Curve, Kind, SecretKey};
 use tokio::time::{Instant, interval, sleep};
 
-use super::bakery::{Bakery, LOOK, preattestation, store, watching};
+use super::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation, store_keys};
 use crate::support::world::{CHAIN, CURVES, World, plan};
 
 /// The variable that sets the number of runs. If set, the poll interval is five sixths of a level, as
@@ -40,7 +40,7 @@ struct Runs {
     secrets: Vec<SecretKey>,
     level_time: Duration,
     rounds: usize,
-    dice: RefCell<ChaCha8Rng>,
+    rng: RefCell<ChaCha8Rng>,
 }
 
 /// What happened to one key in one run.
@@ -63,15 +63,15 @@ impl Runs {
         let secrets: Vec<_> = curves
             .map(|curve| SecretKey::generate(curve).unwrap())
             .collect();
-        let plan = watching(&chain, interval_ms, "");
+        let plan = monitoring_plan(&chain, interval_ms, "");
 
         Self {
-            world: World::create(plan, |node| store(node, &secrets)).await,
+            world: World::create(plan, |node| store_keys(node, &secrets)).await,
             chain,
             secrets,
             level_time: Duration::from_millis(level_ms),
             rounds: runs.map_or(1, |runs| runs.div_ceil(KEYS)),
-            dice: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),
+            rng: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),
         }
     }
 
@@ -81,7 +81,7 @@ impl Runs {
     }
 
     fn draw(&self, last: u32) -> u32 {
-        self.dice.borrow_mut().random_range(0..=last)
+        self.rng.borrow_mut().random_range(0..=last)
     }
 
     /// Plays all rounds, and returns the sorted detection delays: the number of levels from the other
@@ -121,11 +121,11 @@ impl Runs {
                     .await;
             }
 
-            let words = match round % 2 {
+            let args = match round % 2 {
                 0 => vec!["key", "enroll", hash, "--yes", "--head", &head],
                 _ => vec!["key", "enable", hash, "--yes"],
             };
-            self.world.quorate(1, &words).await;
+            self.world.quorate(1, &args).await;
         }
 
         self.chain.facts().level + 30
@@ -157,7 +157,7 @@ impl Runs {
             }
 
             let keys = self.secrets.iter().zip(&begins).zip(&mut all);
-            let turns = keys.map(|((secret, begins), signed)| {
+            let attempts = keys.map(|((secret, begins), signed)| {
                 let other_signs = if is_alone {
                     level <= head + 2
                 } else {
@@ -165,7 +165,7 @@ impl Runs {
                 };
                 self.level(secret, level, other_signs.then_some(other), signed)
             });
-            join_all(turns).await;
+            join_all(attempts).await;
             if all.iter().all(|signed| signed.stopped.is_some()) {
                 break;
             }
@@ -209,7 +209,7 @@ impl Runs {
     }
 }
 
-fn print(other: &str, delays: &[u32]) {
+fn print_delays(other: &str, delays: &[u32]) {
     let runs = delays.len();
     let median = delays[runs / 2];
     let longest = delays[runs - 1];
@@ -222,7 +222,7 @@ fn print(other: &str, delays: &[u32]) {
 async fn a_second_signer_is_found_before_the_first_signature_r24() {
     let mut runs = Runs::start(1).await;
     let delays = runs.play(&Other::Signer).await;
-    print("a second signer", &delays);
+    print_delays("a second signer", &delays);
 }
 
 #[tokio::test]
@@ -232,12 +232,12 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
     std::fs::create_dir(&dir).unwrap();
     let plan = Plan {
         dir: dir.canonicalize().unwrap(),
-        settings: watching(&runs.chain, 250, "").settings,
+        settings: monitoring_plan(&runs.chain, 250, "").settings,
         ..plan(&[])
     };
     let mut first = Cluster::create(&plan).await.unwrap();
     for node in first.nodes() {
-        store(node, &runs.secrets);
+        store_keys(node, &runs.secrets);
     }
     first.start().await.unwrap();
 
@@ -248,7 +248,7 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
     first.nodes()[0].run(&enroll).await.unwrap();
 
     let other = Other::Cluster(first.client(&[1, 2, 3]).unwrap());
-    print("a second cluster", &runs.play(&other).await);
+    print_delays("a second cluster", &runs.play(&other).await);
 
     let reports = first.key_reports(1).await.unwrap();
     assert!(
@@ -262,7 +262,7 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
 async fn no_key_is_disabled_without_a_second_signer_r24() {
     let mut runs = Runs::start(3).await;
     assert_eq!(runs.play(&Other::Nobody).await, [0; 0]);
-    assert!(runs.chain.requests(LOOK) > 0);
+    assert!(runs.chain.requests(MEMPOOL_RPC) > 0);
     println!(
         "no other signer: nothing disabled in {} runs",
         runs.rounds * KEYS
@@ -271,7 +271,7 @@ async fn no_key_is_disabled_without_a_second_signer_r24() {
 
 /// Measures bakers with rights at all, half and none of the levels. A level takes 120 ms, not 6 s.
 #[tokio::test]
-async fn the_requests_of_a_day_have_less_than_20_mb() {
+async fn chain_monitor_traffic_stays_below_20_mb_per_day() {
     let bakery = Bakery::start(Curve::Bls12_381, 1000, "").await;
     let chain = &bakery.chain;
     let key = &bakery.key;
@@ -279,7 +279,7 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
 
     let level_time = Duration::from_millis(120);
-    let mut dice = ChaCha8Rng::seed_from_u64(4);
+    let mut rng = ChaCha8Rng::seed_from_u64(4);
     let mut levels = interval(level_time);
     // Avoid a burst of levels after a busy machine stalls.
     levels.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -297,7 +297,7 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
         for _ in 0..count {
             levels.tick().await;
             let level = chain.facts().level + 1;
-            let has_rights = dice.random_bool(share.unwrap_or(1.0));
+            let has_rights = rng.random_bool(share.unwrap_or(1.0));
             let kinds: &[Kind] = if has_rights {
                 &[Kind::Preattestation]
             } else {

@@ -33,24 +33,24 @@ enum Baker {
     /// Its attestations have two more bytes.
     HasNewProtocol,
     /// A second baker requests conflicting attestations.
-    HasTwin,
+    Conflicts,
     /// It also uses a key that the cluster doesn't have.
     HasSecondKey,
 }
 
-struct Scene {
+struct Scenario {
     bakery: Bakery,
     baker: Arc<Mutex<Baker>>,
 }
 
-fn stranger() -> PublicKey {
+fn unknown_key() -> PublicKey {
     SecretKey::generate(Curve::Ed25519)
         .unwrap()
         .public_key()
         .clone()
 }
 
-impl Scene {
+impl Scenario {
     /// Starts a cluster without a key, and a baker that is off.
     async fn start(settings: &str) -> Self {
         let bakery = Bakery::start(Curve::Ed25519, 100, settings).await;
@@ -74,18 +74,18 @@ impl Scene {
     }
 
     async fn healthy() -> Self {
-        let scene = Self::start("heartbeat_url = \"$URL/ping/secret\"").await;
-        scene.enroll().await;
-        scene.back_up().await;
-        scene.is_well().await;
-        scene
+        let scenario = Self::start("heartbeat_url = \"$URL/ping/secret\"").await;
+        scenario.enroll().await;
+        scenario.back_up().await;
+        scenario.wait_until_healthy().await;
+        scenario
     }
 
     async fn enroll(&self) {
         self.bakery
             .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
             .await;
-        self.baker(Baker::Works);
+        self.set_baker(Baker::Works);
     }
 
     async fn back_up(&self) {
@@ -96,13 +96,13 @@ impl Scene {
             .await;
     }
 
-    fn baker(&self, behavior: Baker) {
+    fn set_baker(&self, behavior: Baker) {
         *self.baker.lock() = behavior;
     }
 
     async fn key(&self, command: &str, options: &[&str]) {
-        let (done, said) = self.bakery.key(command, options).await;
-        assert!(done, "{said}");
+        let (succeeded, output) = self.bakery.key(command, options).await;
+        assert!(succeeded, "{output}");
     }
 
     fn restart_with(&mut self, id: u64, change: impl Fn(String) -> String) {
@@ -113,7 +113,7 @@ impl Scene {
     }
 
     /// Waits until every running node reports `cause` first, and returns each node's report of it.
-    async fn names(&self, cause: Option<(Code, Cost)>) -> Vec<Problem> {
+    async fn wait_for_diagnosis(&self, cause: Option<(Code, Cost)>) -> Vec<Problem> {
         let mut problems = Vec::new();
         for id in self.running_nodes() {
             let poll = || self.check_node(id, cause);
@@ -210,7 +210,7 @@ impl Scene {
     }
 
     /// Waits until no monitoring ping has arrived for this many simulated minutes.
-    async fn is_silent_for(&self, minutes: u32) {
+    async fn wait_for_ping_gap(&self, minutes: u32) {
         let pings = Cell::new(self.bakery.chain.requests("secret"));
         let last_ping = Cell::new(Instant::now());
         let poll = || async {
@@ -232,13 +232,13 @@ impl Scene {
     }
 
     /// Waits for a problem, and checks that the monitoring pings behave as its cost requires.
-    async fn has(&self, code: Code, cost: Cost) -> Problem {
-        let shown = self.names(Some((code, cost))).await;
+    async fn expect_problem(&self, code: Code, cost: Cost) -> Problem {
+        let shown = self.wait_for_diagnosis(Some((code, cost))).await;
         match cost {
-            Cost::Stake | Cost::Now => self.is_silent_for(3).await,
+            Cost::Stake | Cost::Now => self.wait_for_ping_gap(3).await,
             // The pings pause for longer than the documented grace period, then resume to rearm the alert.
             Cost::Soon => {
-                self.is_silent_for(7).await;
+                self.wait_for_ping_gap(7).await;
                 assert_eq!(self.bakery.get(1, "/baking").await.status, 200);
                 self.bakery.chain.asked("secret", 2).await;
             }
@@ -249,8 +249,8 @@ impl Scene {
         shown.into_iter().next().unwrap()
     }
 
-    async fn is_well(&self) {
-        self.names(None).await;
+    async fn wait_until_healthy(&self) {
+        self.wait_for_diagnosis(None).await;
         self.bakery.chain.asked("secret", 1).await;
     }
 }
@@ -271,7 +271,7 @@ async fn run_baker(
     key: PublicKey,
     ports: [u16; 3],
 ) {
-    let second_key = stranger();
+    let second_key = unknown_key();
     for level in 101.. {
         sleep(Duration::from_millis(300)).await;
         let behavior = *baker.lock();
@@ -291,7 +291,7 @@ async fn run_baker(
             Baker::Off => vec![],
             Baker::Works | Baker::IsLate => vec![(&key, block), (&key, vote)],
             Baker::HasNewProtocol => vec![(&key, block), (&key, [vote, vec![0, 0]].concat())],
-            Baker::HasTwin => vec![(&key, vote), (&key, message(Kind::Attestation, 1))],
+            Baker::Conflicts => vec![(&key, vote), (&key, message(Kind::Attestation, 1))],
             Baker::HasSecondKey => vec![(&key, vote.clone()), (&second_key, vote)],
         };
 
@@ -313,25 +313,27 @@ async fn send(ports: &[u16], request: &[u8]) {
 }
 
 #[tokio::test]
-async fn refusals_are_named_while_other_things_are_signed() {
-    let scene = Scene::healthy().await;
-    scene.key("edit", &["--kind", "block"]).await;
-    let refused = scene.has(Code::Refused, Cost::Now).await;
+async fn refusals_are_reported_even_while_other_requests_succeed() {
+    let scenario = Scenario::healthy().await;
+    scenario.key("edit", &["--kind", "block"]).await;
+    let refused = scenario.expect_problem(Code::Refused, Cost::Now).await;
     assert!(refused.next.contains("quorate key edit"), "{refused}");
 
     // The suggested command must disappear after another edit, because it would undo that edit.
-    scene.baker(Baker::Off);
-    scene
+    scenario.set_baker(Baker::Off);
+    scenario
         .key(
             "edit",
             &["--kind", "block,attestation", "--operation", "stake"],
         )
         .await;
-    let (_, status) = scene.bakery.world.said(1, &["cluster", "status"]).await;
+    let (_, status) = scenario.bakery.world.said(1, &["cluster", "status"]).await;
     assert!(!status.contains("key edit"), "{status}");
 
-    scene.baker(Baker::HasNewProtocol);
-    let unknown = scene.has(Code::UnknownMessage, Cost::Now).await;
+    scenario.set_baker(Baker::HasNewProtocol);
+    let unknown = scenario
+        .expect_problem(Code::UnknownMessage, Cost::Now)
+        .await;
     assert!(
         unknown
             .next
@@ -339,143 +341,154 @@ async fn refusals_are_named_while_other_things_are_signed() {
         "{unknown}"
     );
 
-    scene.baker(Baker::Works);
-    scene.is_well().await;
+    scenario.set_baker(Baker::Works);
+    scenario.wait_until_healthy().await;
 
-    scene.baker(Baker::HasSecondKey);
-    scene.has(Code::Refused, Cost::Now).await;
+    scenario.set_baker(Baker::HasSecondKey);
+    scenario.expect_problem(Code::Refused, Cost::Now).await;
 
-    scene.baker(Baker::Works);
-    scene.key("disable", &[]).await;
-    scene.has(Code::KeyDisabled, Cost::Now).await;
+    scenario.set_baker(Baker::Works);
+    scenario.key("disable", &[]).await;
+    scenario.expect_problem(Code::KeyDisabled, Cost::Now).await;
 }
 
 #[tokio::test]
-async fn what_the_chain_knows_is_named() {
-    let scene = Scene::healthy().await;
-    let chain = &scene.bakery.chain;
+async fn on_chain_problems_are_reported() {
+    let scenario = Scenario::healthy().await;
+    let chain = &scenario.bakery.chain;
 
-    scene.baker(Baker::IsLate);
-    scene.has(Code::Missed, Cost::Now).await;
-    scene.baker(Baker::Works);
-    scene.is_well().await;
+    scenario.set_baker(Baker::IsLate);
+    scenario.expect_problem(Code::Missed, Cost::Now).await;
+    scenario.set_baker(Baker::Works);
+    scenario.wait_until_healthy().await;
 
-    scene.baker(Baker::Off);
+    scenario.set_baker(Baker::Off);
     chain.facts().is_deactivated = true;
-    scene.has(Code::Deactivated, Cost::Now).await;
+    scenario.expect_problem(Code::Deactivated, Cost::Now).await;
 
     chain.facts().is_deactivated = false;
     chain.facts().missed += 1;
-    scene.has(Code::BakerSilent, Cost::Now).await;
+    scenario.expect_problem(Code::BakerSilent, Cost::Now).await;
 
     // The same misses have a different cause if the delegate uses another consensus key.
-    chain.facts().keys = Some((stranger().hash(), None));
-    scene.has(Code::KeyNeeded, Cost::Now).await;
+    chain.facts().keys = Some((unknown_key().hash(), None));
+    scenario.expect_problem(Code::KeyNeeded, Cost::Now).await;
 
-    chain.facts().keys = Some((stranger().hash(), Some(scene.bakery.key.hash())));
-    scene.is_well().await;
-    scene.bakery.shows("becomes active in cycle 9").await;
+    chain.facts().keys = Some((unknown_key().hash(), Some(scenario.bakery.key.hash())));
+    scenario.wait_until_healthy().await;
+    scenario
+        .bakery
+        .wait_for_text("becomes active in cycle 9")
+        .await;
 
     chain.facts().denunciations = 1;
-    scene.has(Code::Denounced, Cost::Stake).await;
+    scenario.expect_problem(Code::Denounced, Cost::Stake).await;
 }
 
 #[tokio::test]
-async fn what_comes_on_a_known_day_rings_before() {
-    let scene = Scene::healthy().await;
-    let chain = &scene.bakery.chain;
+async fn protocol_and_key_changes_are_reported_in_advance() {
+    let scenario = Scenario::healthy().await;
+    let chain = &scenario.bakery.chain;
 
     chain.facts().adoption = Some("PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
     chain.asked("current_proposal", 1).await;
-    scene.is_well().await;
+    scenario.wait_until_healthy().await;
 
     chain.facts().adoption = Some("PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
-    let new = scene.has(Code::NewProtocol, Cost::Soon).await;
+    let new = scenario.expect_problem(Code::NewProtocol, Cost::Soon).await;
     assert!(
         new.what.contains("PtVersai") && new.what.contains(" days"),
         "{new}"
     );
 
-    chain.facts().keys = Some((scene.bakery.key.hash(), Some(stranger().hash())));
-    scene.names(Some((Code::KeyNeeded, Cost::Soon))).await;
+    chain.facts().keys = Some((scenario.bakery.key.hash(), Some(unknown_key().hash())));
+    scenario
+        .wait_for_diagnosis(Some((Code::KeyNeeded, Cost::Soon)))
+        .await;
 }
 
 #[tokio::test]
-async fn a_cluster_without_a_spare_rings_once() {
-    let mut scene = Scene::healthy().await;
+async fn losing_fault_tolerance_alerts_once() {
+    let mut scenario = Scenario::healthy().await;
 
     // It doesn't matter whether this node is the leader.
-    scene.bakery.world.kill(3);
+    scenario.bakery.world.kill(3);
     let killed = Instant::now();
-    let pings_before = scene.bakery.chain.requests("secret");
-    scene.has(Code::NodeSilent, Cost::Soon).await;
+    let pings_before = scenario.bakery.chain.requests("secret");
+    scenario.expect_problem(Code::NodeSilent, Cost::Soon).await;
 
     // The pings continued at first, so a reboot wouldn't have paged anyone.
     assert!(killed.elapsed() > MINUTE * 25);
-    assert!(scene.bakery.chain.requests("secret") > pings_before + 5);
+    assert!(scenario.bakery.chain.requests("secret") > pings_before + 5);
 
-    scene.bakery.world.kill(2);
-    scene.has(Code::NoMajority, Cost::Now).await;
+    scenario.bakery.world.kill(2);
+    scenario.expect_problem(Code::NoMajority, Cost::Now).await;
 }
 
 #[tokio::test]
-async fn a_missing_key_a_second_baker_and_a_second_signer() {
-    let mut scene = Scene::healthy().await;
-    let keys = scene.bakery.world.node(3).data_dir().join("keys");
-    fs::remove_file(keys.join(format!("{}.key", scene.bakery.hash))).unwrap();
-    scene.restart_with(3, |text| text);
-    scene.has(Code::KeyMissing, Cost::Later).await;
+async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
+    let mut scenario = Scenario::healthy().await;
+    let keys = scenario.bakery.world.node(3).data_dir().join("keys");
+    fs::remove_file(keys.join(format!("{}.key", scenario.bakery.hash))).unwrap();
+    scenario.restart_with(3, |text| text);
+    scenario.expect_problem(Code::KeyMissing, Cost::Later).await;
 
-    scene.baker(Baker::HasTwin);
-    scene.has(Code::Conflict, Cost::Now).await;
+    scenario.set_baker(Baker::Conflicts);
+    scenario.expect_problem(Code::Conflict, Cost::Now).await;
 
-    scene.baker(Baker::Off);
+    scenario.set_baker(Baker::Off);
     let found = || async {
-        let level = scene.bakery.chain.facts().level;
-        scene.bakery.other_signs(level);
-        !scene.bakery.policy().await.enabled
+        let level = scenario.bakery.chain.facts().level;
+        scenario.bakery.other_signs(level);
+        !scenario.bakery.policy().await.enabled
     };
     wait_for("the other signer to be found", PATIENCE, found)
         .await
         .unwrap();
-    scene.has(Code::OtherSigner, Cost::Stake).await;
+    scenario
+        .expect_problem(Code::OtherSigner, Cost::Stake)
+        .await;
 }
 
 #[tokio::test]
-async fn what_costs_nothing_yet_does_not_ring() {
-    let mut scene = Scene::start("heartbeat_url = \"$URL/ping/secret\"").await;
-    scene.has(Code::NoKey, Cost::Now).await;
+async fn minor_problems_do_not_alert() {
+    let mut scenario = Scenario::start("heartbeat_url = \"$URL/ping/secret\"").await;
+    scenario.expect_problem(Code::NoKey, Cost::Now).await;
 
-    scene
+    scenario
         .bakery
         .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
         .await;
-    scene.has(Code::NotAsked, Cost::Little).await;
+    scenario.expect_problem(Code::NotAsked, Cost::Little).await;
 
-    scene.baker(Baker::Works);
-    scene.has(Code::NoBackup, Cost::Little).await;
-    scene.back_up().await;
+    scenario.set_baker(Baker::Works);
+    scenario.expect_problem(Code::NoBackup, Cost::Little).await;
+    scenario.back_up().await;
 
-    scene.bakery.chain.facts().pong = "OK (not found)";
-    let problem = scene.has(Code::Setting, Cost::Later).await;
+    scenario.bakery.chain.facts().pong = "OK (not found)";
+    let problem = scenario.expect_problem(Code::Setting, Cost::Later).await;
     assert!(problem.what.contains("heartbeat_url"), "{problem}");
-    scene.bakery.chain.facts().pong = "OK";
-    scene.is_well().await;
+    scenario.bakery.chain.facts().pong = "OK";
+    scenario.wait_until_healthy().await;
 
-    scene.bakery.chain.facts().fault = Fault::NoJson;
-    let problem = scene.has(Code::Setting, Cost::Later).await;
+    scenario.bakery.chain.facts().fault = Fault::NoJson;
+    let problem = scenario.expect_problem(Code::Setting, Cost::Later).await;
     assert!(problem.what.contains("octez_node"), "{problem}");
-    scene.bakery.chain.facts().fault = Fault::None;
+    scenario.bakery.chain.facts().fault = Fault::None;
 
-    scene.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
-    let problem = scene.has(Code::SettingsDiffer, Cost::Later).await;
+    scenario.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
+    let problem = scenario
+        .expect_problem(Code::SettingsDiffer, Cost::Later)
+        .await;
     assert!(problem.what.contains("[times]"), "{problem}");
 
     for id in 1..=3 {
-        scene.restart_with(id, |text| {
+        scenario.restart_with(id, |text| {
             text.replace("times.drain_wait_ms = 900", "")
                 .replace("heartbeat_url", "# ")
         });
     }
-    scene.names(Some((Code::NoAlert, Cost::Nothing))).await;
+    scenario
+        .wait_for_diagnosis(Some((Code::NoAlert, Cost::Nothing)))
+        .await;
 }

@@ -22,7 +22,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
         let mut facts = bakery.chain.facts();
         facts.baker = Some((DELEGATE.parse().unwrap(), bakery.key.hash()));
         // Baking rights are only visible with the access list from the manual.
-        facts.access_list = include_str!("../../../docs/watching.md");
+        facts.access_list = include_str!("../../../docs/monitoring_plan.md");
         facts.rights = vec![first + 3, first + 5, first + 6, first + 19];
         facts.made = vec![first + 3, first + 6, 2 * CYCLE];
     }
@@ -37,7 +37,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
             .await;
     }
     bakery
-        .shows("today 8 attestations, 0 missed; 2 of 3 blocks")
+        .wait_for_text("today 8 attestations, 0 missed; 2 of 3 blocks")
         .await;
 
     bakery.chain.facts().missed = 3;
@@ -48,7 +48,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     );
     reports(&bakery.world, leader, &missed).await;
     bakery
-        .shows("today 8 attestations, 3 missed; 2 of 3 blocks")
+        .wait_for_text("today 8 attestations, 3 missed; 2 of 3 blocks")
         .await;
 
     // The new leader continues the count, and the old one catches up after its restart.
@@ -57,7 +57,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     bakery.world.start(leader);
     bakery.world.ready().await;
     bakery
-        .shows("today 9 attestations, 3 missed; 2 of 3 blocks")
+        .wait_for_text("today 9 attestations, 3 missed; 2 of 3 blocks")
         .await;
     println!(
         "{}",
@@ -73,10 +73,12 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     }
     bakery.bake(2 * CYCLE, Kind::ALL).await;
     bakery.chain.facts().level += 2;
-    bakery.shows("today 1 attestation, 0 missed; 1 block").await;
+    bakery
+        .wait_for_text("today 1 attestation, 0 missed; 1 block")
+        .await;
 
     bakery.restart_all().await;
-    bakery.shows("today at least ").await;
+    bakery.wait_for_text("today at least ").await;
 }
 
 #[tokio::test]
@@ -86,19 +88,19 @@ async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
     let message = attestation(&key, level_round(5, 0), 0);
     world.insist(&[1], &key, &message).await.signature();
 
-    let look = || async {
+    let poll = || async {
         let status = world.quorate(2, &["cluster", "status"]).await;
         let counts = status.contains(&format!("{}  today 1 attestation; 0 blocks", key.hash()));
         let lacks = status.contains("has no `octez_node` in node.toml");
         if counts && lacks { Ok(()) } else { Err(status) }
     };
-    let shown = wait_for("the counts", crate::support::world::PATIENCE, look);
+    let shown = wait_for("the counts", crate::support::world::PATIENCE, poll);
     shown.await.unwrap();
 }
 
 impl Bakery {
     /// Waits until every node is healthy and a monitoring ping arrives.
-    async fn is_well(&self) {
+    async fn wait_until_healthy(&self) {
         for id in 1..=3 {
             self.status(id, |status| status.not_baking.is_none()).await;
         }
@@ -107,7 +109,7 @@ impl Bakery {
     }
 
     /// Waits until a node reports `reason`, then checks that no ping arrives for two simulated minutes.
-    async fn is_silent(&self, id: u64, reason: &str) {
+    async fn assert_pings_stop(&self, id: u64, reason: &str) {
         let has_reason = |status: &status::Status| {
             let text = status.not_baking.as_ref();
             text.is_some_and(|text| text.contains(reason))
@@ -130,50 +132,52 @@ impl Bakery {
 }
 
 #[tokio::test]
-async fn heartbeats_stop_when_the_baker_needs_attention() {
+async fn monitoring_pings_stop_when_the_baker_needs_attention() {
     let url = "heartbeat_url = \"$URL/ping/secret?status=up&msg=OK\"";
     let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
     let hash = bakery.key.hash();
     bakery.chain.facts().baker = Some((hash, hash));
     let leader = bakery.world.leader().await;
-    bakery.is_silent(leader, "No key is enrolled").await;
+    bakery.assert_pings_stop(leader, "No key is enrolled").await;
 
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     bakery.bake(100, Kind::ALL).await;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
     // A small baker has no rights for six minutes, and then misses an attestation.
     bakery.chain.asked("secret", 6).await;
     bakery.chain.facts().missed = 1;
     bakery
-        .is_silent(leader, "Check that your baker is running")
+        .assert_pings_stop(leader, "Check that your baker is running")
         .await;
-    bakery.shows("the chain shows that it had rights").await;
+    bakery
+        .wait_for_text("the chain shows that it had rights")
+        .await;
     bakery.bake(101, Kind::ALL).await;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
     bakery.chain.facts().denunciations = 1;
-    bakery.is_silent(leader, "denounced").await;
+    bakery.assert_pings_stop(leader, "denounced").await;
     let denounced = format!("quorate_denunciations{{key=\"{hash}\"}} 1");
     reports(&bakery.world, 2, &denounced).await;
     bakery.chain.facts().denunciations = 0;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
     // With a stuck octez-node, the baker sends no requests, yet the chain reports no misses.
     bakery.chain.facts().fault = Fault::Stuck;
     bakery
-        .is_silent(leader, "has signed no attestations for")
+        .assert_pings_stop(leader, "has signed no attestations for")
         .await;
-    bakery.shows("cannot detect other signers").await;
+    bakery.wait_for_text("cannot detect other signers").await;
     bakery.chain.facts().fault = Fault::None;
     bakery.bake(102, Kind::ALL).await;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
     let leader = bakery.world.leader().await;
     for follower in bakery.world.followers().await {
         bakery.world.kill(follower);
     }
-    bakery.is_silent(leader, "No quorum").await;
+    bakery.assert_pings_stop(leader, "No quorum").await;
 }
 
 #[tokio::test]
@@ -182,7 +186,9 @@ async fn a_companion_key_alone_does_not_bake() {
     bakery
         .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "companion"])
         .await;
-    bakery.shows("its consensus key is not enabled").await;
+    bakery
+        .wait_for_text("its consensus key is not enabled")
+        .await;
     assert_eq!(bakery.get(1, "/baking").await.status, 503);
 }
 
@@ -213,6 +219,6 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     bakery.world.start(follower);
     bakery.world.ready().await;
     bakery
-        .shows(&format!("heartbeat_url is missing on n{follower}"))
+        .wait_for_text(&format!("heartbeat_url is missing on n{follower}"))
         .await;
 }

@@ -147,7 +147,7 @@ impl Device {
 
         // Russignol's signer runs on the device itself, so even a key lookup needs the device.
         if self.model == Model::Russignol {
-            self.reach()?;
+            self.check_available()?;
             if key.is_none() {
                 self.complain("it shows a dialog for an unknown key");
             }
@@ -155,7 +155,7 @@ impl Device {
         key.ok_or((404, "key not found"))
     }
 
-    fn reach(&self) -> Result<(), Refusal> {
+    fn check_available(&self) -> Result<(), Refusal> {
         while self.has(Trouble::Hangs) {
             sleep(Duration::from_millis(10));
         }
@@ -184,7 +184,7 @@ impl Device {
         }
 
         self.key(hash)?;
-        self.reach()?;
+        self.check_available()?;
         self.work(None);
         Ok([7; 32])
     }
@@ -192,7 +192,7 @@ impl Device {
     fn sign(&self, hash: PublicKeyHash, bytes: &[u8]) -> Result<Signature, Refusal> {
         self.state().asked.push(bytes.to_vec());
         let key = self.key(hash)?;
-        self.reach()?;
+        self.check_available()?;
         if let Some(message) = self.state().forbidden {
             return Err((403, message));
         }
@@ -200,7 +200,7 @@ impl Device {
         let decoded = SignableMessage::decode(hash.curve(), bytes.to_vec());
         match (decoded, self.model) {
             (Ok(SignableMessage::Consensus(message)), _) => {
-                self.raise(hash, &message)?;
+                self.raise_watermark(hash, &message)?;
                 let delay = self.state().next_delay.take();
                 self.work(delay);
             }
@@ -236,7 +236,11 @@ impl Device {
     }
 
     /// Advances the watermark to `message`, or refuses the message as this model would.
-    fn raise(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Refusal> {
+    fn raise_watermark(
+        &self,
+        key: PublicKeyHash,
+        message: &ConsensusMessage,
+    ) -> Result<(), Refusal> {
         let model = self.model;
         let scope = WatermarkScope {
             key,
@@ -293,16 +297,16 @@ pub fn sign_randomly(key: &SecretKey, bytes: &[u8]) -> Signature {
 
     let raw = match curve {
         Curve::Secp256k1 => {
-            let made = k256::ecdsa::SigningKey::from_slice(scalar)
+            let signature = k256::ecdsa::SigningKey::from_slice(scalar)
                 .unwrap()
                 .sign_prehash_with_rng(rng, digest.as_bytes());
-            k256::ecdsa::Signature::to_bytes(&made.unwrap())
+            k256::ecdsa::Signature::to_bytes(&signature.unwrap())
         }
         Curve::P256 => {
-            let made = p256::ecdsa::SigningKey::from_slice(scalar)
+            let signature = p256::ecdsa::SigningKey::from_slice(scalar)
                 .unwrap()
                 .sign_prehash_with_rng(rng, digest.as_bytes());
-            p256::ecdsa::Signature::to_bytes(&made.unwrap())
+            p256::ecdsa::Signature::to_bytes(&signature.unwrap())
         }
         Curve::Ed25519 | Curve::Bls12_381 => return key.sign(bytes),
     };

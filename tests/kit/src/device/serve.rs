@@ -101,7 +101,7 @@ impl Device {
 
         let (method, rest) = head.first()?.split_once(" /keys/")?;
         let key = rest.split(['?', ' ']).next()?.parse().ok()?;
-        let answer = match method {
+        let response = match method {
             "GET" => self
                 .key(key)
                 .map(|key| json!({ "public_key": key.public_key() })),
@@ -112,7 +112,7 @@ impl Device {
             }
         };
 
-        let (status, body) = match answer {
+        let (status, body) = match response {
             Ok(body) => (200, body.to_string()),
             Err((status, text)) => (status, self.http_error_body(text)),
         };
@@ -146,12 +146,18 @@ impl Device {
             return None;
         }
 
-        let answer = match self.decide(&request) {
+        let response = match self.execute(&request) {
             Some(Ok(value)) => [&[0], &*value].concat(),
             Some(Err((_, text))) => socket_error(text),
             None => socket_error("decoding error"),
         };
-        Some([&u16::try_from(answer.len()).ok()?.to_be_bytes(), &*answer].concat())
+        Some(
+            [
+                &u16::try_from(response.len()).ok()?.to_be_bytes(),
+                &*response,
+            ]
+            .concat(),
+        )
     }
 
     /// octez-signer doesn't send an error when it is asked for a public key that it doesn't have.
@@ -167,7 +173,7 @@ impl Device {
     }
 
     /// Executes a socket request, or returns `None` if it is malformed.
-    fn decide(&self, request: &[u8]) -> Option<Result<Vec<u8>, Refusal>> {
+    fn execute(&self, request: &[u8]) -> Option<Result<Vec<u8>, Refusal>> {
         if request == [AUTHORIZED_KEYS] {
             // No authentication is required.
             return Some(Ok(vec![0]));
@@ -181,7 +187,7 @@ impl Device {
         if has_version {
             rest = rest.strip_prefix(&[2])?;
         }
-        let data = rest.get(4..).filter(|data| sized(data) == rest);
+        let data = rest.get(4..).filter(|data| length_prefixed(data) == rest);
 
         Some(match (*tag, rest) {
             (SIGN, _) => self
@@ -190,7 +196,9 @@ impl Device {
             (PUBLIC_KEY, []) => self
                 .key(key)
                 .map(|secret| [&[key.curve().code()], secret.public_key().as_raw()].concat()),
-            (NONCE_HASH, _) if data.is_some() => self.nonce_hash(key).map(|hash| sized(&hash)),
+            (NONCE_HASH, _) if data.is_some() => {
+                self.nonce_hash(key).map(|hash| length_prefixed(&hash))
+            }
             _ => return None,
         })
     }
@@ -206,10 +214,10 @@ fn socket_error(text: &str) -> Vec<u8> {
     ]
     .concat();
     let document = [bson_length(field.len(), 5), field, vec![0]].concat();
-    [vec![1], sized(&sized(&document))].concat()
+    [vec![1], length_prefixed(&length_prefixed(&document))].concat()
 }
 
-fn sized(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
 }
 

@@ -26,12 +26,12 @@ pub(crate) fn all(
     // Build the mutants first, so that the normal build overwrites their `quorate-chaos` binary.
     let mut tests = Vec::new();
     if has_mutants {
-        for mut test in of_cargo("--features chaos/mutants --test mutants")? {
+        for mut test in build_tests("--features chaos/mutants --test mutants")? {
             test.variables.push(("QUORATE_CHAOS_OUT", results.into()));
             tests.push(test);
         }
     }
-    tests.extend(of_cargo("--all-targets")?);
+    tests.extend(build_tests("--all-targets")?);
     let doc = "test --workspace --locked --doc --no-fail-fast".split(' ');
     tests.push(Test::new("examples in doc comments", "cargo", doc));
     tests.push(report(&programs.join("quorate-chaos"), results));
@@ -54,7 +54,7 @@ pub(crate) fn all(
     Ok(tests)
 }
 
-fn of_cargo(selection: &str) -> Result<Vec<Test>> {
+fn build_tests(selection: &str) -> Result<Vec<Test>> {
     let build = "build --workspace --locked --message-format json-render-diagnostics";
     let mut cargo = Command::new("cargo");
     let built = output(cargo.args(build.split(' ').chain(selection.split(' '))))?;

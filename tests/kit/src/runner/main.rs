@@ -70,8 +70,8 @@ async fn run(args: &Args) -> Result<bool> {
 
     let logs = target.join("test-logs");
     let results = target.join("chaos/results");
-    empty(&logs)?;
-    empty(&results)?;
+    recreate_dir(&logs)?;
+    recreate_dir(&results)?;
     remove_leftovers(&target.join("tmp"));
 
     let tests = find::all(args.suite, &args.only, programs, &results)?;
@@ -79,15 +79,15 @@ async fn run(args: &Args) -> Result<bool> {
 
     let started = Instant::now();
     let mut summary = Summary::new(tests.len(), env::var_os("CI").is_some());
-    let places = schedule::Places::new(available_parallelism()?.get(), args.jobs);
+    let concurrency = schedule::Concurrency::new(available_parallelism()?.get(), args.jobs);
     let stop = process::interrupted()?;
-    schedule::run(tests, places, &logs, stop, |ended| summary.add(ended)).await?;
+    schedule::run(tests, concurrency, &logs, stop, |ended| summary.add(ended)).await?;
 
     println!("{}", summary.text(build, started.elapsed()));
     Ok(summary.is_ok())
 }
 
-fn empty(dir: &Path) -> Result<()> {
+fn recreate_dir(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir)?;
     }

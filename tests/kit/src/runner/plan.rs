@@ -162,8 +162,8 @@ pub(crate) enum Load {
 
 impl Suite {
     pub(crate) fn has(self, name: &str) -> bool {
-        let is_quick =
-            lists(SAMPLES, name) || !(lists(VARIATIONS, name) || lists(UNCOMMON_SOFTWARE, name));
+        let is_quick = matches_any(SAMPLES, name)
+            || !(matches_any(VARIATIONS, name) || matches_any(UNCOMMON_SOFTWARE, name));
         match self {
             Self::Quick => is_quick,
             Self::Rest => !is_quick,
@@ -175,17 +175,17 @@ impl Suite {
 pub(crate) fn load(name: &str) -> Load {
     match name {
         REPORT => Load::Last,
-        _ if lists(IDLES, name) => Load::Idles,
-        _ if lists(COMPUTES, name) => Load::Computes,
+        _ if matches_any(IDLES, name) => Load::Idles,
+        _ if matches_any(COMPUTES, name) => Load::Computes,
         _ => Load::Waits,
     }
 }
 
 pub(crate) fn is_long(name: &str) -> bool {
-    lists(LONG, name)
+    matches_any(LONG, name)
 }
 
-fn lists(list: &[&str], name: &str) -> bool {
+fn matches_any(list: &[&str], name: &str) -> bool {
     list.iter().any(|prefix| name.starts_with(prefix))
 }
 

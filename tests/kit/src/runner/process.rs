@@ -23,7 +23,7 @@ const GRACE: Duration = Duration::from_secs(5);
 pub(crate) struct Test {
     pub(crate) name: String,
     /// The program and its arguments.
-    pub(crate) words: Vec<OsString>,
+    pub(crate) argv: Vec<OsString>,
     pub(crate) variables: Vec<(&'static str, OsString)>,
     pub(crate) dir: PathBuf,
     pub(crate) limit: Duration,
@@ -40,12 +40,12 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct TestResult {
     pub(crate) name: String,
     pub(crate) outcome: Outcome,
     pub(crate) took: Duration,
     /// The CPU time of the test, including the child processes that it reaped.
-    pub(crate) computed: Duration,
+    pub(crate) cpu_time: Duration,
     pub(crate) log: PathBuf,
 }
 
@@ -69,7 +69,7 @@ impl Test {
         let name = name.into();
         let arguments = arguments.into_iter().map(Into::into);
         Self {
-            words: [program.into()].into_iter().chain(arguments).collect(),
+            argv: [program.into()].into_iter().chain(arguments).collect(),
             variables: Vec::new(),
             dir: PathBuf::from("."),
             limit: plan::LIMIT,
@@ -85,7 +85,7 @@ impl Test {
         let out = File::create(log)?;
         let child = Command::new("setsid")
             .args(["setpriv", "--pdeathsig", "KILL", "--"])
-            .args(&self.words)
+            .args(&self.argv)
             .envs(self.variables.clone())
             .env(test_kit::SKIPS, skips(log))
             .env(test_kit::NEEDS, needs(log))
@@ -107,15 +107,15 @@ impl Test {
 
 impl Running {
     /// Returns the result if the test has finished, and stops the test if it has timed out.
-    pub(crate) fn check(&mut self) -> io::Result<Option<Ended>> {
+    pub(crate) fn check(&mut self) -> io::Result<Option<TestResult>> {
         // The kernel adds a child's CPU time to our total when `try_wait` reaps it.
-        let before = processor_time_of_children();
+        let before = children_cpu_time();
         let status = self.child.try_wait()?;
 
         let outcome = match (status, &self.stopped) {
             // The wait is bounded, because a process blocked on a hung file system may never exit.
             (_, Some((at, _))) if at.elapsed() < GRACE && self.group_is_alive() => return Ok(None),
-            (_, Some((_, why))) => Outcome::Failed(why.clone()),
+            (_, Some((_, reason))) => Outcome::Failed(reason.clone()),
             (None, None) => {
                 if self.started.elapsed() > self.test.limit {
                     self.stop(&format!(
@@ -129,11 +129,11 @@ impl Running {
             (Some(_), None) => self.outcome_after_success()?,
         };
 
-        Ok(Some(Ended {
+        Ok(Some(TestResult {
             name: self.test.name.clone(),
             outcome,
             took: self.started.elapsed(),
-            computed: processor_time_of_children().saturating_sub(before),
+            cpu_time: children_cpu_time().saturating_sub(before),
             log: self.log.clone(),
         }))
     }
@@ -154,9 +154,9 @@ impl Running {
     }
 
     /// Sends SIGTERM, and marks the test as failed for the given reason.
-    pub(crate) fn stop(&mut self, why: &str) {
+    pub(crate) fn stop(&mut self, reason: &str) {
         if self.stopped.is_none() {
-            self.stopped = Some((Instant::now(), why.to_owned()));
+            self.stopped = Some((Instant::now(), reason.to_owned()));
             // Signal the whole group, because a scenario runs in a child of its test binary.
             kill_process_group(Pid::from_child(&self.child), Signal::TERM).ok();
         }
@@ -210,7 +210,7 @@ fn stat_field(process: &Path, number: usize) -> Option<u64> {
     rest.split(' ').nth(number - 3)?.parse().ok()
 }
 
-fn processor_time_of_children() -> Duration {
+fn children_cpu_time() -> Duration {
     let ticks = TIMES_OF_CHILDREN.map(|number| stat_field(Path::new("/proc/self"), number));
     Duration::from_millis(10 * ticks.into_iter().flatten().sum::<u64>())
 }

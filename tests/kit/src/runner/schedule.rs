@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::plan::{self, Load};
-use crate::process::{Ended, Running, Test};
+use crate::process::{Running, Test, TestResult};
 
 /// How often to look for tests that have ended.
 const POLL: Duration = Duration::from_millis(5);
 
 /// How many tests may run at the same time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Places {
+pub(crate) struct Concurrency {
     all: usize,
     /// For tests that keep a core busy.
     computing: usize,
@@ -25,7 +25,7 @@ pub(crate) struct Places {
     active: usize,
 }
 
-impl Places {
+impl Concurrency {
     pub(crate) fn new(cores: usize, jobs: Option<NonZeroUsize>) -> Self {
         // Beyond this, the disk becomes the bottleneck.
         let cores = cores.min(8);
@@ -73,10 +73,10 @@ impl Places {
 /// terminated and the rest are dropped.
 pub(crate) async fn run(
     mut waiting: Vec<Test>,
-    places: Places,
+    concurrency: Concurrency,
     logs: &Path,
     stop: impl Future<Output = ()>,
-    mut report: impl FnMut(Ended),
+    mut report: impl FnMut(TestResult),
 ) -> io::Result<()> {
     waiting.sort_by_cached_key(|test| Reverse(plan::is_long(&test.name)));
     let mut running = Vec::new();
@@ -84,7 +84,7 @@ pub(crate) async fn run(
     let mut is_stopped = false;
 
     while !(waiting.is_empty() && running.is_empty()) {
-        if let Some(next) = places.next(&waiting, &running) {
+        if let Some(next) = concurrency.next(&waiting, &running) {
             let test = waiting.remove(next);
             let name = test.name.replace(|char: char| !char.is_alphanumeric(), "_");
             running.push(test.start(&logs.join(name).with_extension("log"))?);
@@ -134,9 +134,9 @@ mod tests {
         stop: impl Future<Output = ()>,
     ) -> Vec<(String, Outcome)> {
         let mut all = Vec::new();
-        let report = |ended: Ended| all.push((ended.name, ended.outcome));
-        let places = Places::new(1, NonZeroUsize::new(2));
-        run(tests, places, dir, stop, report).await.unwrap();
+        let report = |ended: TestResult| all.push((ended.name, ended.outcome));
+        let concurrency = Concurrency::new(1, NonZeroUsize::new(2));
+        run(tests, concurrency, dir, stop, report).await.unwrap();
 
         all.sort_by(|a, b| a.0.cmp(&b.0));
         all
@@ -150,8 +150,8 @@ mod tests {
         }
     }
 
-    fn failed(name: &str, why: &str) -> (String, Outcome) {
-        (name.to_owned(), Outcome::Failed(why.to_owned()))
+    fn failed(name: &str, reason: &str) -> (String, Outcome) {
+        (name.to_owned(), Outcome::Failed(reason.to_owned()))
     }
 
     #[tokio::test]
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_test_that_hangs_is_ended_and_named() {
+    async fn a_hung_test_is_killed_and_reported() {
         let dir = tempfile::tempdir().unwrap();
         let mut test = shell("a", "trap '' TERM; sleep 600", dir.path());
         test.limit = Duration::from_secs(1);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_interruption_ends_all_processes_of_a_test() {
+    async fn an_interruption_kills_all_processes_of_a_test() {
         let dir = tempfile::tempdir().unwrap();
         // `timeout` starts a process group, like a node.
         let script = "timeout 600 sh -c 'echo $$ >new; mv new id; exec sleep 600' & wait";

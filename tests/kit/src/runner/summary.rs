@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::process::{Ended, Outcome};
+use crate::process::{Outcome, TestResult};
 
 /// How much of a failed test's log to print.
 const LINES_SHOWN: usize = 200;
@@ -31,31 +31,31 @@ impl Summary {
         }
     }
 
-    pub(crate) fn add(&mut self, ended: Ended) {
+    pub(crate) fn add(&mut self, ended: TestResult) {
         let name = ended.name;
         let took = ended.took.as_secs_f64();
-        let computed = ended.computed.as_secs_f64();
-        let line = format!("{took:6.1} s {computed:6.1} s cpu  {name}");
+        let cpu_time = ended.cpu_time.as_secs_f64();
+        let line = format!("{took:6.1} s {cpu_time:6.1} s cpu  {name}");
 
         match ended.outcome {
             Outcome::Passed => {
                 println!("ok   {line}");
                 self.passed += 1;
             }
-            Outcome::Skipped(why) if self.is_ci => {
-                println!("FAIL {line}: {why}");
-                let why = format!("no test may be skipped in CI: {why}");
-                self.failed.push(format!("{name}: {why}"));
+            Outcome::Skipped(reason) if self.is_ci => {
+                println!("FAIL {line}: {reason}");
+                let reason = format!("no test may be skipped in CI: {reason}");
+                self.failed.push(format!("{name}: {reason}"));
             }
-            Outcome::Skipped(why) => {
-                println!("SKIP {line}: {why}");
-                self.skipped.entry(why).or_default().push(name);
+            Outcome::Skipped(reason) => {
+                println!("SKIP {line}: {reason}");
+                self.skipped.entry(reason).or_default().push(name);
             }
-            Outcome::Failed(why) => {
-                println!("FAIL {line}: {why}");
+            Outcome::Failed(reason) => {
+                println!("FAIL {line}: {reason}");
                 print_tail(&ended.log);
                 let log = ended.log.display();
-                self.failed.push(format!("{name}: {why}\n    see {log}"));
+                self.failed.push(format!("{name}: {reason}\n    see {log}"));
             }
         }
     }
@@ -67,8 +67,8 @@ impl Summary {
     /// Formats the summary. `.ci/run` parses its last line.
     pub(crate) fn text(&self, build: Duration, tests: Duration) -> String {
         let mut lines = vec![String::new()];
-        for (why, names) in &self.skipped {
-            lines.push(format!("SKIPPED: {why}"));
+        for (reason, names) in &self.skipped {
+            lines.push(format!("SKIPPED: {reason}"));
             lines.extend(names.iter().map(|name| format!("    {name}")));
         }
         lines.extend(self.failed.iter().map(|test| format!("FAILED: {test}")));
@@ -120,11 +120,11 @@ mod tests {
     fn with_a_skip(planned: usize, is_ci: bool) -> Summary {
         let mut summary = Summary::new(planned, is_ci);
         for outcome in [Outcome::Passed, Outcome::Skipped("no FUSE".to_owned())] {
-            summary.add(Ended {
+            summary.add(TestResult {
                 name: "power_cut".to_owned(),
                 outcome,
                 took: Duration::ZERO,
-                computed: Duration::ZERO,
+                cpu_time: Duration::ZERO,
                 log: "log".into(),
             });
         }
