@@ -21,6 +21,7 @@ use test_kit::releases::releases;
 use tezos::Curve;
 
 use crate::api::https::{DAY, Issued, issue};
+use crate::status::commands::check_json;
 use crate::support::world::{CURVES, World, attestation, level_round, plan};
 
 /// Maps each observed output, such as `status --json: .nodes[].id`, to its type.
@@ -86,6 +87,7 @@ async fn collect_outputs(world: &World) -> Outputs {
 
     let mut found = Outputs::new();
     collect_commands(world, &mut found).await;
+    collect_check(world, &mut found).await;
     collect_routes(world, &mut found).await;
     collect_metrics(world, &mut found).await;
 
@@ -133,7 +135,14 @@ fn record_outputs(found: &Outputs, dir: &Path) {
 
 /// Returns whether an output belongs to a list that can be empty in another run.
 fn is_transient(name: &str) -> bool {
-    name.ends_with(".warnings[]") || name.contains(".problems[]")
+    const TEXT_LISTS: [&str; 4] = [
+        ".warnings[]",
+        ".findings[].commands[]",
+        ".reports[].notes[]",
+        ".reports[].passed[]",
+    ];
+
+    name.contains(".problems[]") || TEXT_LISTS.iter().any(|list| name.ends_with(list))
 }
 
 /// Returns the code spans in a section of the reference.
@@ -273,6 +282,15 @@ async fn collect_commands(world: &World, found: &mut Outputs) {
         let json = serde_json::from_str(&output).unwrap();
         collect_fields(&format!("{command}: "), &json, found);
     }
+}
+
+/// Unlike the other commands, `check` exits with 1 when it finds a problem.
+async fn collect_check(world: &World, found: &mut Outputs) {
+    let json = check_json(world, 1).await.unwrap();
+
+    // Until its metrics are scraped, this cluster has at least the `no_alert` finding.
+    assert!(json["reports"][0]["findings"][0].is_object(), "{json}");
+    collect_fields("check --json: ", &json, found);
 }
 
 async fn collect_routes(world: &World, found: &mut Outputs) {

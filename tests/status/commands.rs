@@ -90,7 +90,7 @@ async fn wait_for_status(world: &World, text: &str) -> String {
 }
 
 /// Returns the output of `quorate check --json`, after verifying that the exit code agrees with it.
-pub(super) async fn check_json(world: &World, id: u64) -> Result<Value, String> {
+pub(crate) async fn check_json(world: &World, id: u64) -> Result<Value, String> {
     let output = piped(world, id, "check --json").output().await.unwrap();
     let json: Value =
         serde_json::from_slice(&output.stdout).map_err(|error| format!("{error}: {output:?}"))?;

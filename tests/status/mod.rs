@@ -1,7 +1,7 @@
 //! How problems reach the operator: the status commands, the status page and alerts.
 
 mod alerts;
-mod commands;
+pub(crate) mod commands;
 mod next_steps;
 mod outages;
 mod page;
