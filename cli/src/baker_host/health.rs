@@ -160,3 +160,55 @@ impl LegacyView {
 pub(crate) fn unreachable_headline() -> Headline {
     Headline::new(Outlook::Bad, "this host cannot reach the cluster", "")
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::{Json, Router, routing};
+    use serde_json::json;
+    use status::{Code, Cost, Problem};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Starts a mock node that has a quorum and reports one urgent problem.
+    async fn node_reporting(name: &str, code: Code, cost: Cost) -> Node {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let ops_port = listener.local_addr().unwrap().port();
+        let signer = "127.0.0.1:6732";
+        let roster = json!({
+            "nodes": [{ "name": name, "signer": signer, "ops_port": ops_port, "answers": true }],
+            "https": false, "deadline_ms": 1000, "log_format": 3, "keys": [],
+        });
+        let overview = json!({
+            "headline": Headline::new(Outlook::Bad, "bad news", ""),
+            "problems": [Problem::new(code, cost, "A problem")],
+            "settling": false, "keys": [], "omitted_keys": 0, "nodes": [], "links": [],
+            "bakers": [], "unsigned": [], "footer": "",
+        });
+
+        let routes = Router::new()
+            .route("/nodes", routing::get(Json(roster)))
+            .route("/overview", routing::get(Json(overview)));
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        Node {
+            name: name.parse().unwrap(),
+            signer: signer.parse().unwrap(),
+            ops_port,
+            fingerprint: None,
+        }
+    }
+
+    #[tokio::test]
+    async fn missed_attestations_do_not_hide_a_slashing_risk_on_another_node() {
+        let berlin = node_reporting("berlin", Code::BakerSilent, Cost::Now).await;
+        let paris = node_reporting("paris", Code::Rival, Cost::Stake).await;
+        let record = Record::new(
+            "127.0.0.1:6732".parse().unwrap(),
+            [berlin, paris.clone()].into(),
+        );
+
+        let health = Health::fetch(&record).await.unwrap();
+        assert!(matches!(health.view, View::Overview(_)));
+        assert_eq!(health.source, paris);
+    }
+}

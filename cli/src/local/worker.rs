@@ -130,3 +130,34 @@ pub(super) fn exit_from_code(code: Option<i32>) -> Exit {
     .find(|exit| code == Some(exit.code().into()))
     .unwrap_or(Exit::Failed)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_starts_after_the_executable_was_unlinked() {
+        const LINK: &str = "QUORATE_TEST_EXECUTABLE_LINK";
+
+        if let Some(link) = std::env::var_os(LINK) {
+            std::fs::remove_file(link).unwrap();
+            // The test harness rejects these arguments, but it only has to start.
+            quorate_command(Path::new("node.toml"), COMMAND)
+                .output()
+                .unwrap();
+            return;
+        }
+
+        // Run this test again through a hard link, which it can safely remove.
+        let executable = std::env::current_exe().unwrap();
+        let dir = tempfile::tempdir_in(executable.parent().unwrap()).unwrap();
+        let link = dir.path().join("quorate");
+        std::fs::hard_link(&executable, &link).unwrap();
+        let output = Command::new(&link)
+            .arg("a_child_starts_after_the_executable_was_unlinked")
+            .env(LINK, &link)
+            .output()
+            .unwrap();
+        assert!(output.status.success() && !link.exists(), "{output:?}");
+    }
+}

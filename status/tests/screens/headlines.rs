@@ -1,14 +1,16 @@
 //! Property tests that compare every screen with what really happened on a generated chain.
 
+use std::collections::BTreeMap;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use rules::state::KeyRole;
-use status::{Code, Facts, KeyFacts, Outlook, Status, page};
+use status::{Code, Facts, KeyFacts, Outlook, Reason, Status, page};
 use tezos::Kind;
 
-use crate::cluster::{HEAD, hash, healthy, key, level};
+use crate::cluster::{HEAD, hash, healthy, key, level, refuse, silent, the_key};
 use crate::rendering::plain_text;
 use crate::situations::SITUATIONS;
 
@@ -211,4 +213,91 @@ fn a_key_restricted_to_blocks_is_judged_by_its_blocks() {
     key.signed.insert(Kind::Block, (level(HEAD), 1));
 
     assert!(status_with_only(key).signing.title.starts_with(HEALTHY));
+}
+
+/// The head of a second chain, which is far ahead of the monitored one.
+const OTHER_HEAD: u32 = HEAD + 1_000_000;
+
+fn attest_on_another_chain(facts: &mut Facts) {
+    let key = the_key(facts);
+    key.signed_on_chain = Some(key.signed.clone());
+    key.signed.insert(Kind::Attestation, (level(OTHER_HEAD), 1));
+}
+
+fn attest_only_on_another_chain(facts: &mut Facts) {
+    attest_on_another_chain(facts);
+    let key = the_key(facts);
+    key.signed_on_chain = Some(BTreeMap::new());
+    key.attested.clear();
+    key.baked.clear();
+}
+
+fn refuse_earlier_on_another_chain(facts: &mut Facts, reason: Reason) {
+    let requests = refuse(facts, reason, 1, "refused");
+    requests.levels = [level(OTHER_HEAD - 5)].into();
+    requests.last.age_s = 30;
+}
+
+#[test]
+fn a_key_that_signs_only_on_another_chain_is_not_presumed_stopped() {
+    let mut facts = healthy(3);
+    attest_only_on_another_chain(&mut facts);
+    the_key(&mut facts).missed = None;
+    the_key(&mut facts).checked_s = None;
+
+    let status = Status::new(facts);
+    assert!(
+        status
+            .problems()
+            .iter()
+            .all(|problem| problem.code != Code::BakerSilent)
+    );
+    assert_no_screen_reports_health(&status);
+}
+
+#[test]
+fn an_earlier_refusal_on_another_chain_is_not_a_missed_attestation() {
+    let mut facts = healthy(3);
+    attest_on_another_chain(&mut facts);
+    refuse_earlier_on_another_chain(&mut facts, Reason::KindNotAllowed);
+
+    assert_eq!(Status::new(facts).signing.title, HEALTHY);
+}
+
+#[test]
+fn a_refusal_on_another_chain_does_not_push_misses_off_the_strip() {
+    let mut facts = healthy(3);
+    silent(&mut facts, 60);
+    attest_on_another_chain(&mut facts);
+    refuse_earlier_on_another_chain(&mut facts, Reason::KindNotAllowed);
+
+    let status = Status::new(facts);
+    assert_no_screen_reports_health(&status);
+    assert!(page(&status).contains(&format!("up to {HEAD}, 9 missed")));
+}
+
+#[test]
+fn a_refusal_on_another_chain_does_not_end_the_observation_period() {
+    let mut facts = healthy(3);
+    attest_only_on_another_chain(&mut facts);
+    the_key(&mut facts).enrolled_s = 120;
+    the_key(&mut facts).first_level = Some(level(HEAD + 10));
+    refuse_earlier_on_another_chain(&mut facts, Reason::BelowFirstLevel);
+
+    assert_eq!(
+        Status::new(facts).signing.title,
+        "Quorate is not signing yet"
+    );
+}
+
+#[test]
+fn signatures_on_another_chain_do_not_hide_a_new_refusal() {
+    let mut facts = healthy(3);
+    the_key(&mut facts)
+        .signed
+        .insert(Kind::Attestation, (level(HEAD - 1), 9));
+    attest_on_another_chain(&mut facts);
+    refuse(&mut facts, Reason::KindNotAllowed, 1, "refused");
+
+    assert_no_screen_reports_health(&Status::new(facts));
 }

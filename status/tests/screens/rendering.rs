@@ -50,6 +50,27 @@ fn every_screen_fits_80_columns_even_with_long_names() {
 }
 
 #[test]
+fn a_command_in_backticks_wraps_only_if_it_cannot_fit_on_a_line() {
+    let command = "`quorate key edit KEY --kind block,attestation`,";
+    let mut facts = facts("healthy");
+    silent(&mut facts, 360);
+    let reply = format!("allow it with {command} then retry");
+    refuse(&mut facts, Reason::KindNotAllowed, 60, &reply);
+    let status = Status::new(facts);
+
+    for width in 40..=100 {
+        let text = plain_text(&status, width, false);
+        let (_, fix) = text.split_once("The last reply was:").unwrap();
+        let (fix, _) = fix.split_once("retry").unwrap();
+
+        let fits = "1. ".len() + command.len() <= width;
+        assert_eq!(fix.contains(command), fits, "{width}: {fix}");
+        let words: Vec<_> = fix.split_whitespace().collect();
+        assert!(words.join(" ").contains(command), "{width}: {fix}");
+    }
+}
+
+#[test]
 fn control_characters_from_outside_are_escaped() {
     let hostile = "a\x1b[2J\r\t\u{9b}\u{202e}\nforged";
     let mut facts = facts("healthy");
