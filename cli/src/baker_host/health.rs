@@ -70,6 +70,7 @@ impl Health {
                 health.is_partial(),
                 is_legacy,
                 Reverse(health.outlook()),
+                Reverse(health.is_stake_at_risk()),
                 health.source.name.clone(),
             )
         })
@@ -105,6 +106,13 @@ impl Health {
         match &self.view {
             View::Overview(overview) => overview.headline.outlook,
             View::Legacy(legacy) => legacy.headline().outlook,
+        }
+    }
+
+    fn is_stake_at_risk(&self) -> bool {
+        match &self.view {
+            View::Overview(overview) => overview.is_stake_at_risk(),
+            View::Legacy(_) => false,
         }
     }
 

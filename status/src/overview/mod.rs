@@ -123,11 +123,7 @@ impl Overview {
         }
 
         // The node's headline would be about "this node", which means nothing on a baker host.
-        let is_stake_at_risk = self
-            .problems
-            .iter()
-            .any(|problem| problem.cost == Cost::Stake);
-        if self.is_partial && !is_stake_at_risk {
+        if self.is_partial && !self.is_stake_at_risk() {
             self.headline.title = "no reachable node is ready to sign".to_owned();
         }
 
@@ -135,6 +131,13 @@ impl Overview {
         self.internals = None;
         self.page_url = Some(page_url);
         self
+    }
+
+    /// Returns whether any problem could lead to slashing.
+    pub fn is_stake_at_risk(&self) -> bool {
+        self.problems
+            .iter()
+            .any(|problem| problem.cost == Cost::Stake)
     }
 
     /// Adds a problem that the node can't see, and adjusts the headline.
