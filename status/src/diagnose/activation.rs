@@ -60,7 +60,7 @@ fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
     let requested_early = facts
         .unsigned_for(key.hash)
         .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)
-        .filter_map(|requests| Some((*requests.levels.last()?, requests.last.age_s)));
+        .filter_map(|requests| Some((key.requested_level(requests)?, requests.last.age_s)));
 
     signed.chain(requested_early).chain(key.head).max()
 }

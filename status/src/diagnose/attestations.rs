@@ -74,7 +74,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let sees_chain = key.missed.is_some();
 
     // Without the chain, a long pause has to be treated as an outage.
-    let is_presumed_stopped = !sees_chain && !key.signed.is_empty() && is_prolonged;
+    let is_presumed_stopped = !sees_chain && !key.monitored_signatures().is_empty() && is_prolonged;
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
         Activity::Stopped => true,
@@ -208,15 +208,15 @@ fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
     has_recent_misses || was_last_missed || was_refused
 }
 
-/// Returns the unsigned attestation requests for levels above the last attestation.
+/// Returns the unsigned attestation requests that came after the last attestation.
 fn unsigned_since_attesting<'a>(
     facts: &'a Facts,
     key: &'a KeyFacts,
 ) -> impl Iterator<Item = &'a Unsigned> {
     facts.unsigned_for(key.hash).filter(|requests| {
-        // No level is recorded for a request that was malformed or implausibly high.
-        let is_newer = match requests.levels.last() {
-            Some(level) => Some(*level) > last_level(key),
+        // Compare ages if a request was malformed, implausibly high or possibly for another chain.
+        let is_newer = match key.requested_level(requests) {
+            Some(level) => Some(level) > last_level(key),
             None => requests.last.age_s < quiet_s(key).min(RECENT_S),
         };
         is_newer

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::misses::RecentMisses;
-use crate::Finding;
+use crate::{Finding, Unsigned};
 
 /// An enrolled key. "Today" means the current cycle, or the UTC day if the cycle is unknown.
 #[derive(Clone, Debug)]
@@ -65,6 +65,15 @@ impl KeyFacts {
     /// Returns the signatures whose levels can be compared with the monitored chain's.
     pub(crate) fn monitored_signatures(&self) -> &BTreeMap<Kind, (Level, u64)> {
         self.signed_on_chain.as_ref().unwrap_or(&self.signed)
+    }
+
+    /// Returns the highest level of these requests, unless the key signs on several chains.
+    /// Unsigned requests don't record their chain, so the level could then belong to any of them.
+    pub(crate) fn requested_level(&self, requests: &Unsigned) -> Option<Level> {
+        if self.signed_on_chain.is_some() {
+            return None;
+        }
+        requests.levels.last().copied()
     }
 
     /// Returns the seconds since the last consensus signature of any kind.

@@ -104,8 +104,8 @@ impl Strip {
             .chain(key.head)
             .collect();
         for requests in status.unsigned_for(key.hash) {
-            if let Some(level) = requests.levels.last() {
-                sightings.push((*level, requests.last.age_s));
+            if let Some(level) = key.requested_level(requests) {
+                sightings.push((level, requests.last.age_s));
             }
             if requests.last.reason != Reason::BelowFirstLevel {
                 unsigned.extend(&requests.levels);
