@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use raft_store::replica::CommitError;
 use rules::command::{AUTO_FORMAT, Refusal};
+use status::Facts;
 
 use super::types::ErrorBody;
 use crate::cluster::ProposeError;
@@ -31,6 +32,25 @@ impl ApiError {
 
     pub(super) fn no_cluster() -> Self {
         Self::conflict("this node is not in a cluster yet; run `quorate cluster bootstrap`")
+    }
+
+    pub(super) fn from_proposal(error: ProposeError, facts: &Facts) -> Self {
+        let text = match error {
+            ProposeError::Commit(error) => return error.into(),
+            ProposeError::Refused(refusal) => return refusal.into(),
+            ProposeError::Format {
+                format: AUTO_FORMAT,
+                reason,
+            } => format!(
+                "refused: `auto` signatures require a version newer than 0.7.0 on every node, but \
+                 {}, or use `--signatures recorded`",
+                reason.describe(facts)
+            ),
+            ProposeError::Format { reason, .. } => {
+                format!("refused: {error}, but {}", reason.describe(facts))
+            }
+        };
+        Self::conflict(text)
     }
 }
 
@@ -61,24 +81,6 @@ impl From<CommitError> for ApiError {
             }
         };
         Self::new(StatusCode::BAD_GATEWAY, format!("{unavailable}; {advice}"))
-    }
-}
-
-impl From<ProposeError> for ApiError {
-    fn from(error: ProposeError) -> Self {
-        let text = match error {
-            ProposeError::Commit(error) => return error.into(),
-            ProposeError::Refused(refusal) => return refusal.into(),
-            ProposeError::Format {
-                format: AUTO_FORMAT,
-                reason,
-            } => format!(
-                "refused: `auto` signatures require a version newer than 0.7.0 on every node, but \
-                 {reason}, or use `--signatures recorded`"
-            ),
-            ProposeError::Format { .. } => format!("refused: {error}"),
-        };
-        Self::conflict(text)
     }
 }
 

@@ -182,7 +182,9 @@ impl KeyReceiver for Admin {
                 .await
                 .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
-                tracing::warn!("received the secret key of {key} from node {from}");
+                // A node chooses its own name, so also record its authenticated ID.
+                let sender = self.observer.facts().node_name(from);
+                tracing::warn!(from, "received the secret key of {key} from {sender}");
                 self.load_received_key(key).await?;
             }
             Ok(receipt)

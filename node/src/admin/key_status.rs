@@ -68,7 +68,11 @@ pub fn key_set_to_deterministic(command: &OperatorCommand) -> Option<PublicKeyHa
 
 /// Fails if any node holds `key` in an HSM or a hardware signer, which can't sign in deterministic
 /// mode. Unreachable nodes are skipped.
-pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Result<(), String> {
+pub fn check_no_token_has(
+    key: PublicKeyHash,
+    statuses: &[NodeKeyStatus],
+    node_name: impl Fn(u64) -> String,
+) -> Result<(), String> {
     let nodes: Vec<String> = statuses
         .iter()
         .filter(|status| {
@@ -77,7 +81,7 @@ pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Res
                 .iter()
                 .any(|held| held.key == key && held.deterministic == Some(false))
         })
-        .map(|status| format!("node {}", status.node))
+        .map(|status| node_name(status.node))
         .collect();
     if nodes.is_empty() {
         return Ok(());
@@ -113,12 +117,13 @@ mod tests {
             error: Some("no response".to_owned()),
         };
 
+        let name = |id: u64| format!("signer-{id}");
         let files = [held(1, Some(true)), held(2, None), unreachable.clone()];
-        assert_eq!(check_no_token_has(key, &files), Ok(()));
+        assert_eq!(check_no_token_has(key, &files, name), Ok(()));
 
         let token = [held(1, Some(true)), held(2, Some(false)), unreachable];
-        let refused = check_no_token_has(key, &token).unwrap_err();
-        assert!(refused.contains("node 2 has"), "{refused}");
+        let refused = check_no_token_has(key, &token, name).unwrap_err();
+        assert!(refused.contains("signer-2 has"), "{refused}");
         assert!(refused.contains("--signatures recorded"), "{refused}");
     }
 }

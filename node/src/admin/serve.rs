@@ -195,7 +195,11 @@ async fn propose(
         .map_err(ApiError::conflict)?;
 
     let text = command.to_string();
-    let committed = admin.cluster.propose(command, admin.deadline()).await?;
+    let committed = admin
+        .cluster
+        .propose(command, admin.deadline())
+        .await
+        .map_err(|error| ApiError::from_proposal(error, &admin.observer.facts()))?;
     tracing::info!(
         command = text,
         entry = %committed.entry,

@@ -10,19 +10,33 @@ use rules::command::{FORMAT, OperatorCommand, Refusal};
 use rules::log_format::{
     INITIAL_FORMAT, needed_by_command, needed_by_state, refusal_after_activation,
 };
+use status::Facts;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Cluster, Context, after};
 
 /// Why a log format can't be activated.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FormatUnavailable {
     /// This node has reported that it can't read the format.
-    #[error("node {0} runs an older version; upgrade it")]
     Outdated(u64),
     /// This voter has sent no status message since the local node started.
-    #[error("node {0} is unreachable, so its version is unknown; start or replace it")]
     Unreported(u64),
+}
+
+impl FormatUnavailable {
+    /// Says which node is in the way, and what to do about it.
+    pub(crate) fn describe(self, facts: &Facts) -> String {
+        match self {
+            Self::Outdated(id) => {
+                format!("{} runs an older version; upgrade it", facts.node_name(id))
+            }
+            Self::Unreported(id) => format!(
+                "{} is unreachable, so its version is unknown; start or replace it",
+                facts.node_name(id)
+            ),
+        }
+    }
 }
 
 impl Cluster {

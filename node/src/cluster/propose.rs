@@ -17,7 +17,7 @@ use crate::peers::transport::CallError;
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
     /// The command wasn't proposed, because the log format that it needs can't be activated.
-    #[error("this change needs log format {format} on every node, but {reason}")]
+    #[error("this change needs log format {format} on every node")]
     Format {
         format: u16,
         reason: FormatUnavailable,

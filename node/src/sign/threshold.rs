@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::context::RequestContext;
 use super::signers::Signers;
-use crate::cluster::{Cluster, after};
+use crate::cluster::{Cluster, View, after};
 use crate::keys::share::Share;
 use crate::keys::{Keyring, SignError};
 use crate::peers::FORWARDED_MAX;
@@ -155,7 +155,7 @@ impl ThresholdSigner {
             .check_granted(&grant)
             .map_err(|refusal| context.refuse(refusal))?;
 
-        let error = partials.shortfall_error();
+        let error = partials.shortfall_error(&self.cluster.view().borrow());
         Err(self
             .signers
             .cannot_sign(context.request.key(), &error)
@@ -348,11 +348,11 @@ impl PartialSignatures {
     }
 
     /// Explains why the threshold wasn't reached.
-    fn shortfall_error(&self) -> SignError {
+    fn shortfall_error(&self, view: &View) -> SignError {
         let details = self
             .errors
             .iter()
-            .map(|(node, error)| format!("node {node}: {error}"))
+            .map(|(node, error)| format!("{}: {error}", view.peer_name(*node)))
             .collect::<Vec<_>>()
             .join("; ");
 

@@ -99,6 +99,14 @@ impl Facts {
         self.own().map_or("this node", |node| &node.name)
     }
 
+    /// Returns the name of a node, or "node ID" if it isn't known.
+    pub fn node_name(&self, id: u64) -> String {
+        match self.nodes.iter().find(|node| node.id == id) {
+            Some(node) if !node.name.is_empty() => node.name.clone(),
+            Some(_) | None => format!("node {id}"),
+        }
+    }
+
     /// Returns each voter's name and host for a load balancer, which needs unique names. If any
     /// names collide, all of them are derived from the node IDs instead.
     pub fn hosts(&self) -> Vec<(String, &str)> {

@@ -13,7 +13,7 @@ use rules::names::{Address, PEERS_PORT};
 use super::shared::args::Json;
 use crate::Result;
 use crate::local::with_node;
-use crate::operations::cluster::{change, forget, node_name};
+use crate::operations::cluster::{change, forget};
 use crate::operations::status::settled;
 use crate::ui::{Prompt, Style, Text, output};
 
@@ -164,7 +164,7 @@ fn set_address(file: &Path, peer: &str, address: Address) -> Result<()> {
         output::print(&Text::plain(format!(
             "Using {} for {} until it reports another address.",
             request.address,
-            node_name(&status, id)
+            status.node_name(id)
         )));
         Ok(())
     })

@@ -6,14 +6,6 @@ pub(crate) mod forget;
 
 use status::{NodeReport, Status};
 
-/// Returns the name of a node, or "node ID" if it isn't a member.
-pub(crate) fn node_name(status: &Status, id: u64) -> String {
-    match find_node(status, id) {
-        Some(node) => node.name.clone(),
-        None => format!("node {id}"),
-    }
-}
-
 fn find_node(status: &Status, id: u64) -> Option<&NodeReport> {
     status.nodes.iter().find(|node| node.id == id)
 }

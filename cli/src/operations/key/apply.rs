@@ -84,8 +84,9 @@ pub(super) async fn check_plan(
 
     let _progress = Progress::start("Checking each node's keystores");
     let statuses = node.key_status(&deterministic).await?;
+    let cluster = node.status().await?;
     for key in deterministic {
-        check_no_token_has(key, &statuses).map_err(nothing_changed)?;
+        check_no_token_has(key, &statuses, |id| cluster.node_name(id)).map_err(nothing_changed)?;
     }
     Ok(())
 }

@@ -38,7 +38,9 @@ pub(super) async fn restore(
             }
             SignatureMode::Deterministic => {
                 let hash = enrollment.public_key.hash();
-                check_no_token_has(hash, &node.key_status(&[hash]).await?)
+                let statuses = node.key_status(&[hash]).await?;
+                let cluster = node.status().await?;
+                check_no_token_has(hash, &statuses, |id| cluster.node_name(id))
                     .map_err(ExitError::failed)?;
             }
             SignatureMode::Auto | SignatureMode::Recorded => {}

@@ -10,7 +10,6 @@ use node::keys::shared_keys::SharedKeys;
 
 use crate::Result;
 use crate::local::{AdminClient, user};
-use crate::operations::cluster::node_name;
 use crate::recovery::OldCluster;
 use crate::ui::{Progress, output};
 
@@ -36,7 +35,7 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
             };
 
             if has_full_key {
-                let name = node_name(&node.status().await?, report.node);
+                let name = node.status().await?.node_name(report.node);
                 return Err(ExitError::failed(format!(
                     "{hash} is a threshold key, but {name} holds the full key, so nothing was \
                      changed. Run `quorate key delete {hash}` there. Then {resplit}"

@@ -77,6 +77,14 @@ pub struct View {
 }
 
 impl View {
+    /// Returns the name that a peer has reported, or "node ID" if there is none.
+    pub(crate) fn peer_name(&self, id: u64) -> String {
+        self.peers
+            .get(&id)
+            .and_then(|peer| peer.extensions.note.as_ref()?.name.as_ref())
+            .map_or_else(|| format!("node {id}"), ToString::to_string)
+    }
+
     /// Extends a timeout by `trips` round trips to the member with the highest latency.
     pub(crate) fn plus_round_trips(&self, time: Duration, trips: u32) -> Duration {
         let rtt = self.peers.values().map(PeerState::rtt).max();
