@@ -11,6 +11,9 @@ use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
 use tezos::printed;
 
+/// Stands in for a space at which a line must not break. Escaped text never contains it.
+const GLUE: &str = "\u{a0}";
+
 /// A single line of printable text in one style.
 pub(crate) struct Span {
     text: String,
@@ -69,8 +72,10 @@ impl Layout {
             .subsequent_indent(&indent)
             .word_splitter(WordSplitter::NoHyphenation);
 
-        for line in textwrap::wrap(&printed::line(text), options) {
-            self.line(&[Span::new(&line, style)]);
+        let available = self.width.saturating_sub(indent.len());
+        let glued = glue_commands(&printed::line(text), available);
+        for line in textwrap::wrap(&glued, options) {
+            self.line(&[Span::new(&line.replace(GLUE, " "), style)]);
         }
     }
 
@@ -119,6 +124,25 @@ impl Layout {
     pub(super) fn finish(self) -> String {
         self.lines.join("\n") + "\n"
     }
+}
+
+/// Makes each command in backticks unbreakable, if it fits in `width` along with its punctuation.
+fn glue_commands(text: &str, width: usize) -> String {
+    let mut in_backticks = false;
+    let phrases: Vec<_> = text
+        .split(|c: char| {
+            in_backticks ^= c == '`';
+            c == ' ' && !in_backticks
+        })
+        .map(|phrase| {
+            if display_width(phrase) <= width {
+                phrase.replace(' ', GLUE)
+            } else {
+                phrase.to_owned()
+            }
+        })
+        .collect();
+    phrases.join(" ")
 }
 
 /// Returns the lines of a table with aligned columns.
