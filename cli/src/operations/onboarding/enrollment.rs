@@ -113,7 +113,12 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     pub(super) async fn note_if_irreversible(&self) -> Result<()> {
-        let reports = downgrade::expected_reports(&self.machine.node()?).await?;
+        let reports = self.machine.node()?.keys().await?;
+        // A cluster without keys is new, so it has no upgrade to roll back.
+        if reports.keys.iter().all(|key| key.enrolled.is_none()) {
+            return Ok(());
+        }
+
         let modes = self
             .baker
             .keys
