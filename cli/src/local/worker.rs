@@ -112,7 +112,14 @@ pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
 }
 
 pub(super) fn quorate_command(file: &Path, subcommand: &str) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
+    // An upgrade can replace the executable while we wait at a prompt, but `/proc/self/exe` still
+    // leads to this version. It is only the fallback, because the process is then named "exe".
+    let program = std::env::current_exe()
+        .ok()
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| "/proc/self/exe".into());
+
+    let mut command = Command::new(program);
     command.arg("--config").arg(file).arg(subcommand);
     command
 }
