@@ -155,7 +155,7 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
     let add_bakers = ["key", "edit", &hash, &authorize(), &authorize(), "--yes"];
     let (succeeded, output) = world.said(1, &add_bakers).await;
     assert!(
-        !succeeded && output.contains("node 3 is unreachable"),
+        !succeeded && output.contains("n3 is unreachable"),
         "{output}"
     );
     shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;

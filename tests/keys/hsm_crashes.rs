@@ -85,7 +85,7 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
         for id in [1, 2] {
             for args in [&set_deterministic_args(&hash)[..], &enroll] {
                 let (succeeded, output) = world.said(id, args).await;
-                assert!(!succeeded && output.contains("node 1 has"), "{output}");
+                assert!(!succeeded && output.contains("n1 has"), "{output}");
                 assert!(output.contains("--signatures recorded"), "{output}");
             }
         }

@@ -11,7 +11,7 @@ use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
 use super::site::Site;
-use super::{AUTHORIZED_KEY, INVITE, NO_DOWNGRADE, READY};
+use super::{AUTHORIZED_KEY, INVITE, READY};
 use crate::support::world::{PATIENCE, quorate};
 
 const ENROLL: &str = " ... bypasses Quorate ... (yes/no): «yes» ... minutes.";
@@ -76,7 +76,7 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     );
     let setup = site
         .run(1, "setup --octez-node 10.0.0.10 --baker $BAKER")
-        .play(&[&found, AUTHORIZED_KEY, NO_DOWNGRADE, ENROLL, INVITE].concat());
+        .play(&[&found, AUTHORIZED_KEY, ENROLL, INVITE].concat());
 
     let join_command = setup.join_command();
     site.fails_with(2, &join_command, "--signer none");

@@ -52,7 +52,7 @@ const AUTHORIZED_KEY: &str = "
     Authorized key (edpk...): «$CLIENT_KEY»
     Only $CLIENT_KEY ($CLIENT_HASH) can request signatures.";
 
-/// Precedes the confirmation of a cluster's first key with `auto` signatures.
+/// Precedes the confirmation of a recovery that restores a key with `auto` signatures.
 const NO_DOWNGRADE: &str = r#"
     This enrolls a key with `auto` signatures, after which no node can be downgraded to 0.7.0.
     See "Upgrade Quorate" in operations.md."#;
@@ -91,18 +91,8 @@ const INVALID_INVITATION: &str =
     "quorate: ... no longer valid. On 10.0.0.1, run `quorate invite` ...";
 
 fn setup_until_invitation(site: &Site) -> Terminal {
-    site.run(1, "setup").play(
-        &[
-            GREETING,
-            BAKER,
-            SECRET,
-            AUTHORIZED_KEY,
-            NO_DOWNGRADE,
-            ENROLL,
-            INVITE,
-        ]
-        .concat(),
-    )
+    site.run(1, "setup")
+        .play(&[GREETING, BAKER, SECRET, AUTHORIZED_KEY, ENROLL, INVITE].concat())
 }
 
 fn join_both(site: &Site, join_command: &str) {
@@ -203,7 +193,6 @@ fn invalid_answer_repeats_only_its_own_prompt() {
         .play("Your baker is $BAKER. Consensus key: same as the manager key")
         .play(SECRET)
         .play(AUTHORIZED_KEY)
-        .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
     let join_command = setup.join_command();
@@ -256,7 +245,6 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
             BAKER,
             SECRET,
             AUTHORIZED_KEY,
-            NO_DOWNGRADE,
             OTHER_SIGNER,
             INVITE,
         ]
@@ -291,17 +279,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         .run(2, "setup --address 10.0.0.2 --name n1")
         .play("... 10.0.0.2.");
     second
-        .play(
-            &[
-                BAKER,
-                SECRET,
-                AUTHORIZED_KEY,
-                NO_DOWNGRADE,
-                OTHER_SIGNER,
-                INVITE,
-            ]
-            .concat(),
-        )
+        .play(&[BAKER, SECRET, AUTHORIZED_KEY, OTHER_SIGNER, INVITE].concat())
         .press_ctrl_c();
 
     site.fails_with(3, UNATTENDED_SETUP, "Another signer is using");
@@ -363,7 +341,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         ... HSM. The secret key of $COMPANION (hidden): «$PASTED»
           The key matches.";
     site.run(1, "setup")
-        .play(&[GREETING, found, AUTHORIZED_KEY, NO_DOWNGRADE, ENROLL].concat());
+        .play(&[GREETING, found, AUTHORIZED_KEY, ENROLL].concat());
 
     for key in [key.public_key(), companion.public_key()] {
         assert!(!site.signs_with(key, 1, 8_012_370));
@@ -417,7 +395,6 @@ fn copyable_key_is_transferred_between_hsms() {
         .run(1, "setup")
         .play("... Consensus key: *")
         .play(AUTHORIZED_KEY)
-        .play(NO_DOWNGRADE)
         .play(ENROLL)
         .play(INVITE);
 
