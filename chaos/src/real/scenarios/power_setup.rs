@@ -67,7 +67,7 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
             // There are fewer than `n` fsyncs: the command completed, so its node must survive.
             disk.cut();
             let cut = context.kill_after_cut("power cut after init", &[1], monotonic_us())?;
-            context.restore_disks(cut, Survival::Keep)?;
+            context.restore_disks(cut, Survival::Drop)?;
             rerun_init(context, Some(first_output?)).await?;
             break;
         }
