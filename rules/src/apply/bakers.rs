@@ -93,14 +93,15 @@ impl AdmittedRequest<'_> {
     /// Reports a lost race with another baker as such. That is routine, whereas a baker that
     /// conflicts with its own earlier request needs an operator's attention.
     pub(super) fn explain_refusal(self, key: &EnrolledKey, refusal: Refusal) -> Refusal {
-        if matches!(
-            refusal,
-            Refusal::Conflict { .. } | Refusal::BelowWatermark { .. }
-        ) && went_to_other_bakers(key, self.baker, self.request)
-        {
+        let is_same_round = matches!(refusal, Refusal::Conflict { .. });
+        // An operator can raise the watermark too, so being below it doesn't imply a lost race.
+        let is_overtaken = matches!(refusal, Refusal::BelowWatermark { .. })
+            && any_baker_is_ahead(key, self.request);
+
+        if (is_same_round || is_overtaken) && went_to_other_bakers(key, self.baker, self.request) {
             return Refusal::OtherBaker {
                 level_round: self.request.level_round,
-                is_same_round: matches!(refusal, Refusal::Conflict { .. }),
+                is_same_round,
             };
         }
         refusal
@@ -181,6 +182,12 @@ fn is_late_attestation(key: &EnrolledKey, baker: PublicKeyHash, request: &Advanc
         .filter_map(|(_, record)| record.given.get(&Kind::Preattestation))
         .any(|preattested| *preattested > request.level_round);
     is_overtaken && !mutant::active(Mutant::LateAttestationGiven)
+}
+
+/// Returns whether a baker has received this kind of message for a later round or level.
+fn any_baker_is_ahead(key: &EnrolledKey, request: &Advance) -> bool {
+    key.bakers_on(request.chain)
+        .any(|(_, record)| record.given.get(&request.kind) > Some(&request.level_round))
 }
 
 /// Returns whether this level and round, or a later one, was granted to other bakers only.

@@ -111,6 +111,21 @@ fn traces_that_would_break_a_consensus_lock_are_refused_r47() {
 }
 
 #[test]
+fn refusal_blames_another_baker_only_if_that_baker_is_ahead() {
+    run_traces(&[
+        (
+            "raised by an operator",
+            "A pre 1.0 X, close 5, B pre 1.0 X: BelowWatermark",
+        ),
+        (
+            "raised by a removed baker",
+            "authorize ABC, A pre 1.0 X, C pre 2.0 X, authorize AB, B pre 1.0 X: BelowWatermark",
+        ),
+        ("really ahead", "A pre 2.0 X, close 5, B pre 1.0 X: late"),
+    ]);
+}
+
+#[test]
 fn bakers_that_agree_get_every_vote() {
     run_traces(&[
         (
