@@ -1,7 +1,7 @@
-//! Checks that the simulation notices each mutant: a bug that is built into the signer on purpose.
+//! Checks that the simulator detects every mutant, which is a deliberate bug in the signer.
 //!
-//! A mutant is caught if the same schedule passes without it, and with it breaks a promise, ends a
-//! node for no known reason, or panics.
+//! A mutant is caught when a schedule that otherwise passes violates an invariant, makes a node
+//! exit unexpectedly, or panics.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -34,40 +34,41 @@ struct MutantSearch {
     seeds: u64,
 }
 
-/// The result of a search.
 #[derive(Clone, Debug, Default)]
 struct MutantSearchResult {
     tried: u64,
     /// The seeds that caught the mutant.
     caught: Vec<u64>,
-    /// How often each invariant noticed it.
-    noticed_by: BTreeMap<String, u64>,
+    /// How many seeds each invariant detected the mutant in.
+    detected_by: BTreeMap<String, u64>,
     /// The first violation.
     text: String,
-    /// Seeds that also fail without the mutant, so they prove nothing.
-    unsound: Vec<u64>,
+    /// These seeds prove nothing about the mutant.
+    failing_without_mutant: Vec<u64>,
 }
 
-/// Up to this number of seeds, a search ends when the mutant is caught.
-const FEW: u64 = 40;
-/// How long faults occur.
+/// A search of at most this many seeds stops at the first one that catches the mutant.
+const QUICK_SEARCH_SEEDS: u64 = 40;
+/// How long each schedule injects faults, in virtual time.
 const SPAN: Duration = Duration::from_secs(10);
 
-/// Searches for all mutants, and writes the results file. Returns whether each of them was caught.
+/// Searches for the selected mutants, writes the results file, and returns whether all were caught.
 pub fn search(options: &Options) -> io::Result<bool> {
     let only = options.only.as_deref().unwrap_or_default();
     let is_wanted = |mutant: &Mutant| mutant.name().contains(only);
     let mutants: Vec<Mutant> = Mutant::ALL.into_iter().filter(is_wanted).collect();
+
     let mut results = Results::of(Origin::here());
     let mut tally = Tally::start();
     for chunk in mutants.chunks(options.threads.max(1)) {
         for (search, found) in run_parallel(chunk, options.seeds) {
-            tally.count(!found.caught.is_empty() && found.unsound.is_empty());
+            tally.count(!found.caught.is_empty() && found.failing_without_mutant.is_empty());
             let result = search.result(&found);
             print(&result, &found)?;
             results.mutants.push(result);
         }
     }
+
     results
         .write(&results_dir().join("mutants.json"))
         .map_err(io::Error::other)?;
@@ -82,6 +83,7 @@ fn run_parallel(mutants: &[Mutant], seeds: u64) -> Vec<(MutantSearch, MutantSear
             let search = MutantSearch { mutant, seeds };
             running.push((search, scope.spawn(move || search.run())));
         }
+
         let results = running.into_iter().map(|(search, running)| {
             let found = running
                 .join()
@@ -106,8 +108,9 @@ fn print(result: &MutantResult, found: &MutantSearchResult) -> io::Result<()> {
         )?,
         None => writeln!(out, "{name}: NOT CAUGHT in {} seeds", result.seeds)?,
     }
-    if !found.unsound.is_empty() {
-        let seeds = &found.unsound;
+
+    if !found.failing_without_mutant.is_empty() {
+        let seeds = &found.failing_without_mutant;
         writeln!(out, "{name}: these seeds also fail without it: {seeds:?}")?;
     }
     Ok(())
@@ -123,22 +126,26 @@ impl MutantSearch {
                 span: SPAN,
                 theme: Some(theme(self.mutant)),
             };
-            let Some((noticed_by, text)) = catch(self.mutant, schedule) else {
+            let Some((detected_by, text)) = run_with_mutant(self.mutant, schedule) else {
                 continue;
             };
-            if !schedule.run().is_ok() {
-                found.unsound.push(seed);
+
+            let without_mutant = schedule.run();
+            if !without_mutant.is_ok() {
+                found.failing_without_mutant.push(seed);
                 continue;
             }
+
             if found.caught.is_empty() {
                 found.text = text;
             }
             found.caught.push(seed);
-            for invariant in noticed_by {
-                let count = found.noticed_by.entry(invariant).or_default();
+            for invariant in detected_by {
+                let count = found.detected_by.entry(invariant).or_default();
                 *count = count.saturating_add(1);
             }
-            if self.seeds <= FEW {
+
+            if self.seeds <= QUICK_SEARCH_SEEDS {
                 break;
             }
         }
@@ -146,15 +153,16 @@ impl MutantSearch {
     }
 
     fn result(&self, found: &MutantSearchResult) -> MutantResult {
-        let mut noticed_by: Vec<_> = found.noticed_by.iter().collect();
-        noticed_by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        let mut detected_by: Vec<_> = found.detected_by.iter().collect();
+        detected_by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+
         MutantResult {
             name: self.mutant.name().to_owned(),
             text: found.text.clone(),
             seeds: found.tried,
             caught: u64::try_from(found.caught.len()).unwrap_or(u64::MAX),
             needed: found.caught.first().copied(),
-            invariants: noticed_by.into_iter().map(|(by, _)| by.clone()).collect(),
+            invariants: detected_by.into_iter().map(|(by, _)| by.clone()).collect(),
             reproduce: format!(
                 "QUORATE_MUTANT='{}' make chaos-mutants SEEDS={}",
                 self.mutant.name(),
@@ -164,10 +172,10 @@ impl MutantSearch {
     }
 }
 
-/// Runs a schedule with a mutant. Returns what noticed it and a description, or `None`.
-fn catch(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
+/// Returns what detected the mutant and a description, or `None` if the schedule passed.
+fn run_with_mutant(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
     let running = thread::spawn(move || {
-        let _switched = activate(mutant);
+        let _active = activate(mutant);
         schedule.run()
     });
     match running.join() {
@@ -177,18 +185,22 @@ fn catch(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, String)> {
     }
 }
 
-/// Names the broken promises first, because most mutants also end a node.
+/// Prefers violated invariants to unexplained exits, because most mutants cause both.
 fn describe(outcome: &Outcome) -> (Vec<String>, String) {
     let broken = outcome.result.broken();
-    let mut noticed_by: Vec<String> = broken.iter().map(|one| format!("{one:?}")).collect();
-    if noticed_by.is_empty() {
-        noticed_by.push("the simulator".to_owned());
+    let mut detected_by: Vec<String> = broken
+        .iter()
+        .map(|invariant| format!("{invariant:?}"))
+        .collect();
+    if detected_by.is_empty() {
+        detected_by.push("the simulator".to_owned());
     }
+
     let violation = outcome.result.violations.first();
     let text = violation
         .map(|violation| violation.text.clone())
         .or_else(|| outcome.unexplained.first().cloned());
-    (noticed_by, text.unwrap_or_default())
+    (detected_by, text.unwrap_or_default())
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {
@@ -197,9 +209,10 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("the run panicked").to_owned()
 }
 
-/// Returns the seeds to try. With a second cluster, these are the seeds of the story that concerns the mutant.
+/// Returns the seeds to try. In the competing-cluster theme the seed selects the scenario, so this
+/// only yields the seeds of the scenario that exposes the mutant.
 fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
-    let stories = [
+    let scenarios = [
         (Mutant::CardSignatureUnverified, rivals::COUNT),
         (Mutant::HeadNotClosed, 4),
         (Mutant::GivesWayForEver, 5),
@@ -211,12 +224,19 @@ fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
         (Mutant::HandoverEmpty, 11),
         (Mutant::NoWaitAtStart, 12),
     ];
-    let story = stories.into_iter().find(|(of, _)| *of == mutant);
-    let (first, step) = story.map_or((first_seed(mutant), 1), |(_, first)| (first, rivals::COUNT));
+
+    let scenario = scenarios
+        .into_iter()
+        .find(|(exposed, _)| *exposed == mutant);
+    let (first, step) = match scenario {
+        Some((_, first)) => (first, rivals::COUNT),
+        None => (first_seed(mutant), 1),
+    };
     std::iter::successors(Some(first), move |seed: &u64| seed.checked_add(step))
 }
 
-/// Returns the seed of the fixed case or drill that exposes a mutant, so that the search skips the unrelated ones.
+/// Returns the seed of the fixed case or drill that exposes a mutant, so that the search skips the
+/// unrelated ones.
 const fn first_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::ElectionIgnoresDisks => 2,
@@ -238,7 +258,7 @@ const fn first_seed(mutant: Mutant) -> u64 {
     }
 }
 
-/// Returns the theme whose faults concern a mutant most.
+/// Returns the theme that is most likely to expose a mutant.
 const fn theme(mutant: Mutant) -> Theme {
     match mutant {
         Mutant::AppendNotSynced | Mutant::RestartTrustsPageCache => Theme::Restarts,

@@ -1,4 +1,4 @@
-//! The checker can read the audit file of a node (R46).
+//! Checks that the checker can parse the events in a node's audit file (R46).
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fmt::Debug;
@@ -7,6 +7,7 @@ use checker::history::{Entry, Event, HighWatermark, Kind};
 use node::run::audit::AuditFile;
 use raft_store::audit::{AuditEvent, AuditSink as _, AuditedWatermark};
 use raft_store::types::EntryId;
+use rules::NodeId;
 use rules::member::Fingerprint;
 use tezos::{
     ChainId, Curve, Digest, Level, LevelRound, PublicKeyHash, Round, SecretKey, Signature,
@@ -16,21 +17,21 @@ const NODE: u64 = 3;
 const CHAIN: ChainId = ChainId([0x7a, 0x06, 0xa7, 0x70]);
 const MESSAGE: &[u8] = &[0x13, 0xab];
 
-/// An event of a node, and what the checker must read.
+/// An audit event, and what the checker must parse it as.
 struct Example<'a> {
     event: AuditEvent<'a>,
-    read: Event,
+    expected: Event,
 }
 
 /// The key and signature that all examples use.
-struct Facts {
+struct Fixture {
     key: PublicKeyHash,
     signature: Signature,
 }
 
-fn facts() -> Facts {
+fn fixture() -> Fixture {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-    Facts {
+    Fixture {
         key: secret.public_key().hash(),
         signature: secret.sign(MESSAGE),
     }
@@ -39,10 +40,12 @@ fn facts() -> Facts {
 const NODE_ENTRY: EntryId = EntryId { term: 2, index: 9 };
 const CHECKER_ENTRY: Entry = Entry { term: 2, index: 9 };
 
-fn examples(facts: &Facts) -> Vec<Example<'_>> {
+fn examples(fixture: &Fixture) -> Vec<Example<'_>> {
     let node = NODE;
-    let (key, bytes) = (facts.key.to_string(), hex::encode(MESSAGE));
-    let text = facts.signature.to_string();
+    let key = fixture.key.to_string();
+    let bytes = hex::encode(MESSAGE);
+    let text = fixture.signature.to_string();
+
     let watermark = |digest: String| HighWatermark {
         key: key.clone(),
         chain: CHAIN.to_string(),
@@ -54,7 +57,7 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
     let audited = |digest| {
         let level_round = LevelRound::new(Level::new(70).unwrap(), Round::ZERO);
         AuditedWatermark::new(
-            (facts.key, CHAIN, tezos::Kind::Attestation),
+            (fixture.key, CHAIN, tezos::Kind::Attestation),
             level_round,
             digest,
         )
@@ -65,27 +68,35 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         watermark: audited(digest),
         recorded: None,
     };
+
     let released = |entry: Option<EntryId>| AuditEvent::Released {
         entry,
-        key: facts.key,
+        key: fixture.key,
         bytes: MESSAGE,
-        signature: &facts.signature,
+        signature: &fixture.signature,
         replayed: entry.is_none(),
         decided: NODE_ENTRY,
         forwarded_by: None,
     };
-    let read_released = |entry| Event::Released {
+    let expected_released = |entry| Event::Released {
         node,
         entry,
         key: key.clone(),
         bytes: bytes.clone(),
         signature: text.clone(),
     };
-    let (term, candidate, counter, entry) = (4, 1, 12, CHECKER_ENTRY);
+
+    let term = 4;
+    let candidate = 1;
+    let counter = 12;
+    let entry = CHECKER_ENTRY;
     let rows = [
         (AuditEvent::Boot { counter }, Event::Boot { node, counter }),
         (
-            AuditEvent::Vote { term, candidate },
+            AuditEvent::Vote {
+                term,
+                candidate: NodeId(candidate),
+            },
             Event::Vote {
                 node,
                 term,
@@ -141,9 +152,9 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         (
             AuditEvent::Membership {
                 entry: NODE_ENTRY,
-                voters: vec![[1, 2, 3].into(), [1, 2, 4].into()],
+                voters: vec![[1, 2, 3].map(NodeId).into(), [1, 2, 4].map(NodeId).into()],
                 keys: (1..=4)
-                    .map(|id: u8| (id.into(), Fingerprint([id; 32])))
+                    .map(|id: u8| (NodeId(id.into()), Fingerprint([id; 32])))
                     .collect(),
             },
             Event::Membership {
@@ -157,9 +168,9 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         ),
         (
             AuditEvent::Signed {
-                key: facts.key,
+                key: fixture.key,
                 bytes: MESSAGE,
-                signature: &facts.signature,
+                signature: &fixture.signature,
             },
             Event::Signed {
                 node,
@@ -168,13 +179,13 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
                 signature: text.clone(),
             },
         ),
-        (released(Some(NODE_ENTRY)), read_released(Some(entry))),
-        (released(None), read_released(None)),
+        (released(Some(NODE_ENTRY)), expected_released(Some(entry))),
+        (released(None), expected_released(None)),
         (
             AuditEvent::Proved {
                 entry: NODE_ENTRY,
-                key: facts.key,
-                signature: &facts.signature,
+                key: fixture.key,
+                signature: &fixture.signature,
                 forwarded_by: None,
             },
             Event::Proved {
@@ -186,11 +197,11 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         (
             AuditEvent::Refused {
                 entry: None,
-                key: facts.key,
+                key: fixture.key,
                 bytes: MESSAGE,
                 reason: "disabled",
                 asked: None,
-                forwarded_by: Some(1),
+                forwarded_by: Some(NodeId(1)),
             },
             Event::Refused {
                 node,
@@ -201,10 +212,13 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
             },
         ),
     ];
-    rows.map(|(event, read)| Example { event, read }).into()
+
+    rows.map(|(event, expected)| Example { event, expected })
+        .into()
 }
 
-fn same<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
+/// Compares item by item, so that a failure shows only the one that differs.
+fn assert_same_items<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
     for (found, expected) in found.iter().zip(expected) {
         assert_eq!(found, expected);
     }
@@ -215,17 +229,22 @@ fn same<T: Debug + PartialEq>(found: &[T], expected: &[T]) {
 fn the_checker_reads_every_line_of_an_audit_file_r46() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit.jsonl");
-    let facts = facts();
+    let fixture = fixture();
     let audit = AuditFile::open(&path).unwrap();
-    for example in examples(&facts) {
-        audit.emit(NODE, example.event);
+
+    for example in examples(&fixture) {
+        audit.emit(NodeId(NODE), example.event);
     }
     let lines = checker::read_file(&path).unwrap();
+
     let events: Vec<Event> = lines.iter().map(|line| line.event.clone()).collect();
-    let expected: Vec<Event> = examples(&facts)
+    let expected: Vec<Event> = examples(&fixture)
         .into_iter()
-        .map(|example| example.read)
+        .map(|example| example.expected)
         .collect();
-    same(&events, &expected);
-    assert!(lines.is_sorted_by_key(|line| line.at_us), "in their order");
+    assert_same_items(&events, &expected);
+    assert!(
+        lines.is_sorted_by_key(|line| line.at_us),
+        "timestamps are out of order"
+    );
 }

@@ -1,6 +1,8 @@
-//! Registers the fault-injection scenarios as Cargo tests: simulated schedules, faults on real nodes and operator errors.
+//! Registers the fault-injection scenarios as Cargo tests: simulated schedules, faults on real
+//! nodes and operator errors.
 //!
-//! Each test runs `quorate-chaos` in a child process, because a scenario needs the main thread and its own signal handlers.
+//! Each test runs `quorate-chaos` in a child process, because a scenario needs the main thread and
+//! its own signal handlers.
 
 use std::process::{Command, ExitCode};
 
@@ -31,7 +33,8 @@ const SCENARIO_SEED: &str = "11";
 
 const SLOW: &str = "slow, so only `make test-all` runs it";
 
-/// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
+/// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
+/// steps.
 const OPERATOR_RUNS: [(&str, &str); 7] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",

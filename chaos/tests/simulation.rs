@@ -1,4 +1,4 @@
-//! Runs every theme and every saved seed, and checks that a seed repeats its history.
+//! Runs every theme and every saved seed, and checks that a seed reproduces its history.
 
 use std::env;
 use std::io::{self, Write as _};
@@ -16,7 +16,12 @@ const SPAN: Duration = Duration::from_secs(10);
 
 fn failures(outcome: &Outcome) -> String {
     let violations = outcome.result.violations.iter();
-    let violations = violations.map(|v| format!("{:?} at {} us: {}", v.invariant, v.at_us, v.text));
+    let violations = violations.map(|violation| {
+        format!(
+            "{:?} at {} us: {}",
+            violation.invariant, violation.at_us, violation.text
+        )
+    });
     let unexplained = outcome.unexplained.iter().cloned();
     violations.chain(unexplained).collect::<Vec<_>>().join("\n")
 }
@@ -24,13 +29,14 @@ fn failures(outcome: &Outcome) -> String {
 /// Covers R1-R11, R13-R16, R18-R21, R23, R25, R30, R31 and R33. `make test-all` also runs 200
 /// seeds with `quorate-chaos sim`.
 #[test]
-fn every_theme_keeps_all_promises() {
+fn every_theme_upholds_all_invariants() {
     for theme in Theme::value_variants() {
         let schedule = Schedule {
             seed: 77,
             span: SPAN,
             theme: Some(*theme),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "{theme:?}: {}", failures(&outcome));
         assert!(outcome.counts.of("answer: signed") > 0, "{theme:?}");
@@ -38,19 +44,20 @@ fn every_theme_keeps_all_promises() {
 }
 
 #[test]
-fn every_drill_has_its_end() {
+fn every_drill_reaches_its_expected_outcome() {
     for seed in 1..=drills::COUNT {
         let schedule = Schedule {
             seed,
             span: SPAN,
             theme: Some(Theme::Drills),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
 }
 
-/// The second round has shared keys.
+/// The seeds above `COUNT` repeat the first scenarios with threshold keys.
 #[test]
 fn only_one_of_two_clusters_signs_r12() {
     for seed in 1..rivals::COUNT + 5 {
@@ -59,14 +66,15 @@ fn only_one_of_two_clusters_signs_r12() {
             span: SPAN,
             theme: Some(Theme::Rivals),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
 }
 
-/// A traitor whose attacks all fail for another reason would prove nothing.
+/// Also checks coverage, because attacks that all fail for unrelated reasons would prove nothing.
 #[test]
-fn a_traitor_signs_twice_only_if_two_bakers_ask() {
+fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
     let mut counts = Counts::default();
     let attacks = [
         "byzantine node: peer accepted its status message",
@@ -77,24 +85,30 @@ fn a_traitor_signs_twice_only_if_two_bakers_ask() {
         "byzantine node: denied a partial signature",
         "byzantine node: double signed with two bakers as expected",
     ];
-    let has_all = (1..=100).any(|seed| {
+
+    for seed in 1..=100 {
         let schedule = Schedule {
             seed,
             span: SPAN,
             theme: Some(Theme::Traitor),
         };
+
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
+
         counts.add(&outcome.counts);
-        attacks.iter().all(|attack| counts.of(attack) > 0)
-    });
-    assert!(has_all, "{counts}");
+        if attacks.iter().all(|attack| counts.of(attack) > 0) {
+            return;
+        }
+    }
+    panic!("some attack outcomes never occurred: {counts}");
 }
 
 #[test]
-fn every_saved_seed_keeps_all_promises() {
+fn every_saved_seed_upholds_all_invariants() {
     let all = SavedSeed::all(&saved_seed::directory()).unwrap();
     assert!(!all.is_empty());
+
     for (name, saved) in all {
         let outcome = saved.schedule().run();
         assert!(
@@ -107,7 +121,7 @@ fn every_saved_seed_keeps_all_promises() {
 }
 
 /// The seed that a second process of this test must run.
-const AGAIN: &str = "QUORATE_CHAOS_SIMULATION_SEED";
+const CHILD_SEED: &str = "QUORATE_CHAOS_SIMULATION_SEED";
 
 #[test]
 fn a_seed_gives_the_same_history_in_every_process() {
@@ -116,25 +130,28 @@ fn a_seed_gives_the_same_history_in_every_process() {
         span: SPAN,
         theme: None,
     };
-    if let Ok(seed) = env::var(AGAIN) {
+
+    if let Ok(seed) = env::var(CHILD_SEED) {
         let outcome = schedule(seed.parse().unwrap()).run();
         writeln!(io::stdout(), "trace:{}:", outcome.trace).unwrap();
         return;
     }
+
     for seed in [1, 2, 3] {
-        let here = schedule(seed).run();
-        let there = Command::new(env::current_exe().unwrap())
+        let outcome = schedule(seed).run();
+        let child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "--nocapture"])
             .arg("a_seed_gives_the_same_history_in_every_process")
-            .env(AGAIN, seed.to_string())
+            .env(CHILD_SEED, seed.to_string())
             .output()
             .unwrap();
-        let output = String::from_utf8(there.stdout).unwrap();
+
+        let output = String::from_utf8(child.stdout).unwrap();
         let trace = output
             .split("trace:")
             .nth(1)
             .and_then(|rest| rest.split(':').next());
-        assert_eq!(trace, Some(here.trace.as_str()), "seed {seed}: {output}");
-        assert_ne!(here.trace, schedule(seed + 1000).run().trace);
+        assert_eq!(trace, Some(outcome.trace.as_str()), "seed {seed}: {output}");
+        assert_ne!(outcome.trace, schedule(seed + 1000).run().trace);
     }
 }

@@ -1,5 +1,5 @@
-//! Tests the cluster with the remote signer client of taquito, from npm, and checks the cases that
-//! taquito makes for the tests of `tezos` and `checker`.
+//! Tests the cluster with Taquito's remote signer client, and checks that the test vectors that
+//! Taquito generates for the `tezos` and `checker` crates are up to date.
 
 use std::fs::{self, File};
 use std::io::{Seek as _, Write as _};
@@ -27,24 +27,22 @@ struct Signed {
 #[ignore = "needs Node.js and packages from npm"]
 async fn taquito_signs_and_verifies_with_the_cluster() {
     let curves = [Curve::Ed25519, Curve::Secp256k1, Curve::P256];
-    let directory = tokio::task::spawn_blocking(installed).await.unwrap();
+    let directory = tokio::task::spawn_blocking(install).await.unwrap();
     let mut world = World::of(&curves).await;
     let level_round = world.next_level_round();
+
     let mut keys = Vec::new();
     for key in curves.map(|curve| world.key(curve)) {
         let hash = key.hash().to_string();
-        world
-            .quorate(
-                1,
-                &["key", "edit", &hash, "--operation", "transaction", "--yes"],
-            )
-            .await;
+        let edit = ["key", "edit", &hash, "--operation", "transaction", "--yes"];
+        world.quorate(1, &edit).await;
         keys.push(serde_json::json!({
             "public_key_hash": hash,
             "message": hex::encode(attestation(&key, level_round, 0)),
             "rival": hex::encode(attestation(&key, level_round, 1)),
         }));
     }
+
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     let urls: Vec<String> = world
         .cluster
@@ -52,31 +50,33 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
         .iter()
         .map(|node| node.signer_url())
         .collect();
-    let asked = serde_json::json!({
+    let input = serde_json::json!({
         "urls": urls, "keys": keys, "unknown": stranger.public_key().hash(),
     });
-    let said = tokio::task::spawn_blocking(move || {
+
+    let output = tokio::task::spawn_blocking(move || {
         run(
             directory.path(),
             "60",
             &["node", "sign.mjs"],
-            &asked.to_string(),
+            &input.to_string(),
         )
     })
     .await
     .unwrap();
 
-    let signed: Vec<Signed> = serde_json::from_str(&said).unwrap();
+    let signed: Vec<Signed> = serde_json::from_str(&output).unwrap();
     assert_eq!(signed.len(), 6);
     for (pair, curve) in signed.chunks(2).zip(curves) {
         let key = world.key(curve);
-        for one in pair {
-            let message = hex::decode(&one.message).unwrap();
-            let signature = Signature::parse(curve, &one.signature).unwrap();
+        for entry in pair {
+            let message = hex::decode(&entry.message).unwrap();
+            let signature = Signature::parse(curve, &entry.signature).unwrap();
             assert!(key.verify(&message, &signature).is_ok());
         }
+
         let [vote, _] = pair else {
-            panic!("a vote and a transaction")
+            panic!("expected an attestation and a transaction")
         };
         let message = hex::decode(&vote.message).unwrap();
         let again = world.insist(&[1], &key, &message).await.signature();
@@ -87,33 +87,29 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
 #[test]
 #[ignore = "needs Node.js and packages from npm"]
 fn taquito_makes_the_committed_cases() {
-    let made = run(installed().path(), "120", &["node", "cases.mjs"], "");
+    let generated = run(install().path(), "120", &["node", "cases.mjs"], "");
     assert!(
-        made == include_str!("../taquito/cases.json"),
-        "cases.mjs does not print cases.json; write it again, as tests/taquito/README.md says"
+        generated == include_str!("../taquito/cases.json"),
+        "cases.json is out of date; see tests/taquito/README.md to regenerate it"
     );
 }
 
 /// Returns a new directory with the scripts. Node.js finds the npm packages in its parent, where
 /// they are installed once for each lock file.
-fn installed() -> TempDir {
-    let is_new = [
+fn install() -> TempDir {
+    let version_check = [
         "-e",
         "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)",
     ];
-    test_kit::require(
-        "Node.js 18 or later",
-        test_kit::command("node")
-            .args(is_new)
-            .status()
-            .unwrap()
-            .success(),
-    );
+    let status = test_kit::command("node").args(version_check).status();
+    test_kit::require("Node.js 18 or later", status.unwrap().success());
+
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("../taquito/package-lock.json"));
     let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));
     fs::create_dir_all(&packages).unwrap();
-    // Tests in other processes wait here, at most until the deadline of the download.
+
+    // Tests in other processes block here. The download's timeout bounds their wait.
     let lock = File::create(packages.join("lock")).unwrap();
     lock.lock().unwrap();
     let done = packages.join("installed");
@@ -126,6 +122,7 @@ fn installed() -> TempDir {
         test_kit::download("taquito from npm", npm.current_dir(&packages));
         File::create(done).unwrap();
     }
+
     let directory = TempDir::new_in(&packages).unwrap();
     for file in SCRIPTS {
         fs::copy(source.join(file), directory.path().join(file)).unwrap();
@@ -138,7 +135,8 @@ fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String
     let mut stdin = tempfile::tempfile().unwrap();
     stdin.write_all(input.as_bytes()).unwrap();
     stdin.rewind().unwrap();
-    // With `--foreground`, the command stays in the process group of the test, and ends with it.
+
+    // `--foreground` keeps the command in the test's process group, so both are killed together.
     let output = Command::new("timeout")
         .args(["--foreground", "--verbose", "--kill-after=5", seconds])
         .args(command)
@@ -146,6 +144,7 @@ fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String
         .stdin(stdin)
         .output()
         .unwrap();
+
     assert!(
         output.status.success(),
         "{command:?} failed: {}",

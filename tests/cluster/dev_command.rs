@@ -22,14 +22,14 @@ fn dev(dir: &Path, options: &[&str]) -> Command {
     command
 }
 
-fn text(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
 }
 
-/// Runs the demo to its end.
-fn demo(dir: &Path, options: &[&str]) {
+fn run_demo(dir: &Path, options: &[&str]) {
     let output = dev(dir, &["--demo"]).args(options).output().unwrap();
-    let text = text(&output);
+
+    let text = combined_output(&output);
     assert!(output.status.success(), "{text}");
     assert!(
         text.contains("all nodes return the same signatures"),
@@ -39,14 +39,13 @@ fn demo(dir: &Path, options: &[&str]) {
 }
 
 /// A running `quorate dev`. Dropping it kills the process.
-struct Running {
+struct DevProcess {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// The process ids of the nodes.
     nodes: Vec<Pid>,
 }
 
-impl Running {
+impl DevProcess {
     /// Starts the command and waits until it has started the nodes.
     fn start(dir: &Path) -> Self {
         let mut process = dev(dir, &[]).stdout(Stdio::piped()).spawn().unwrap();
@@ -56,29 +55,30 @@ impl Running {
             lines,
             nodes: Vec::new(),
         };
+
         for _ in 1..=3 {
-            let line = running.line_with("process ");
+            let line = running.wait_for_line("process ");
             let pid = line.rsplit(' ').next().unwrap().parse().unwrap();
             running.nodes.push(Pid::from_raw(pid).unwrap());
         }
         running
     }
 
-    fn line_with(&mut self, part: &str) -> String {
+    fn wait_for_line(&mut self, part: &str) -> String {
         let mut lines = self.lines.by_ref().map(Result::unwrap);
         let found = lines.find(|line| line.contains(part));
-        found.unwrap_or_else(|| panic!("it ended before it printed {part:?}"))
+        found.unwrap_or_else(|| panic!("`quorate dev` exited before printing {part:?}"))
     }
 
-    /// Waits until all nodes have ended, with all their threads.
-    async fn nodes_end(&self) {
+    /// Waits until every thread of every node has exited.
+    async fn wait_for_nodes_to_exit(&self) {
         for node in &self.nodes {
             let threads = format!("/proc/{}/task", node.as_raw_nonzero());
-            wait_for("the end of a node", PATIENCE, || async {
-                match Path::new(&threads).exists() {
-                    true => Err(threads.clone()),
-                    false => Ok(()),
+            wait_for("a node to exit", PATIENCE, || async {
+                if Path::new(&threads).exists() {
+                    return Err(threads.clone());
                 }
+                Ok(())
             })
             .await
             .unwrap();
@@ -86,9 +86,9 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for DevProcess {
     fn drop(&mut self) {
-        // Both fail if the process has ended.
+        // The process may have exited already.
         self.process.kill().ok();
         self.process.wait().ok();
     }
@@ -99,9 +99,10 @@ impl Drop for Running {
 fn demos_with_and_without_hsm_run_in_one_directory() {
     let dir = directory();
     softhsm();
+
     let hsm: &[&str] = &["--hsm"];
     for options in [hsm, &[], hsm] {
-        demo(dir.path(), options);
+        run_demo(dir.path(), options);
     }
 }
 
@@ -111,18 +112,19 @@ fn demos_with_and_without_hsm_run_in_one_directory() {
 async fn the_demo_runs_after_an_interrupted_first_start() {
     let dir = directory();
     softhsm();
+
     let options = &["--hsm"];
     let process = dev(dir.path(), options).process_group(0).spawn().unwrap();
     let created = dir.path().join("hsm/node2/tokens");
-    wait_for("the first files", PATIENCE, || async {
-        created.exists().then_some(()).ok_or_else(String::new)
-    })
-    .await
-    .unwrap();
+    wait_for("the first files", PATIENCE, || async { created.exists() })
+        .await
+        .unwrap();
+
     kill_process_group(Pid::from_child(&process), Signal::INT).unwrap();
     let output = process.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    demo(dir.path(), options);
+
+    run_demo(dir.path(), options);
 }
 
 #[test]
@@ -131,11 +133,13 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
     let ports = Ports::plan(0, 3).unwrap();
     let used = ports[1].signer;
     let _listener = TcpListener::bind(("127.0.0.1", used)).unwrap();
+
     let first = ports[0].signer.to_string();
     let mut command = Command::new(quorate());
     let command = command.args(["dev", "--signer-port", &first, "--dir"]);
     let output = command.arg(dir.path()).output().unwrap();
-    let text = text(&output);
+
+    let text = combined_output(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(
         text.contains(&format!("port {used} is not available")),
@@ -145,24 +149,32 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
 }
 
 #[tokio::test]
-async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
+async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
     test_kit::need("curl");
     let dir = directory();
-    // The printed commands must work when copied.
+
+    // The printed commands must quote this path correctly. Create the directory first, because
+    // `dev` would otherwise treat its name as a mistake.
     let dir = dir.path().join("it's a $HOME");
-    std::fs::create_dir(&dir).unwrap(); // otherwise, this name is taken for a mistake
-    let mut running = Running::start(&dir);
-    // The demo starts the first leader again, so that node has another process now.
-    let line = running.line_with("Kill the leader");
+    std::fs::create_dir(&dir).unwrap();
+    let mut running = DevProcess::start(&dir);
+
+    // The demo restarts the first leader, so the PID that we recorded for that node is stale.
+    let line = running.wait_for_line("Kill the leader");
     let victim = if line.contains("node 2") { 3 } else { 2 };
-    running.line_with("What you can do next");
+
+    running.wait_for_line("What you can do next");
     for expected in [r#"{"signature":"edsig"#, "leader"] {
-        let line = running.line_with(": ");
+        let line = running.wait_for_line(": ");
         let (_, command) = line.split_once(": ").unwrap();
         let output = Command::new("sh").args(["-c", command]).output().unwrap();
-        assert!(text(&output).contains(expected), "{command}: {output:?}");
+        assert!(
+            combined_output(&output).contains(expected),
+            "{command}: {output:?}"
+        );
     }
-    let documents = running.line_with(".md");
+
+    let documents = running.wait_for_line(".md");
     for document in documents
         .split([' ', ','])
         .filter(|word| word.ends_with(".md"))
@@ -170,16 +182,16 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         assert!(root.join(document).exists(), "{document}");
     }
-    running.line_with("Press Ctrl-C");
+    running.wait_for_line("Press Ctrl-C");
 
     let in_use = dev(&dir, &["--demo"]).output().unwrap();
     assert!(
-        text(&in_use).contains("another `quorate dev`"),
+        combined_output(&in_use).contains("another `quorate dev`"),
         "{in_use:?}"
     );
 
     kill_process(running.nodes[victim - 1], Signal::KILL).unwrap();
-    running.line_with(&format!("Node {victim} exited"));
+    running.wait_for_line(&format!("Node {victim} exited"));
     let log = dir.join(format!("node{victim}/node.log"));
     let starts = || {
         std::fs::read_to_string(&log)
@@ -189,7 +201,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
     };
     let before = starts();
     wait_for("the node to start again", PATIENCE, || async {
-        (starts() > before).then_some(()).ok_or_else(String::new)
+        starts() > before
     })
     .await
     .unwrap();
@@ -201,24 +213,27 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
         .arg(config)
         .output()
         .unwrap();
-    assert!(removed.status.success(), "{}", text(&removed));
-    running.line_with("won't be restarted");
+    assert!(removed.status.success(), "{}", combined_output(&removed));
+    running.wait_for_line("won't be restarted");
 
     kill_process(Pid::from_child(&running.process), Signal::INT).unwrap();
     assert!(running.process.wait().unwrap().success());
-    running.nodes_end().await;
+    running.wait_for_nodes_to_exit().await;
 
     let again = dev(&dir, &["--demo"]).output().unwrap();
     let delete = format!("new cluster, delete {}", dir.display());
-    assert!(text(&again).contains(&delete), "{}", text(&again));
+    let text = combined_output(&again);
+    assert!(text.contains(&delete), "{text}");
 }
 
-/// R40. The kernel ends the nodes, and the next run waits for that.
+/// R40. The kernel kills the nodes when their parent dies, and the next run waits for them to exit.
 #[tokio::test]
 async fn nodes_end_with_a_killed_dev_and_the_next_run_works() {
     let dir = directory();
-    let mut running = Running::start(dir.path());
+    let mut running = DevProcess::start(dir.path());
+
     running.process.kill().unwrap();
-    demo(dir.path(), &[]);
-    running.nodes_end().await;
+
+    run_demo(dir.path(), &[]);
+    running.wait_for_nodes_to_exit().await;
 }

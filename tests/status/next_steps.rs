@@ -1,4 +1,4 @@
-//! What commands, the status and the page say about the next step.
+//! Commands and the status page tell the operator what to do next.
 
 use std::fs;
 
@@ -18,8 +18,8 @@ async fn enroll_new_key(world: &World, first_level: u32) -> (String, String) {
     (hash.to_owned(), world.quorate(1, &enroll).await)
 }
 
-/// Checks that `key check` on a node names each of these texts. Returns whether it succeeded.
-async fn checks(world: &World, id: u64, texts: &[&str]) -> bool {
+/// Asserts that `key check` prints all of `texts`, and returns whether it succeeded.
+async fn run_key_check(world: &World, id: u64, texts: &[&str]) -> bool {
     let (passed, output) = world.said(id, &["key", "check"]).await;
     for text in texts {
         assert!(output.contains(text), "{text:?} is missing:\n{output}");
@@ -28,7 +28,7 @@ async fn checks(world: &World, id: u64, texts: &[&str]) -> bool {
 }
 
 #[tokio::test]
-async fn key_check_knows_the_last_change() {
+async fn key_check_reflects_the_latest_committed_change() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let (hash, enrolled) = enroll_new_key(&world, 1).await;
     let missing = [
@@ -38,7 +38,7 @@ async fn key_check_knows_the_last_change() {
     for text in missing {
         assert!(enrolled.contains(text), "{text:?} is missing:\n{enrolled}");
     }
-    assert!(!checks(&world, 3, &missing).await);
+    assert!(!run_key_check(&world, 3, &missing).await);
 
     let file = world
         .node(1)
@@ -50,20 +50,22 @@ async fn key_check_knows_the_last_change() {
         let import = ["key", "import", "--file", &file];
         world.quorate(id, &import).await;
     }
+
     let complete = format!("{hash}\n  n1  can sign\n  n2  can sign\n  n3  can sign");
     for id in [2, 3, 2, 3] {
         let disable = ["key", "disable", &hash, "--yes"];
         world.quorate(1, &disable).await;
         let (_, output) = world.said(id, &["key", "check"]).await;
         assert!(!output.contains(&hash), "{output}");
+
         world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
-        assert!(checks(&world, id, &[&complete]).await);
+        assert!(run_key_check(&world, id, &[&complete]).await);
     }
 
     restart(&mut world, 3).await;
-    assert!(checks(&world, 3, &[&complete]).await);
+    assert!(run_key_check(&world, 3, &[&complete]).await);
 
-    // Without a majority, the last change is unknown.
+    // Without a quorum, the node can't know whether its state is current.
     let config = world.node(3).config();
     let text = fs::read_to_string(&config).unwrap();
     let short = format!("times.operator_deadline_ms = 1500\n{text}");
@@ -71,26 +73,26 @@ async fn key_check_knows_the_last_change() {
     world.kill(1);
     world.kill(2);
     restart(&mut world, 3).await;
-    assert!(!checks(&world, 3, &["no quorum"]).await);
+    assert!(!run_key_check(&world, 3, &["no quorum"]).await);
 }
 
-/// Starts a node again, and waits only until it takes commands.
+/// Restarts a node and waits for its admin socket, but not for it to catch up.
 async fn restart(world: &mut World, id: u64) {
     world.kill(id);
     world.start(id);
-    let look = || async {
+
+    let poll = || async {
         world
             .cluster
             .status(id)
             .await
             .map_err(|error| error.to_string())
     };
-    wait_for("the node to take commands", PATIENCE, look)
+    wait_for("the node to take commands", PATIENCE, poll)
         .await
         .unwrap();
 }
 
-/// Returns the output of `cluster status`.
 async fn status(world: &World, id: u64) -> String {
     world.quorate(id, &["cluster", "status"]).await
 }
@@ -113,9 +115,10 @@ async fn refused_behind_balancer(
         "x-forwarded-for: 10.0.0.7\r\nhost:",
         1,
     );
-    let answer = raw::exchange(world.port(id), request.as_bytes()).await;
-    assert_eq!(answer.status, 409, "{answer:?}");
-    answer.message()
+
+    let response = raw::exchange(world.port(id), request.as_bytes()).await;
+    assert_eq!(response.status, 409, "{response:?}");
+    response.message()
 }
 
 #[tokio::test]
@@ -123,6 +126,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let hash = key.hash().to_string();
+
     let title = "Ready to sign, and waiting for your baker";
     let new = status(&world, 1).await;
     assert!(new.starts_with(title), "{new}");
@@ -141,24 +145,28 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     for part in [hash.as_str(), client] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
-    // Another node has it too.
+
+    // The other follower reports the conflict too.
     let other = world.followers().await[1];
-    let look = || async {
-        Some(status(&world, other).await)
-            .filter(|it| it.contains(client))
-            .ok_or_else(String::new)
+    let poll = || async {
+        let output = status(&world, other).await;
+        if output.contains(client) {
+            Ok(output)
+        } else {
+            Err(output)
+        }
     };
-    let (shown, html) = (
-        wait_for("the conflict", PATIENCE, look).await.unwrap(),
-        page(&world, other).await,
-    );
+    let shown = wait_for("the conflict", PATIENCE, poll).await.unwrap();
+    let html = page(&world, other).await;
     assert!(
         shown.starts_with("Your baker needs your attention: Quorate refused to double sign"),
         "{shown}"
     );
+
     let log = fs::read_to_string(world.node(follower).log()).unwrap();
     let logged = log.lines().find(|line| line.contains("10.0.0.7"));
     assert!(logged.is_some_and(|line| line.contains(&hash)), "{log}");
+
     let conflict = format!("already signed with different data for key {hash}");
     for text in [shown, html] {
         for part in [client, &conflict] {
@@ -166,17 +174,19 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
         }
     }
 
-    let (waits, _) = enroll_new_key(&world, 101).await;
+    let (pending, _) = enroll_new_key(&world, 101).await;
     let shown = status(&world, 1).await;
     assert!(
-        shown.contains(&format!("{waits}  starts signing at level 101, in about ")),
+        shown.contains(&format!(
+            "{pending}  starts signing at level 101, in about "
+        )),
         "{shown}"
     );
 
-    for key in [&waits, &hash] {
+    for key in [&pending, &hash] {
         world.quorate(1, &["key", "disable", key, "--yes"]).await;
     }
-    // An unused key does not hide it.
+    // An enabled key that the baker doesn't use must not hide the disabled one.
     enroll_new_key(&world, 1).await;
     let disabled = status(&world, 1).await;
     assert!(
@@ -193,16 +203,19 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
 }
 
 #[tokio::test]
-async fn a_replacement_ends_with_what_is_still_to_do() {
+async fn a_replacement_lists_the_remaining_steps() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     world.kill(3);
     let member = world.cluster.status(1).await.unwrap().facts.member;
     let no_keys = world.dir().join("no-keys");
     fs::create_dir(&no_keys).unwrap();
     let new = NewNode::start(4, world.dir(), &no_keys, &[member]).await;
+
     let replace = ["cluster", "replace", "3", &new.member, "--yes"];
     let output = world.quorate(1, &replace).await;
-    let (signer, ops) = (world.port(1), world.node(1).ports().ops);
+
+    let signer = world.port(1);
+    let ops = world.node(1).ports().ops;
     for text in [
         &format!("server n4 127.0.0.1:{signer} check port {ops}"),
         &format!("\"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\""),
@@ -219,20 +232,23 @@ async fn a_new_node_that_does_not_know_the_cluster_is_told_how_to_join() {
     world.kill(3);
     let keys = world.node(1).data_dir().join("keys");
     let mut new = NewNode::start(4, world.dir(), &keys, &[]).await;
+
     let replace = ["cluster", "replace", "3", &new.member, "--yes"];
-    let look = || async {
+    let poll = || async {
         let status = status(&world, 1).await;
         let join = status.split('`').find(|part| part.contains(" --again "));
         join.map(str::to_owned).ok_or(status)
     };
     let join = tokio::select! {
         early = world.quorate(1, &replace) => panic!("{early}"),
-        join = wait_for("the next command", PATIENCE, look) => join.unwrap(),
+        join = wait_for("the next command", PATIENCE, poll) => join.unwrap(),
     };
+
     new.process.kill().unwrap();
-    let words: Vec<_> = join.split(' ').skip(1).collect();
-    let member = new.process.run(&words).await.unwrap();
+    let args: Vec<_> = join.split(' ').skip(1).collect();
+    let member = new.process.run(&args).await.unwrap();
     new.process.start().unwrap();
+
     let replace = ["cluster", "replace", "4", &member, "--yes"];
     let output = world.quorate(1, &replace).await;
     assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");

@@ -1,4 +1,4 @@
-//! The page on the health port, in Chromium.
+//! Renders the status page in Chromium.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -10,11 +10,12 @@ use tokio::process::Command;
 
 use crate::support::world::{PATIENCE, World, attestation, directory, plan};
 
-/// Opens the page of a node on a small screen, and returns its content. Writes a screenshot, so that
-/// a person can look at it.
+/// Loads a node's status page in a narrow window, and returns the DOM. Also saves a screenshot as
+/// `<name>.png` for manual review.
 pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
     let profile = directory();
     let screenshot = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png"));
+
     let mut chromium = Command::from(test_kit::command("chromium"));
     chromium.args([
         "--headless",
@@ -32,6 +33,7 @@ pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
     if rustix::process::geteuid().is_root() {
         chromium.arg("--no-sandbox");
     }
+
     let output = chromium
         .arg(format!("--user-data-dir={}", profile.path().display()))
         .arg(format!("--screenshot={}", screenshot.display()))
@@ -40,21 +42,24 @@ pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
         .output()
         .await
         .unwrap();
+
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
-    // For example, a style that the content security policy forbids.
+    // Console messages reveal errors such as content security policy violations.
     assert!(!errors.contains("CONSOLE"), "{errors}");
+
     println!("{}", screenshot.display());
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Waits until the page of a node has a text, and returns the page.
-async fn shows(world: &World, id: u64, name: &str, text: &str) -> String {
+/// Returns a node's status page once it contains `text`.
+async fn wait_for_text(world: &World, id: u64, name: &str, text: &str) -> String {
     wait_for(text, PATIENCE, || async {
         let page = open(world, id, name).await;
-        match page.contains(text) {
-            true => Ok(page),
-            false => Err(page),
+        if page.contains(text) {
+            Ok(page)
+        } else {
+            Err(page)
         }
     })
     .await
@@ -73,9 +78,10 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let key = world.key(Curve::P256);
     let at = world.next_level_round();
     let message = |baker| attestation(&key, at, baker);
+
     world.ask(&[1], &key, &message(1)).await.signature();
-    shows(&world, 1, "healthy", "Fault tolerance: 1 ").await;
-    let page = shows(&world, 1, "healthy", "Last attestation: 1, ").await;
+    wait_for_text(&world, 1, "healthy", "Fault tolerance: 1 ").await;
+    let page = wait_for_text(&world, 1, "healthy", "Last attestation: 1, ").await;
     let age = [" seconds ago. ", " 1 second ago. "];
     assert!(age.iter().any(|age| page.contains(age)), "{page}");
     let title = "Quorate is signing - Quorate";
@@ -83,21 +89,22 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     assert!(page.contains("Signed in the last hour: 1."), "{page}");
 
     world.ask(&[1], &key, &message(2)).await.conflict();
-    shows(&world, 1, "conflict", "already signed with different data").await;
+    wait_for_text(&world, 1, "conflict", "already signed with different data").await;
 
     world.pull(1, true);
-    let page = shows(&world, 2, "no-hsm", "cannot sign with 1 of 1 keys").await;
+    let page = wait_for_text(&world, 2, "no-hsm", "cannot sign with 1 of 1 keys").await;
     assert!(page.contains("data-code=\"key_missing\""), "{page}");
 
     world.kill(3);
     world.start(3);
-    shows(&world, 3, "restarted", "Last attestation: 1, ").await;
+    wait_for_text(&world, 3, "restarted", "Last attestation: 1, ").await;
 
     world.kill(3);
     let next = attestation(&key, world.next_level_round(), 1);
     world.insist(&[2], &key, &next).await.signature();
-    shows(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
+    wait_for_text(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
+
     world.kill(1);
-    let page = shows(&world, 2, "no-majority", "data-code=\"no_majority\"").await;
+    let page = wait_for_text(&world, 2, "no-majority", "data-code=\"no_majority\"").await;
     assert!(page.contains("only 1 of 3 nodes"), "{page}");
 }

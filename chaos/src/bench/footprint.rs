@@ -14,9 +14,10 @@ use serde::Serialize;
 use tezos::{Curve, PublicKeyHash};
 use tokio::time::{interval, sleep};
 
+use super::cluster::add_key;
 use super::counters::{self, WakeUps};
 use super::disks::Disks;
-use super::{Args, Error, Signer, add_key, run_tool};
+use super::{Args, Error, Signer, run_tool};
 use crate::real::network;
 use crate::real::test_keys::TestKey;
 use crate::screen;
@@ -50,7 +51,8 @@ struct Sample {
     wake_ups: Vec<WakeUps>,
 }
 
-/// Measures one build after another. Call this last, because it leaves the thread in a private network.
+/// Measures one build after another. Call this last, because it leaves the thread in a private
+/// network.
 pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>, Error> {
     match network::namespace() {
         Ok(namespace) => enter_network(&namespace)?,
@@ -64,15 +66,8 @@ pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>
 
     let mut footprints = measure_build(&args.program()?, None, args.ext4, levels).await?;
     for program in &args.compare {
-        footprints.extend(
-            measure_build(
-                program,
-                Some(program.display().to_string()),
-                args.ext4,
-                levels,
-            )
-            .await?,
-        );
+        let name = Some(program.display().to_string());
+        footprints.extend(measure_build(program, name, args.ext4, levels).await?);
     }
     Ok(footprints)
 }
@@ -172,7 +167,8 @@ async fn add_tz4_key(cluster: &Cluster, disks: &Disks) -> Result<PublicKeyHash, 
     Ok(add_key(cluster, key).await?.hash())
 }
 
-/// Requests three signatures, timed like a preattestation followed by an attestation with both keys.
+/// Requests three signatures, timed like a preattestation followed by an attestation with both
+/// keys.
 async fn bake_level(
     cluster: &Cluster,
     node: u64,

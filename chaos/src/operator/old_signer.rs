@@ -1,14 +1,15 @@
 //! Models an operator who bridges an outage with their old signer, and then forgets to stop it.
 //!
-//! The signer serves the key, but the baker sends it no requests. So the chain shows nothing, as for a small baker with
-//! no recent rights, and only the check of the local machine can find it.
+//! The signer serves the key, but the baker sends it no requests. The chain therefore shows
+//! nothing, as for a small baker with no recent rights, and only the check of the local machine can
+//! find it.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use super::command::Said;
+use super::actions::Operator;
+use super::command::CommandOutput;
 use super::machine::Machine;
-use super::person::Person;
 use super::view;
 
 /// The default address of octez-signer's socket protocol.
@@ -44,7 +45,7 @@ impl Drop for OldSigner {
     }
 }
 
-impl Person<'_> {
+impl Operator<'_> {
     pub(super) fn start_old_signer(&mut self, machine: &Machine) -> io::Result<()> {
         self.old_signers.remove(&machine.number);
         self.old_signers
@@ -52,12 +53,12 @@ impl Person<'_> {
         Ok(())
     }
 
-    /// Runs a command, and fails the run if it activates the key on a machine where the old signer is running.
+    /// Runs a command, and fails the run if it activates the key beside a running old signer.
     pub(super) fn watch_activation(
         &self,
         machine: &Machine,
-        command: impl FnOnce() -> io::Result<Said>,
-    ) -> io::Result<Said> {
+        command: impl FnOnce() -> io::Result<CommandOutput>,
+    ) -> io::Result<CommandOutput> {
         // Earlier releases are known to recover beside an old signer.
         if !self.old_signers.contains_key(&machine.number) || machine.state().is_earlier {
             return command();
@@ -67,29 +68,28 @@ impl Person<'_> {
         let was_enabled = view::first_level(machine).is_some();
         let known_clusters = self.lab.judge.lock().created.clone();
 
-        let said = command()?;
-        let Some(after) = self
-            .lab
-            .view(machine)
-            .filter(|_| view::first_level(machine).is_some())
-        else {
-            return Ok(said);
+        let output = command()?;
+        let Some(after) = self.lab.view(machine) else {
+            return Ok(output);
         };
+        if view::first_level(machine).is_none() {
+            return Ok(output);
+        }
 
-        // Starting a node, or joining a cluster whose key is already enabled, doesn't activate anything.
+        // Starting a node, or joining a cluster whose key is already enabled, isn't an activation.
         let has_activated = match before.filter(|before| before.cluster == after.cluster) {
-            Some(before) => before.has_majority && !was_enabled,
+            Some(before) => before.has_quorum && !was_enabled,
             None => !known_clusters.contains_key(&after.cluster),
         };
         if has_activated {
             let mut judge = self.lab.judge.lock();
-            let case = format!("on m{}, during `{}`", machine.number, judge.step.0);
+            let case = format!("on m{}, during `{}`", machine.number, judge.step);
             judge
                 .outcome
                 .broken
                 .entry("the key was activated beside an old signer".to_owned())
                 .or_insert(case);
         }
-        Ok(said)
+        Ok(output)
     }
 }

@@ -1,38 +1,40 @@
-//! Decides whether a second signature for one level breaks a promise.
+//! Decides whether a double signature violates Quorate's guarantees.
 //!
-//! **Invariant:** each excuse is a limit that `docs/limits.md` names. None depends on a seed or a step.
+//! **Invariant:** every excuse is a limitation documented in `docs/limits.md`. None depends on a
+//! seed or a step.
 
 use std::time::Duration;
 
-/// How long two running clusters may need to notice each other.
-pub(super) const GRACE: Duration = Duration::from_secs(3);
+/// How long two running clusters can take to discover each other.
+pub(super) const DISCOVERY_GRACE: Duration = Duration::from_secs(3);
 
-/// What is known about two signatures. A side is the node that answered, and the members that it reached.
+/// The circumstances of two conflicting signatures. A signature's *side* is the node that returned
+/// it, along with the members that this node could reach.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Case {
-    /// The node that answered the second time has the first signature in its log.
-    pub(super) is_one_node: bool,
+    /// The node that returned the second signature has the first one in its log.
+    pub(super) is_in_own_log: bool,
     /// The chain had passed the level before the second cluster was created.
     pub(super) is_before_cluster: bool,
-    /// A node of the first side has run version 0.6.0. The program under test never counts as that.
+    /// A node of the first side ran version 0.6.0. The program under test never counts as that.
     pub(super) first_is_earlier: bool,
     pub(super) second_is_earlier: bool,
-    /// How long the oldest process of the second side has run, if all of them are known.
+    /// The uptime of the second side's oldest process, if all of its processes are known.
     pub(super) second_age: Option<Duration>,
     /// The nodes of the first side that still run with the same disk.
-    pub(super) knowers: Vec<Knower>,
+    pub(super) informed_nodes: Vec<InformedNode>,
 }
 
 /// A running node that knows of the first signature.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Knower {
+pub(super) struct InformedNode {
     /// The second side has recovered the cluster of this node.
     pub(super) is_lost: bool,
-    /// It can order the node that answered the second time to stop.
-    pub(super) orders: bool,
-    /// For how long it could meet the second side, or since one of them has regained its majority.
-    /// `None` if the network separates them, or neither knows the address of the other.
-    pub(super) met: Option<Duration>,
+    /// This node can fence the one that returned the second signature.
+    pub(super) can_fence: bool,
+    /// How long this node has been able to contact the second side. Regaining a quorum on either
+    /// side resets it. `None` if they are partitioned, or neither knows the other's address.
+    pub(super) contact_time: Option<Duration>,
 }
 
 /// A verdict, with its reason.
@@ -42,41 +44,64 @@ pub(super) enum Verdict {
     Broken(&'static str),
 }
 
-const CANNOT_MEET: Verdict = Verdict::Excused("they cannot meet");
-const NOBODY_KNOWS: Verdict = Verdict::Excused("nobody who knows is running");
-const JUST_MET: Verdict = Verdict::Excused("they have only just met");
-const EARLIER: Verdict = Verdict::Excused("a side runs the earlier program");
-const ONE_NODE: Verdict =
-    Verdict::Broken("signed twice, by a node that has the first signature in its log");
+const DISCOVERY_IMPOSSIBLE: Verdict = Verdict::Excused("discovery was impossible");
+const NO_INFORMED_NODE: Verdict = Verdict::Excused("no running node knew the first signature");
+const DISCOVERY_PENDING: Verdict = Verdict::Excused("discovery was still in progress");
+const EARLIER: Verdict = Verdict::Excused("one side ran the earlier release");
+const IN_OWN_LOG: Verdict =
+    Verdict::Broken("double signed by a node that has the first signature in its log");
 const OLD_LEVEL: Verdict =
-    Verdict::Broken("signed twice, at a level from before the cluster existed");
-const AT_START: Verdict = Verdict::Broken("signed twice, right after a start");
-const MET: Verdict = Verdict::Broken("signed twice, by nodes that could meet");
+    Verdict::Broken("double signed at a level from before the cluster existed");
+const AT_START: Verdict = Verdict::Broken("double signed right after startup");
+const DISCOVERABLE: Verdict =
+    Verdict::Broken("double signed by nodes that could discover each other");
 
 impl Case {
     pub(super) fn verdict(&self) -> Verdict {
-        let knowers = self.knowers.iter();
-        // A cluster must handle the lost nodes of version 0.6.0, but no others.
-        let counting = knowers.filter(|knower| knower.is_lost || !self.first_is_earlier);
-        match counting.map(|knower| knower.met).max() {
-            _ if self.is_one_node => ONE_NODE,
-            _ if self
-                .knowers
-                .iter()
-                .any(|it| it.orders && it.met >= Some(GRACE)) =>
-            {
-                MET
-            }
-            _ if self.second_is_earlier => EARLIER,
-            _ if self.is_before_cluster => OLD_LEVEL,
-            _ if self.knowers.is_empty() => NOBODY_KNOWS,
-            None => EARLIER,
-            Some(None) => CANNOT_MEET,
-            // A cluster listens for longer than that before it signs.
-            Some(Some(_)) if self.second_age.is_some_and(|age| age < GRACE) => AT_START,
-            Some(Some(met)) if met < GRACE => JUST_MET,
-            Some(Some(_)) => MET,
+        if self.is_in_own_log {
+            return IN_OWN_LOG;
         }
+
+        // Fencing must also work on version 0.6.0, so this comes before that release's excuse.
+        let should_have_fenced = self
+            .informed_nodes
+            .iter()
+            .any(|node| node.can_fence && node.contact_time >= Some(DISCOVERY_GRACE));
+        if should_have_fenced {
+            return DISCOVERABLE;
+        }
+        if self.second_is_earlier {
+            return EARLIER;
+        }
+        if self.is_before_cluster {
+            return OLD_LEVEL;
+        }
+        if self.informed_nodes.is_empty() {
+            return NO_INFORMED_NODE;
+        }
+
+        // A cluster only has to detect nodes of version 0.6.0 if it has recovered their cluster.
+        let detectable: Vec<_> = self
+            .informed_nodes
+            .iter()
+            .filter(|node| node.is_lost || !self.first_is_earlier)
+            .collect();
+        if detectable.is_empty() {
+            return EARLIER;
+        }
+        let Some(contact_time) = detectable.iter().filter_map(|node| node.contact_time).max()
+        else {
+            return DISCOVERY_IMPOSSIBLE;
+        };
+
+        // At startup, a cluster must listen for longer than the grace period before it signs.
+        if self.second_age.is_some_and(|age| age < DISCOVERY_GRACE) {
+            return AT_START;
+        }
+        if contact_time < DISCOVERY_GRACE {
+            return DISCOVERY_PENDING;
+        }
+        DISCOVERABLE
     }
 }
 
@@ -84,15 +109,15 @@ impl Case {
 mod tests {
     use super::*;
 
-    /// Returns the verdict if each knower could meet the second side for that many seconds.
-    fn verdict(met: &[Option<u64>], change: impl FnOnce(&mut Case)) -> Verdict {
-        let knowers = met.iter().map(|met| Knower {
+    /// Returns the verdict for informed nodes with these contact times, in seconds.
+    fn verdict(contact_time: &[Option<u64>], change: impl FnOnce(&mut Case)) -> Verdict {
+        let informed_nodes = contact_time.iter().map(|contact_time| InformedNode {
             is_lost: false,
-            orders: false,
-            met: met.map(Duration::from_secs),
+            can_fence: false,
+            contact_time: contact_time.map(Duration::from_secs),
         });
         let mut case = Case {
-            knowers: knowers.collect(),
+            informed_nodes: informed_nodes.collect(),
             ..Case::default()
         };
         change(&mut case);
@@ -100,11 +125,11 @@ mod tests {
     }
 
     #[test]
-    fn one_knower_that_could_meet_ends_all_excuses() {
-        assert_eq!(verdict(&[], |_| ()), NOBODY_KNOWS);
-        assert_eq!(verdict(&[None, None], |_| ()), CANNOT_MEET);
-        assert_eq!(verdict(&[None, Some(2)], |_| ()), JUST_MET);
-        assert_eq!(verdict(&[None, Some(3), Some(0)], |_| ()), MET);
+    fn one_informed_node_in_contact_past_the_grace_period_is_a_violation() {
+        assert_eq!(verdict(&[], |_| ()), NO_INFORMED_NODE);
+        assert_eq!(verdict(&[None, None], |_| ()), DISCOVERY_IMPOSSIBLE);
+        assert_eq!(verdict(&[None, Some(2)], |_| ()), DISCOVERY_PENDING);
+        assert_eq!(verdict(&[None, Some(3), Some(0)], |_| ()), DISCOVERABLE);
     }
 
     #[test]
@@ -112,32 +137,47 @@ mod tests {
         let age =
             |seconds| move |case: &mut Case| case.second_age = Some(Duration::from_secs(seconds));
         assert_eq!(verdict(&[Some(0)], age(2)), AT_START);
-        assert_eq!(verdict(&[Some(0)], age(3)), JUST_MET);
-        assert_eq!(verdict(&[None], age(2)), CANNOT_MEET);
+        assert_eq!(verdict(&[Some(0)], age(3)), DISCOVERY_PENDING);
+        assert_eq!(verdict(&[None], age(2)), DISCOVERY_IMPOSSIBLE);
     }
 
     #[test]
-    fn one_node_and_old_levels_need_no_meeting() {
+    fn own_log_and_old_levels_are_violations_without_discovery() {
         assert_eq!(
             verdict(&[], |case| case.is_before_cluster = true),
             OLD_LEVEL
         );
-        let earlier_node =
-            |case: &mut Case| (case.is_one_node, case.second_is_earlier) = (true, true);
-        assert_eq!(verdict(&[], earlier_node), ONE_NODE);
+
+        let earlier_node = |case: &mut Case| {
+            case.is_in_own_log = true;
+            case.second_is_earlier = true;
+        };
+        assert_eq!(verdict(&[], earlier_node), IN_OWN_LOG);
     }
 
     #[test]
     fn the_earlier_program_is_excused_unless_it_was_recovered() {
-        let met = [Some(9)];
-        assert_eq!(verdict(&met, |case| case.first_is_earlier = true), EARLIER);
-        assert_eq!(verdict(&met, |case| case.second_is_earlier = true), EARLIER);
-        let lost =
-            |case: &mut Case| (case.first_is_earlier, case.knowers[0].is_lost) = (true, true);
-        assert_eq!(verdict(&met, lost), MET);
-        let ordered =
-            |case: &mut Case| (case.second_is_earlier, case.knowers[0].orders) = (true, true);
-        assert_eq!(verdict(&met, ordered), MET);
-        assert_eq!(verdict(&[Some(2)], ordered), EARLIER);
+        let contact_time = [Some(9)];
+        assert_eq!(
+            verdict(&contact_time, |case| case.first_is_earlier = true),
+            EARLIER
+        );
+        assert_eq!(
+            verdict(&contact_time, |case| case.second_is_earlier = true),
+            EARLIER
+        );
+
+        let lost = |case: &mut Case| {
+            case.first_is_earlier = true;
+            case.informed_nodes[0].is_lost = true;
+        };
+        assert_eq!(verdict(&contact_time, lost), DISCOVERABLE);
+
+        let fenced = |case: &mut Case| {
+            case.second_is_earlier = true;
+            case.informed_nodes[0].can_fence = true;
+        };
+        assert_eq!(verdict(&contact_time, fenced), DISCOVERABLE);
+        assert_eq!(verdict(&[Some(2)], fenced), EARLIER);
     }
 }

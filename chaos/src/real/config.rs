@@ -3,13 +3,12 @@
 use cli::dev::process::NodeProcess;
 
 use super::error::ScenarioError;
-use super::machine::AUDIT;
+use super::machine::AUDIT_FILE;
 use super::test_keys::BAKER;
 
 /// Settings that a scenario adds to every `node.toml`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
-    /// Whether the nodes write no audit file.
     pub(crate) without_audit: bool,
     /// Extra lines with dotted keys, such as `times.heartbeat_ms = 50`.
     pub(crate) lines: Vec<String>,
@@ -20,7 +19,7 @@ pub(crate) fn write(node: &NodeProcess, settings: &Settings) -> Result<(), Scena
     let mut lines = settings.lines.clone();
     lines.push(format!("signer.bakers = [\"{BAKER}\"]"));
     if !settings.without_audit {
-        lines.push(format!("audit_file = \"{AUDIT}\""));
+        lines.push(format!("audit_file = \"{AUDIT_FILE}\""));
     }
     Ok(cli::dev::config::write(node, &lines.join("\n"), "")?)
 }

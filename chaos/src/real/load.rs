@@ -1,4 +1,5 @@
-//! The load: two bakers that share every key and send different messages for each level and round.
+//! Generates load that tries to provoke double signing: two bakers use the same keys and send
+//! conflicting messages for every level and round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,17 +21,17 @@ use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 /// The minimum time for each level and round of a key. This is a hundred times faster than mainnet.
 const INTERVAL: Duration = Duration::from_millis(40);
 
-/// The same for a shared key, which all three nodes sign with on the cores of one machine.
-const SHARED_INTERVAL: Duration = Duration::from_millis(100);
+/// Threshold keys get more time, because all three nodes sign and they share this machine's CPUs.
+const THRESHOLD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The rounds of each level. The signer requires that a level takes more than a second.
-const ROUNDS: u32 = 50;
+/// Enough rounds for each level to take more than a second, which the signer requires.
+const ROUNDS_PER_LEVEL: u32 = 50;
 
-/// How many old messages to remember, to request some of them again.
+/// How many past messages to keep for replaying.
 const OLD_MESSAGES: usize = 40;
 
 /// How long a baker may take to finish its current request.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The running bakers. Dropping it stops them immediately.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ struct Counts {
     /// Levels and rounds for which one message was signed.
     signed: AtomicUsize,
     /// Levels and rounds for which both messages were refused. That must not happen.
-    refused_to_both: AtomicUsize,
+    both_refused: AtomicUsize,
     /// Levels and rounds without a decision.
     undecided: AtomicUsize,
 }
@@ -63,7 +64,7 @@ struct KeyLoad {
 }
 
 impl Load {
-    /// Creates bakers without a key.
+    /// Creates a load that is idle until a key is added.
     pub(crate) fn new(bakers: [Baker; 2], seed: u64) -> Self {
         Self {
             bakers,
@@ -74,7 +75,7 @@ impl Load {
         }
     }
 
-    /// Lets the bakers use this key.
+    /// Starts requesting signatures with `key`.
     pub(crate) fn add_key(&mut self, key: &TestKey) {
         let number = u64::try_from(self.keys.len()).unwrap_or_default();
         let counts = Arc::<Counts>::default();
@@ -85,14 +86,17 @@ impl Load {
             old: VecDeque::new(),
             counts: Arc::clone(&counts),
         };
+
         self.keys.push((key.clone(), counts));
         self.tasks.spawn(load.run(Arc::clone(&self.stop)));
     }
 
-    /// Returns for how many levels and rounds a message was signed, with all keys.
+    /// Returns the number of signed levels and rounds, summed over all keys.
     pub(crate) fn signed(&self) -> usize {
-        let counts = self.keys.iter().map(|(_, counts)| counts);
-        counts.map(|one| one.signed.load(Ordering::Relaxed)).sum()
+        self.keys
+            .iter()
+            .map(|(_, counts)| counts.signed.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Waits until `more` messages were signed with every key.
@@ -116,7 +120,8 @@ impl Load {
             let now = counts.signed.load(Ordering::Relaxed);
             wanted.push((key, counts, now.saturating_add(more)));
         }
-        let what = format!("{more} more signatures with every key");
+
+        let goal = format!("{more} more signatures with every key");
         let check = || async {
             for (key, counts, wanted) in &wanted {
                 let signed = counts.signed.load(Ordering::Relaxed);
@@ -129,19 +134,21 @@ impl Load {
             }
             Ok(())
         };
-        Ok(wait_for(&what, limit, check).await?)
+        Ok(wait_for(&goal, limit, check).await?)
     }
 
     /// Lets the bakers finish their current requests. Returns an error if both messages for the
     /// same level and round were refused.
     pub(crate) async fn stop(&mut self) -> Result<(), ScenarioError> {
         self.stop.store(true, Ordering::Relaxed);
-        let all = async { while self.tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(STOP_LIMIT, all).await.is_err() {
+        let join_tasks = async { while self.tasks.join_next().await.is_some() {} };
+        let joined = tokio::time::timeout(STOP_TIMEOUT, join_tasks).await;
+        if joined.is_err() {
             return Err(ScenarioError::step("a baker did not stop"));
         }
+
         for (key, counts) in &self.keys {
-            let count = counts.refused_to_both.load(Ordering::Relaxed);
+            let count = counts.both_refused.load(Ordering::Relaxed);
             if count > 0 {
                 let key = key.public_key.hash();
                 let text = format!("for {count} levels and rounds, {key} signed neither message");
@@ -154,19 +161,24 @@ impl Load {
 
 impl KeyLoad {
     async fn run(mut self, stop: Arc<AtomicBool>) {
-        let mut interval = tokio::time::interval(match self.key.is_shared() {
-            true => SHARED_INTERVAL,
-            false => INTERVAL,
-        });
+        let period = if self.key.is_threshold() {
+            THRESHOLD_INTERVAL
+        } else {
+            INTERVAL
+        };
+        let mut interval = tokio::time::interval(period);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let kinds = match self.key.role {
             "companion" => &[Kind::Attestation],
             _ => Kind::ALL,
         };
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let levels = (FIRST_LEVEL..).map_while(Level::new);
-        let rounds = || (0..ROUNDS).filter_map(Round::new);
-        let all = levels.flat_map(|level| rounds().map(move |round| LevelRound::new(level, round)));
-        for (level_round, kind) in all.zip(kinds.iter().cycle()) {
+        let rounds = || (0..ROUNDS_PER_LEVEL).filter_map(Round::new);
+        let level_rounds =
+            levels.flat_map(|level| rounds().map(move |round| LevelRound::new(level, round)));
+
+        for (level_round, kind) in level_rounds.zip(kinds.iter().cycle()) {
             if stop.load(Ordering::Relaxed) {
                 return;
             }
@@ -175,32 +187,41 @@ impl KeyLoad {
         }
     }
 
-    /// Both bakers request a signature for the same level and round. Then one message is requested
-    /// again, and sometimes also an old one.
+    /// Races two conflicting messages, retries one of them, and occasionally replays an old one.
     async fn request(&mut self, at: LevelRound, kind: Kind) {
         let key = &self.key.public_key;
         let curve = key.curve();
-        let [mine, theirs] = [0, 1].map(|variant| consensus(curve, kind, CHAIN, at, variant));
-        let [first, second, third] = [0; 3].map(|_| self.random.random_range(0..3));
-        let [one, other] = &self.bakers;
-        let decided = tokio::join!(
-            one.request_until_decided(first, key, &mine),
-            other.request_until_decided(second, key, &theirs)
+        let message_a = consensus(curve, kind, CHAIN, at, 0);
+        let message_b = consensus(curve, kind, CHAIN, at, 1);
+
+        let start_a = self.random.random_range(0..3);
+        let start_b = self.random.random_range(0..3);
+        let start_retry = self.random.random_range(0..3);
+
+        let [baker_a, baker_b] = &self.bakers;
+        let decisions = tokio::join!(
+            baker_a.request_until_decided(start_a, key, &message_a),
+            baker_b.request_until_decided(start_b, key, &message_b)
         );
-        self.counts.add(decided);
-        let again = if self.random.random_bool(0.5) {
-            &mine
+        self.counts.add(decisions);
+
+        let should_retry_a = self.random.random_bool(0.5);
+        let retried = if should_retry_a {
+            &message_a
         } else {
-            &theirs
+            &message_b
         };
-        one.request_until_decided(third, key, again).await;
-        if self.random.random_bool(0.1)
-            && let Some(old) = self.old.front()
-        {
-            other.request_until_decided(first, key, old).await;
+        baker_a
+            .request_until_decided(start_retry, key, retried)
+            .await;
+
+        let should_replay = self.random.random_bool(0.1);
+        if should_replay && let Some(old) = self.old.front() {
+            baker_b.request_until_decided(start_a, key, old).await;
         }
-        self.old.push_back(mine);
-        self.old.push_back(theirs);
+
+        self.old.push_back(message_a);
+        self.old.push_back(message_b);
         while self.old.len() > OLD_MESSAGES {
             self.old.pop_front();
         }
@@ -208,10 +229,10 @@ impl KeyLoad {
 }
 
 impl Counts {
-    fn add(&self, decided: (Decision, Decision)) {
-        let counter = match decided {
+    fn add(&self, decisions: (Decision, Decision)) {
+        let counter = match decisions {
             (Decision::Signed, _) | (_, Decision::Signed) => &self.signed,
-            (Decision::Refused, Decision::Refused) => &self.refused_to_both,
+            (Decision::Refused, Decision::Refused) => &self.both_refused,
             (Decision::Undecided, _) | (_, Decision::Undecided) => &self.undecided,
         };
         counter.fetch_add(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Runs one scenario: prepares it, ends its faults, checks the history, and returns the result.
+//! Runs a scenario, heals the cluster, and checks the history to determine the outcome.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,33 +15,29 @@ use super::test_keys::TestKeys;
 use super::world::NODES;
 use crate::results::{Broken, Figures, Measured, ScenarioOutcome, ScenarioResult};
 
-/// The result of a scenario.
 #[derive(Debug)]
 pub(crate) struct ScenarioRun {
     /// Its row in the results.
     pub(crate) row: ScenarioResult,
-    /// Measurements during the run.
     pub(crate) measured: Vec<Measured>,
 }
 
-/// A scenario after the check of its history.
-struct Checked {
+/// A scenario's history, and what the checker found in it.
+struct CheckedHistory {
     outcome: ScenarioOutcome,
     violations: Vec<Broken>,
     lines: Vec<Line>,
     measured: Vec<Measured>,
 }
 
-/// Runs scenarios.
 #[derive(Clone, Debug)]
 pub(crate) struct ScenarioRunner {
-    /// The program `quorate`.
+    /// The path of the `quorate` executable.
     pub(crate) program: PathBuf,
-    /// For the directories of clusters. Each is removed after its scenario.
+    /// Holds each cluster's directory while its scenario is running.
     pub(crate) scratch: PathBuf,
-    /// For the histories of failed scenarios.
+    /// Where the histories of failed scenarios are saved.
     pub(crate) histories: PathBuf,
-    /// The keys of all clusters.
     pub(crate) test_keys: Arc<TestKeys>,
 }
 
@@ -51,7 +47,7 @@ impl ScenarioRunner {
         let started = Instant::now();
         let missing = scenario.needs.iter().find_map(|need| need.missing());
         let checked = match missing {
-            Some(missing) => Checked {
+            Some(missing) => CheckedHistory {
                 outcome: ScenarioOutcome::Skipped(missing),
                 violations: Vec::new(),
                 lines: Vec::new(),
@@ -59,21 +55,24 @@ impl ScenarioRunner {
             },
             None => self.run_and_check(scenario, seed).await,
         };
-        let Checked {
+        let CheckedHistory {
             outcome,
             violations,
             lines,
             measured,
         } = checked;
+
         let is_failure = matches!(
             outcome,
             ScenarioOutcome::Broken | ScenarioOutcome::Failed(_)
         );
-        let history = match is_failure {
-            true => self.save_history(scenario, seed, &lines),
-            false => None,
+        let history = if is_failure {
+            self.save_history(scenario, seed, &lines)
+        } else {
+            None
         };
         drop(fs::remove_dir_all(self.dir(seed)));
+
         let row = ScenarioResult {
             name: scenario.name.to_owned(),
             text: scenario.text.to_owned(),
@@ -88,7 +87,7 @@ impl ScenarioRunner {
         ScenarioRun { row, measured }
     }
 
-    async fn run_and_check(&self, scenario: &Scenario, seed: u64) -> Checked {
+    async fn run_and_check(&self, scenario: &Scenario, seed: u64) -> CheckedHistory {
         let mut context = ScenarioContext::new(
             scenario.name,
             seed,
@@ -96,24 +95,27 @@ impl ScenarioRunner {
             &self.program,
             Arc::clone(&self.test_keys),
         );
-        let result = run_and_heal(scenario, &mut context).await;
+        let mut result = run_and_heal(scenario, &mut context).await;
+
         let logs = context.last_log_lines();
         let history = context.history();
         let measured = std::mem::take(&mut context.measured);
-        // Ends all processes and unmounts all disks.
+        // Kills all processes and unmounts all disks.
         drop(context);
-        let (lines, history) = match history {
-            Ok(lines) => (lines, Ok(())),
-            Err(error) => (Vec::new(), Err(error)),
-        };
+
+        // Only the first error is reported.
+        let mut lines = Vec::new();
+        match history {
+            Ok(history) => lines = history,
+            Err(error) => result = result.and(Err(error)),
+        }
+        if let Some(mismatch) = self.test_keys.find_wrong_threshold_signature(&lines) {
+            result = result.and(Err(ScenarioError::step(mismatch)));
+        }
+
         let violations = violations(&lines);
-        let other = self
-            .test_keys
-            .other_signature(&lines)
-            .map_or(Ok(()), |what| Err(ScenarioError::step(what)));
-        let result = result.and(history).and(other);
         let outcome = outcome(scenario, result, &violations, &lines, &logs);
-        Checked {
+        CheckedHistory {
             outcome,
             violations,
             lines,
@@ -128,16 +130,18 @@ impl ScenarioRunner {
     /// Saves a history, and the configuration and log of each node. Returns its name.
     fn save_history(&self, scenario: &Scenario, seed: u64, lines: &[Line]) -> Option<String> {
         let stem = format!("{}-{seed}", scenario.name.replace([' ', ',', '\''], "-"));
+
         for node in NODES {
             let node = format!("node{node}");
-            let (from, to) = (self.dir(seed).join(&node), self.histories.join(&stem));
-            let to = to.join(&node);
+            let from = self.dir(seed).join(&node);
+            let to = self.histories.join(&stem).join(&node);
             fs::create_dir_all(&to).ok()?;
             for file in ["node.log", "node.toml", "audit.jsonl"] {
                 // A scenario that failed early may not have all of them.
                 drop(fs::copy(from.join(file), to.join(file)));
             }
         }
+
         let text: Result<Vec<String>, _> = lines.iter().map(serde_json::to_string).collect();
         let mut text = text.ok()?.join("\n");
         text.push('\n');
@@ -159,12 +163,12 @@ async fn run_and_heal(
     scenario: &Scenario,
     context: &mut ScenarioContext,
 ) -> Result<(), ScenarioError> {
-    let whole = async {
+    let steps = async {
         (scenario.run)(context).await?;
         context.heal().await
     };
-    let result = timeout(scenario.limit, whole).await;
-    result.unwrap_or(Err(ScenarioError::TooLong(scenario.limit)))
+    let result = timeout(scenario.limit, steps).await;
+    result.unwrap_or(Err(ScenarioError::TimedOut(scenario.limit)))
 }
 
 fn violations(lines: &[Line]) -> Vec<Broken> {
@@ -185,19 +189,26 @@ fn outcome(
     lines: &[Line],
     logs: &str,
 ) -> ScenarioOutcome {
-    let promises = violations
+    // An `evidence` violation means that the history is inconclusive, not that Quorate misbehaved.
+    let is_violated = violations
         .iter()
-        .filter(|broken| broken.invariant != "evidence");
-    match (scenario.must_fail, promises.count(), result) {
-        // Such a scenario may also fail in another way.
-        (true, 1.., _) => ScenarioOutcome::FoundAsExpected(names(violations)),
-        (false, 1.., _) => ScenarioOutcome::Broken,
-        (_, 0, Err(ScenarioError::Missing(what))) => ScenarioOutcome::Skipped(what),
-        (_, 0, Err(error)) => ScenarioOutcome::Failed(format!("{error}\n{logs}")),
-        (true, 0, Ok(())) => {
-            ScenarioOutcome::Failed("the checker found no broken promise".to_owned())
+        .any(|violation| violation.invariant != "evidence");
+
+    // A violation takes precedence over a failed step, which it may well have caused.
+    if is_violated && scenario.expects_violation {
+        return ScenarioOutcome::FoundAsExpected(invariant_names(violations));
+    }
+    if is_violated {
+        return ScenarioOutcome::Broken;
+    }
+
+    match result {
+        Err(ScenarioError::Missing(what)) => ScenarioOutcome::Skipped(what),
+        Err(error) => ScenarioOutcome::Failed(format!("{error}\n{logs}")),
+        Ok(()) if scenario.expects_violation => {
+            ScenarioOutcome::Failed("the checker missed the expected violation".to_owned())
         }
-        (false, 0, Ok(())) => check_evidence(violations, lines),
+        Ok(()) => check_evidence(violations, lines),
     }
 }
 
@@ -206,9 +217,10 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
     if let Some(evidence) = violations.first() {
         return ScenarioOutcome::Failed(format!("the history proves nothing: {}", evidence.text));
     }
-    if let Some(answer) = unexpected_answer(lines) {
-        return ScenarioOutcome::Failed(answer);
+    if let Some(response) = find_unexpected_response(lines) {
+        return ScenarioOutcome::Failed(response);
     }
+
     match Figures::of(lines).lost {
         0 => ScenarioOutcome::Held,
         lost => ScenarioOutcome::Failed(format!(
@@ -217,8 +229,9 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
     }
 }
 
-/// Finds an answer that no request of the load should get. All requests are valid and allowed.
-fn unexpected_answer(lines: &[Line]) -> Option<String> {
+/// Finds a response that the bakers should never receive, given that all their requests are valid
+/// and allowed.
+fn find_unexpected_response(lines: &[Line]) -> Option<String> {
     lines.iter().find_map(|line| {
         let Event::Answered {
             status,
@@ -229,16 +242,22 @@ fn unexpected_answer(lines: &[Line]) -> Option<String> {
         else {
             return None;
         };
+
         let is_expected = matches!(
             (status, signature),
             (200, Some(_)) | (0 | 409 | 500 | 502 | 503, None)
         );
-        (!is_expected).then(|| format!("a baker got the answer {status}: {text}"))
+        if is_expected {
+            return None;
+        }
+        Some(format!("a baker received status {status}: {text}"))
     })
 }
 
-fn names(violations: &[Broken]) -> String {
-    let names = violations.iter().map(|broken| broken.invariant.as_str());
+fn invariant_names(violations: &[Broken]) -> String {
+    let names = violations
+        .iter()
+        .map(|violation| violation.invariant.as_str());
     let names: BTreeSet<&str> = names.collect();
     names.into_iter().collect::<Vec<_>>().join(", ")
 }

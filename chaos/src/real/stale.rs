@@ -1,4 +1,4 @@
-//! Removes what interrupted runs have left: directories, mounts and control groups.
+//! Cleans up the directories, mounts and control groups that interrupted runs leave behind.
 
 use std::fs;
 use std::io;
@@ -22,11 +22,10 @@ pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     /// Returns the directory for this process, without creating it.
-    pub(crate) fn of_this_process(out: &Path) -> Self {
-        Self(out.join(format!("{PREFIX}{}", std::process::id())))
+    pub(crate) fn of_this_process(root: &Path) -> Self {
+        Self(root.join(format!("{PREFIX}{}", std::process::id())))
     }
 
-    /// Returns the path.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
@@ -39,9 +38,9 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes the files of interrupted runs. If that fails, they only take space.
-pub(crate) fn sweep(out: &Path) {
-    for directory in stale(out, PREFIX, THIS_PROGRAM) {
+/// Cleans up after interrupted runs. Failures are only reported, because leftovers do no harm.
+pub(crate) fn sweep(root: &Path) {
+    for directory in find_stale(root, PREFIX, THIS_PROGRAM) {
         match remove(&directory) {
             Ok(0) => screen::note(&format!(
                 "removed {} of an interrupted run",
@@ -57,10 +56,12 @@ pub(crate) fn sweep(out: &Path) {
             )),
         }
     }
-    for root in [control_group::VERSION_1, control_group::VERSION_2] {
-        for group in stale(Path::new(root), control_group::NAME, NODE) {
-            // This fails if the group still contains a process, so it is not stale.
-            if fs::remove_dir(&group).is_ok() {
+
+    for root in [control_group::V1_ROOT, control_group::V2_ROOT] {
+        for group in find_stale(Path::new(root), control_group::NAME_PREFIX, NODE) {
+            // The kernel refuses to remove a group that is still in use.
+            let removed = fs::remove_dir(&group);
+            if removed.is_ok() {
                 screen::note(&format!(
                     "removed {} of an interrupted run",
                     group.display()
@@ -77,22 +78,29 @@ fn remove(directory: &Path) -> io::Result<usize> {
     Ok(mounts.len())
 }
 
-/// Finds directories that are named after a process that has ended. The system reuses process IDs,
-/// so another program may have the ID by now. This process has created nothing yet, so its own ID
-/// is stale.
-fn stale(parent: &Path, prefix: &str, program: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+/// Finds directories that are named after a process that has exited.
+///
+/// Process IDs are reused, so the ID may now belong to another program. It may even be ours,
+/// because this process hasn't created a directory yet.
+fn find_stale(parent: &Path, prefix: &str, program: &str) -> Vec<PathBuf> {
     let is_stale = |name: &str| {
         let pid: Option<u32> = name.strip_prefix(prefix).and_then(|pid| pid.parse().ok());
-        pid.is_some_and(|pid| pid == std::process::id() || !runs(pid, program))
+        pid.is_some_and(|pid| pid == std::process::id() || !is_running(pid, program))
     };
-    let left = directories.filter(|entry| entry.file_name().to_str().is_some_and(is_stale));
-    left.map(|entry| entry.path()).collect()
+    let Ok(entries) = fs::read_dir(parent) else {
+        return Vec::new();
+    };
+
+    entries
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_stale))
+        .map(|entry| entry.path())
+        .collect()
 }
 
 /// Returns whether a process runs this program.
-fn runs(pid: u32, program: &str) -> bool {
+fn is_running(pid: u32, program: &str) -> bool {
     fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim_end() == program)
 }
 
@@ -101,8 +109,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_directories_of_ended_processes_are_stale() {
-        let out = tempfile::tempdir().unwrap();
+    fn only_directories_of_exited_processes_are_stale() {
+        let root = tempfile::tempdir().unwrap();
         let own = std::process::id();
         let parent = std::os::unix::process::parent_id();
         for name in [
@@ -112,32 +120,36 @@ mod tests {
             "quorate-run-kept".to_owned(),
             "histories".to_owned(),
         ] {
-            fs::create_dir(out.path().join(name)).unwrap();
+            fs::create_dir(root.path().join(name)).unwrap();
         }
-        let of = |program: &str| {
-            let mut names = stale(out.path(), PREFIX, program);
+        let stale_for = |program: &str| {
+            let mut names = find_stale(root.path(), PREFIX, program);
             names.sort();
             names
         };
+
         let comm = fs::read_to_string(format!("/proc/{parent}/comm")).unwrap();
         let mut dead = vec![
-            out.path().join("quorate-run-4294967295"),
-            out.path().join(format!("quorate-run-{own}")),
+            root.path().join("quorate-run-4294967295"),
+            root.path().join(format!("quorate-run-{own}")),
         ];
         dead.sort();
-        assert_eq!(of(comm.trim_end()), dead);
+        assert_eq!(stale_for(comm.trim_end()), dead);
+
         // Another program has the process ID now.
-        dead.push(out.path().join(format!("quorate-run-{parent}")));
+        dead.push(root.path().join(format!("quorate-run-{parent}")));
         dead.sort();
-        assert_eq!(of("another program"), dead);
-        assert!(stale(&out.path().join("none"), PREFIX, THIS_PROGRAM).is_empty());
+        assert_eq!(stale_for("another program"), dead);
+
+        assert!(find_stale(&root.path().join("none"), PREFIX, THIS_PROGRAM).is_empty());
     }
 
     #[test]
     fn the_directory_of_an_interrupted_run_is_removed() {
-        let out = tempfile::tempdir().unwrap();
-        let directory = out.path().join("quorate-run-4294967295");
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("quorate-run-4294967295");
         fs::create_dir_all(directory.join("7/node1/data")).unwrap();
+
         assert_eq!(remove(&directory).unwrap(), 0);
         assert!(!directory.exists());
     }

@@ -2,48 +2,46 @@
 
 use super::{Results, ScenarioOutcome, ScenarioResult};
 
-/// The overall result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Grade {
-    /// All promises held, and all parts of the suite ran.
+    /// All invariants held, and all parts of the suite ran.
     Held,
-    /// All promises held, but some tests did not run.
+    /// All invariants held, but some tests did not run.
     Partly,
-    /// No promise was broken, but a test failed to run, or a mutant was not caught.
+    /// No invariant was violated, but a test failed to run, or a mutant was not caught.
     NotShown,
-    /// A promise is broken.
+    /// An invariant was violated.
     Broken,
 }
 
-/// A summary of all results.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Summary {
-    /// The overall result.
     pub grade: Grade,
-    /// The headline.
     pub headline: String,
-    /// The details.
     pub sentences: Vec<String>,
 }
 
 impl Summary {
-    /// Summarizes results.
     pub fn of(results: &Results) -> Self {
-        let count = Count::of(results);
+        let count = Counts::of(results);
         let grade = count.grade();
+
         let headline = match grade {
             Grade::Held => "Quorate did not double sign, and all invariants held.",
             Grade::Partly => "All invariants held, but not all tests ran.",
-            Grade::NotShown if count.anything() => {
+            Grade::NotShown if count.has_results() => {
                 "No invariant was violated, but some tests failed to run."
             }
             Grade::NotShown if count.failed > 0 || count.skipped > 0 => {
                 "Nothing was tested: all tests failed to run."
             }
             Grade::NotShown => "Nothing was tested.",
-            Grade::Broken if twice(results) => "Quorate double signed. Do not use this version.",
+            Grade::Broken if has_double_signed(results) => {
+                "Quorate double signed. Do not use this version."
+            }
             Grade::Broken => "Quorate did not double sign, but another invariant was violated.",
         };
+
         let sentences = [
             count.real(results),
             count.simulated(results),
@@ -59,9 +57,8 @@ impl Summary {
     }
 }
 
-/// Counts the results of each kind.
 #[derive(Debug)]
-struct Count {
+struct Counts {
     held: usize,
     expected: usize,
     broken: usize,
@@ -73,12 +70,13 @@ struct Count {
     caught: usize,
 }
 
-impl Count {
+impl Counts {
     fn of(results: &Results) -> Self {
         let scenarios = |pick: fn(&ScenarioOutcome) -> bool| {
             let outcomes = results.scenarios.iter().map(|scenario| &scenario.outcome);
             outcomes.filter(|outcome| pick(outcome)).count()
         };
+
         Self {
             held: scenarios(|outcome| matches!(outcome, ScenarioOutcome::Held)),
             expected: scenarios(|outcome| matches!(outcome, ScenarioOutcome::FoundAsExpected(_))),
@@ -100,11 +98,11 @@ impl Count {
         }
     }
 
-    const fn anything(&self) -> bool {
+    const fn has_results(&self) -> bool {
         self.ran() > 0 || self.expected > 0 || self.seeds > 0 || self.mutants > 0
     }
 
-    /// Returns how many scenarios tested what Quorate promises.
+    /// Returns how many scenarios ran to completion, excluding those that expect a violation.
     const fn ran(&self) -> usize {
         self.held.saturating_add(self.broken)
     }
@@ -112,9 +110,9 @@ impl Count {
     fn grade(&self) -> Grade {
         if self.broken > 0 || self.failing_seeds > 0 {
             Grade::Broken
-        } else if !self.anything() || self.failed > 0 || self.caught < self.mutants {
+        } else if !self.has_results() || self.failed > 0 || self.caught < self.mutants {
             Grade::NotShown
-        } else if self.skipped > 0 || !self.parts().is_empty() {
+        } else if self.skipped > 0 || !self.untested_parts().is_empty() {
             Grade::Partly
         } else {
             Grade::Held
@@ -122,7 +120,7 @@ impl Count {
     }
 
     /// Returns the parts of the suite that did not run.
-    fn parts(&self) -> Vec<&'static str> {
+    fn untested_parts(&self) -> Vec<&'static str> {
         let parts = [
             (self.seeds > 0, "simulation"),
             (self.mutants > 0, "mutants"),
@@ -130,7 +128,7 @@ impl Count {
         ];
         parts
             .into_iter()
-            .filter(|(is_there, _)| !is_there)
+            .filter(|(has_run, _)| !has_run)
             .map(|(_, part)| part)
             .collect()
     }
@@ -150,12 +148,13 @@ impl Count {
             .iter()
             .map(|scenario| scenario.figures.faults.len())
             .sum();
+
         let mut sentences = Vec::new();
         if self.ran() > 0 {
             sentences.push(format!(
                 "Three real nodes ran {} with {}: {}.",
-                many(self.ran(), "scenario"),
-                many(faults, "fault"),
+                pluralize(self.ran(), "scenario"),
+                pluralize(faults, "fault"),
                 match self.broken {
                     0 => "all invariants held".into(),
                     broken => format!("{broken} violated an invariant"),
@@ -163,16 +162,18 @@ impl Count {
             ));
             sentences.extend(worst(&ran));
         }
+
         if self.expected > 0 {
             sentences.push(format!(
                 "{} (not counted above) deliberately broke the guarantees, and the checker detected it.",
-                many(self.expected, "scenario")
+                pluralize(self.expected, "scenario")
             ));
         }
+
         if self.failed > 0 {
             sentences.push(format!(
                 "{} failed to run and proved nothing.",
-                many(self.failed, "scenario")
+                pluralize(self.failed, "scenario")
             ));
         }
         sentences
@@ -182,6 +183,7 @@ impl Count {
         if self.seeds == 0 {
             return Vec::new();
         }
+
         let minutes = results
             .simulations
             .iter()
@@ -202,12 +204,14 @@ impl Count {
         if self.mutants == 0 {
             return Vec::new();
         }
+
         let missed: Vec<&str> = results
             .mutants
             .iter()
             .filter(|mutant| mutant.caught == 0)
             .map(|mutant| mutant.name.as_str())
             .collect();
+
         let mut sentences = vec![format!(
             "{} of {} mutants (deliberate bugs) were caught.",
             self.caught, self.mutants
@@ -219,29 +223,26 @@ impl Count {
     }
 
     fn missing(&self) -> Vec<String> {
-        let parts = self.parts();
-        if parts.is_empty() || !self.anything() {
+        let parts = self.untested_parts();
+        if parts.is_empty() || !self.has_results() {
             return Vec::new();
         }
         vec![format!("Not tested: {}.", parts.join(", "))]
     }
 
     fn skips(&self) -> Vec<String> {
-        (self.skipped > 0)
-            .then(|| {
-                format!(
-                    "{} could not run on this machine.",
-                    many(self.skipped, "scenario")
-                )
-            })
-            .into_iter()
-            .collect()
+        if self.skipped == 0 {
+            return Vec::new();
+        }
+
+        let scenarios = pluralize(self.skipped, "scenario");
+        vec![format!("{scenarios} could not run on this machine.")]
     }
 }
 
 /// Returns whether two messages were signed for one level and round (I1), or two signatures of a
 /// message were released (I7).
-fn twice(results: &Results) -> bool {
+fn has_double_signed(results: &Results) -> bool {
     let real = results
         .scenarios
         .iter()
@@ -249,6 +250,7 @@ fn twice(results: &Results) -> bool {
         .flat_map(|scenario| &scenario.violations);
     let failing = results.simulations.iter().flat_map(|range| &range.failing);
     let simulated = failing.flat_map(|seed| &seed.violations);
+
     real.chain(simulated)
         .any(|broken| broken.invariant == "I1" || broken.invariant == "I7")
 }
@@ -260,12 +262,13 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
         .max_by_key(|scenario| scenario.figures.worst_gap_ms())?;
     let lost: u64 = ran.iter().map(|scenario| scenario.figures.lost).sum();
     let requests: u64 = ran.iter().map(|scenario| scenario.figures.requests).sum();
+
     let missed = match lost {
         0 => "every message was signed or refused".into(),
         lost => {
             format!(
                 "{} were neither signed nor refused",
-                many(usize::try_from(lost).unwrap_or(usize::MAX), "message")
+                pluralize(usize::try_from(lost).unwrap_or(usize::MAX), "message")
             )
         }
     };
@@ -276,8 +279,8 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
     ))
 }
 
-/// Formats for example `1 fault` or `2 faults`.
-fn many(number: usize, noun: &str) -> String {
+/// Formats a count, such as `1 fault` or `2 faults`.
+fn pluralize(number: usize, noun: &str) -> String {
     let s = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{s}")
 }

@@ -112,7 +112,14 @@ pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
 }
 
 pub(super) fn quorate_command(file: &Path, subcommand: &str) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
+    // An upgrade can replace the executable while we wait at a prompt, but `/proc/self/exe` still
+    // leads to this version. It is only the fallback, because the process is then named "exe".
+    let program = std::env::current_exe()
+        .ok()
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| "/proc/self/exe".into());
+
+    let mut command = Command::new(program);
     command.arg("--config").arg(file).arg(subcommand);
     command
 }
@@ -129,4 +136,35 @@ pub(super) fn exit_from_code(code: Option<i32>) -> Exit {
     .into_iter()
     .find(|exit| code == Some(exit.code().into()))
     .unwrap_or(Exit::Failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_starts_after_the_executable_was_unlinked() {
+        const LINK: &str = "QUORATE_TEST_EXECUTABLE_LINK";
+
+        if let Some(link) = std::env::var_os(LINK) {
+            std::fs::remove_file(link).unwrap();
+            // The test harness rejects these arguments, but it only has to start.
+            quorate_command(Path::new("node.toml"), COMMAND)
+                .output()
+                .unwrap();
+            return;
+        }
+
+        // Run this test again through a hard link, which it can safely remove.
+        let executable = std::env::current_exe().unwrap();
+        let dir = tempfile::tempdir_in(executable.parent().unwrap()).unwrap();
+        let link = dir.path().join("quorate");
+        std::fs::hard_link(&executable, &link).unwrap();
+        let output = Command::new(&link)
+            .arg("a_child_starts_after_the_executable_was_unlinked")
+            .env(LINK, &link)
+            .output()
+            .unwrap();
+        assert!(output.status.success() && !link.exists(), "{output:?}");
+    }
 }

@@ -1,5 +1,8 @@
-//! Machines for `quorate setup`, which uses the usual ports. Each is a directory, and an address in a random part of
-//! the loopback network that transcripts call 10.0.0.x. A mock octez-node is at 10.0.0.10.
+//! Simulated machines for testing `quorate setup`, which uses the default ports.
+//!
+//! Each machine is a directory and an IP address. The addresses are in a random loopback subnet so
+//! that tests can run in parallel, but commands and transcripts write them as 10.0.0.x. A mock
+//! octez-node listens at 10.0.0.10.
 
 use std::fs;
 use std::net::TcpListener;
@@ -18,11 +21,12 @@ use test_kit::wait_for_blocking;
 use tezos::authentication::authentication_message;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 
-use super::terminal::{Terminal, real};
+use super::terminal::{Terminal, expand};
 use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
-/// Two accounts of octez's sandbox.
-const NAMES: [(&str, &str); 4] = [
+/// Two well-known Octez sandbox accounts. `$OTHER_SECRET` must be expanded before its prefix
+/// `$OTHER`.
+const SANDBOX_ACCOUNTS: [(&str, &str); 4] = [
     (
         "$SECRET",
         "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh",
@@ -35,29 +39,22 @@ const NAMES: [(&str, &str); 4] = [
     ("$OTHER", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
 ];
 
-pub(super) const SCRIPT: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
+pub(super) const UNATTENDED_SETUP: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
+/// Seven machines, numbered from 1. Dropping the site kills their nodes.
 pub(super) struct Site {
     dir: TempDir,
-    pub(super) names: Vec<(&'static str, String)>,
+    pub(super) placeholders: Vec<(&'static str, String)>,
     octez_node: MockOctezNode,
-    /// Signs the requests of the baker.
-    client: SecretKey,
+    /// Authenticates the baker's requests.
+    authorized_key: SecretKey,
 }
 
 impl Site {
     pub(super) fn new() -> Self {
-        let [_, _] = ["script", "curl"].map(test_kit::need);
-        let free = std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes())
-            .take(100)
-            .find_map(|[a, b, ..]| {
-                let network = format!("127.{}.{b}.", a | 128);
-                Some((
-                    TcpListener::bind(format!("{network}10:8732")).ok()?,
-                    network,
-                ))
-            });
-        let (listener, network) = free.unwrap();
+        test_kit::need("script");
+        test_kit::need("curl");
+        let (listener, network) = reserve_subnet();
 
         let mut facts = Facts::new(ChainId::MAINNET, 8_012_341);
         facts.unstubbed_status = Some(500);
@@ -65,63 +62,73 @@ impl Site {
         let octez_node = MockOctezNode::start_on(listener, facts);
 
         let dir = directory();
-        let mut names = NAMES.map(|(name, real)| (name, real.to_owned())).to_vec();
-        let client = SecretKey::generate(Curve::Ed25519).unwrap();
-        names.extend([
-            ("$CLIENT_KEY", client.public_key().to_string()),
-            ("$CLIENT_HASH", client.public_key().hash().to_string()),
-            ("$CLIENT_SECRET", client.reveal().to_string()),
+        let mut placeholders = SANDBOX_ACCOUNTS
+            .map(|(name, value)| (name, value.to_owned()))
+            .to_vec();
+        let authorized_key = SecretKey::generate(Curve::Ed25519).unwrap();
+        placeholders.extend([
+            ("$CLIENT_KEY", authorized_key.public_key().to_string()),
+            (
+                "$CLIENT_HASH",
+                authorized_key.public_key().hash().to_string(),
+            ),
+            ("$CLIENT_SECRET", authorized_key.reveal().to_string()),
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
+
         let site = Self {
             dir,
-            names,
+            placeholders,
             octez_node,
-            client,
+            authorized_key,
         };
-        site.chain(
+        site.stub_rpc(
             "$BAKER/consensus_key",
             &json!({ "active": { "pkh": "$BAKER" } }),
         );
-        site.chain("pending_operations", &json!({}));
-        site.attested(false);
+        site.stub_rpc("pending_operations", &json!({}));
+        site.set_attested(false);
+
         for machine in 1..=7 {
             site.write(machine, "key", "$SECRET");
-            site.write(machine, "node.log", ""); // so there is no remark about the missing service
+
+            // An existing log suppresses the note about the missing service.
+            site.write(machine, "node.log", "");
         }
         site
     }
 
-    /// Creates a cluster as a script does.
+    /// Creates a cluster on machines 1 to 3 without any prompts.
     pub(super) fn of_three() -> Self {
         let site = Self::new();
-        let line = site.script(1, SCRIPT).unwrap();
-        assert_eq!(line.split_whitespace().count(), 4, "{line}");
+        let join = site.script(1, UNATTENDED_SETUP).unwrap();
+        assert_eq!(join.split_whitespace().count(), 4, "{join}");
+
         for machine in [2, 3] {
-            site.script(machine, line.strip_prefix("quorate ").unwrap())
+            site.script(machine, join.strip_prefix("quorate ").unwrap())
                 .unwrap();
         }
         site
     }
 
-    pub(super) fn real(&self, text: &str) -> String {
-        real(&self.names, text)
+    pub(super) fn expand(&self, text: &str) -> String {
+        expand(&self.placeholders, text)
     }
 
-    pub(super) fn chain(&self, path: &str, answer: &Value) {
+    pub(super) fn stub_rpc(&self, path: &str, response: &Value) {
         self.octez_node
-            .stub(&self.real(path), self.real(&answer.to_string()));
+            .stub(&self.expand(path), self.expand(&response.to_string()));
     }
 
-    /// Sets whether the blocks have an attestation of the baker.
-    pub(super) fn attested(&self, attested: bool) {
+    /// Sets whether the mock chain's blocks contain an attestation by the baker.
+    pub(super) fn set_attested(&self, attested: bool) {
         let key = if attested {
             "$BAKER"
         } else {
             "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU"
         };
-        self.chain(
+        self.stub_rpc(
             "operations/0",
             &json!([{ "contents": [{ "kind": "attestation", "metadata": { "consensus_key": key } }] }]),
         );
@@ -134,17 +141,18 @@ impl Site {
     pub(super) fn write(&self, machine: u8, name: &str, text: &str) {
         let path = self.path(machine, name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        raft_store::disk::write_atomically(&path, &[self.real(text).as_bytes()]).unwrap();
+        raft_store::disk::write_atomically(&path, &[self.expand(text).as_bytes()]).unwrap();
     }
 
-    pub(super) fn key_files(&self, machine: u8) -> usize {
+    pub(super) fn key_file_count(&self, machine: u8) -> usize {
         fs::read_dir(self.path(machine, "data/keys"))
             .unwrap()
             .count()
     }
 
     fn shell(&self, machine: u8) -> Command {
-        let (mut shell, home) = (Command::new("sh"), self.path(machine, ""));
+        let mut shell = Command::new("sh");
+        let home = self.path(machine, "");
         shell
             .arg("-c")
             .current_dir(&home)
@@ -154,66 +162,74 @@ impl Site {
         shell
     }
 
-    /// All these machines have one host name and the same addresses. `make test-install` has real ones.
-    fn line(machine: u8, words: &str) -> String {
-        let needs_place = ["setup", "recover", "join"]
+    /// Adds an address and a name where a command would detect them, because all these machines
+    /// share one host. `make test-install` covers the detection.
+    fn command_line(machine: u8, args: &str) -> String {
+        let configures_node = ["setup", "recover", "join"]
             .iter()
-            .any(|command| words.starts_with(command))
-            && !words.contains("--address");
-        let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
-        format!(
-            "{} --config node.toml {} {}",
-            tezos::printed::shell(quorate()),
-            words.trim(),
-            place.unwrap_or_default()
-        )
+            .any(|command| args.starts_with(command));
+        let identity = if configures_node && !args.contains("--address") {
+            format!("--address 10.0.0.{machine} --name n{machine}")
+        } else {
+            String::new()
+        };
+
+        let program = tezos::printed::shell(quorate());
+        format!("{program} --config node.toml {} {identity}", args.trim())
     }
 
-    pub(super) fn run(&self, machine: u8, words: &str) -> Terminal {
+    /// Starts a Quorate command in a terminal.
+    pub(super) fn run(&self, machine: u8, args: &str) -> Terminal {
         Terminal::open(
             self.shell(machine),
-            &Self::line(machine, words),
-            self.names.clone(),
+            &Self::command_line(machine, args),
+            self.placeholders.clone(),
         )
     }
 
-    /// Runs a command in a terminal, and then a shell that prints the first line that it gets.
-    pub(super) fn run_before_shell(&self, machine: u8, words: &str) -> Terminal {
+    /// Like [`Self::run`], but then prints the next line of input, to reveal what the command left
+    /// for the shell.
+    pub(super) fn run_before_shell(&self, machine: u8, args: &str) -> Terminal {
         self.write(
             machine,
             "then.sh",
             &format!(
                 "{}\necho ended; read -r rest; echo rest=$rest",
-                Self::line(machine, words)
+                Self::command_line(machine, args)
             ),
         );
-        Terminal::open(self.shell(machine), "sh then.sh", self.names.clone())
+        Terminal::open(self.shell(machine), "sh then.sh", self.placeholders.clone())
     }
 
-    /// Runs a command of Quorate without a terminal.
-    pub(super) fn script(&self, machine: u8, words: &str) -> Result<String, String> {
-        self.sh(machine, &Self::line(machine, words))
+    /// Runs a Quorate command without a terminal.
+    pub(super) fn script(&self, machine: u8, args: &str) -> Result<String, String> {
+        self.sh(machine, &Self::command_line(machine, args))
     }
 
     /// Returns the standard output of a command, or all output if it fails.
     pub(super) fn sh(&self, machine: u8, line: &str) -> Result<String, String> {
-        let output = self.shell(machine).arg(self.real(line)).output().unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap()),
+        let output = self.shell(machine).arg(self.expand(line)).output().unwrap();
+        if !output.status.success() {
+            return Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
         }
+        Ok(String::from_utf8(output.stdout).unwrap())
     }
 
-    /// Repeats a command until it prints a text.
+    /// Retries a command until its output contains `text`, regardless of its exit code.
     #[track_caller]
-    pub(super) fn until(&self, machine: u8, words: &str, text: &str) {
-        let expected = self.real(text);
+    pub(super) fn wait_for_output(&self, machine: u8, args: &str, text: &str) {
+        let expected = self.expand(text);
         let prints_text = || {
-            let (Ok(output) | Err(output)) = self.script(machine, words);
-            output.contains(&expected).then_some(()).ok_or(output)
+            let (Ok(output) | Err(output)) = self.script(machine, args);
+            if output.contains(&expected) {
+                Ok(())
+            } else {
+                Err(output)
+            }
         };
+
         wait_for_blocking(
-            &format!("`{words}` to print {text:?}"),
+            &format!("`{args}` to print {text:?}"),
             PATIENCE,
             prints_text,
         )
@@ -236,13 +252,14 @@ impl Site {
         code: &str,
         detail: &str,
     ) -> usize {
-        let detail = self.real(detail);
+        let detail = self.expand(detail);
         let is_expected = |problem: &Value| {
             problem["code"] == code
                 && ["what", "next"]
                     .iter()
                     .any(|field| problem[field].as_str().unwrap().contains(&detail))
         };
+
         let find_problem = || {
             let output = self.json(machine, command)?;
             let problems = output
@@ -255,6 +272,7 @@ impl Site {
                 .position(is_expected)
                 .ok_or_else(|| problems.to_string())
         };
+
         wait_for_blocking(
             &format!("`{command}` to report {code} with {detail:?}"),
             PATIENCE,
@@ -275,10 +293,13 @@ impl Site {
             let status = self.json(machine, "cluster status")?;
             let nodes = status["nodes"].as_array().unwrap();
             let voters = nodes.iter().filter(|node| node["votes"] == true).count();
-            (voters == 3 && status["may_fail"] == failures)
-                .then_some(())
-                .ok_or_else(|| status.to_string())
+            if voters == 3 && status["may_fail"] == failures {
+                Ok(())
+            } else {
+                Err(status.to_string())
+            }
         };
+
         wait_for_blocking(
             &format!("a fault tolerance of {failures}"),
             PATIENCE,
@@ -287,41 +308,42 @@ impl Site {
         .unwrap();
     }
 
-    /// Returns whether a node signs an attestation of the baker, or refuses it.
+    /// Requests an attestation from 10.0.0.`address`, retrying failures. Returns false if it is
+    /// refused.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
-        self.signs_with(
-            SecretKey::parse(NAMES[0].1).unwrap().public_key(),
-            address,
-            level,
-        )
+        self.signs_with(baker_key().public_key(), address, level)
     }
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
         let status = self
-            .ask(key, address, level, "--retry 20 --retry-delay 1")
+            .request_attestation(key, address, level, "--retry 20 --retry-delay 1")
             .unwrap();
         assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
         status == "200"
     }
 
-    /// Asks once for an attestation of the baker. Returns whether it got one.
+    /// Like [`Self::signs`], but tries only once and also returns false for a failure.
     pub(super) fn attests(&self, address: u8, level: u32) -> bool {
-        let key = SecretKey::parse(NAMES[0].1).unwrap();
-        self.ask(key.public_key(), address, level, "--max-time 2.5")
+        let key = baker_key();
+        self.request_attestation(key.public_key(), address, level, "--max-time 2.5")
             .is_ok_and(|status| status == "200")
     }
 
-    /// Returns the status of the response.
-    fn ask(
+    /// Sends an authenticated request with these curl options, and returns the HTTP status.
+    fn request_attestation(
         &self,
         key: &PublicKey,
         address: u8,
         level: u32,
         options: &str,
     ) -> Result<String, String> {
-        let (hash, at) = (key.hash(), level_round(level, 0));
+        let hash = key.hash();
+        let at = level_round(level, 0);
         let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
-        let signature = self.client.sign(&authentication_message(&hash, &message));
+        let signature = self
+            .authorized_key
+            .sign(&authentication_message(&hash, &message));
+
         let request = format!(
             "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
             quoted(&message)
@@ -332,8 +354,8 @@ impl Site {
         )
     }
 
-    /// Returns the status of the response to a request for the baker's key that nobody has signed.
-    pub(super) fn unsigned_status(&self, level: u32) -> String {
+    /// Requests an attestation from machine 1 without authentication, and returns the HTTP status.
+    pub(super) fn unauthenticated_status(&self, level: u32) -> String {
         let message = consensus(
             Curve::Ed25519,
             Kind::Attestation,
@@ -341,6 +363,7 @@ impl Site {
             level_round(level, 0),
             0,
         );
+
         let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
         let request = format!(
             "--json '{}' http://10.0.0.1:6732/keys/$BAKER",
@@ -350,9 +373,8 @@ impl Site {
     }
 
     pub(super) fn pid(&self, machine: u8) -> Pid {
-        socket_peercred(UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap())
-            .unwrap()
-            .pid
+        let socket = UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap();
+        socket_peercred(socket).unwrap().pid
     }
 
     pub(super) fn kill(&self, machine: u8) {
@@ -384,7 +406,7 @@ impl Site {
         self.sh(machine, "rm -r data node.toml password").unwrap();
     }
 
-    /// Gives the newest backup of one machine to others.
+    /// Copies a machine's newest backup to the file `backup` on other machines, and returns it.
     pub(super) fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
         let files = fs::read_dir(self.path(from, "backups"))
             .unwrap()
@@ -393,6 +415,7 @@ impl Site {
             .filter(|file| file.extension().unwrap() == "json")
             .max();
         let text = fs::read_to_string(newest.unwrap()).unwrap();
+
         for machine in to {
             self.write(*machine, "backup", &text);
         }
@@ -400,14 +423,33 @@ impl Site {
     }
 
     #[track_caller]
-    pub(super) fn refuses(&self, machine: u8, words: &str, text: &str) {
-        let said = self.script(machine, words).unwrap_err();
-        assert!(said.contains(&self.real(text)), "{said}");
+    pub(super) fn fails_with(&self, machine: u8, args: &str, text: &str) {
+        let output = self.script(machine, args).unwrap_err();
+        assert!(output.contains(&self.expand(text)), "{args}: {output}");
     }
 }
 
 impl Drop for Site {
     fn drop(&mut self) {
-        (1..=7).for_each(|machine| self.kill(machine));
+        for machine in 1..=7 {
+            self.kill(machine);
+        }
     }
+}
+
+/// Claims a random loopback subnet by binding the mock octez-node's port in it. Returns the
+/// listener and the subnet's prefix, such as `127.200.7.`.
+fn reserve_subnet() -> (TcpListener, String) {
+    for _ in 0..100 {
+        let [second, third, ..] = getrandom::u32().unwrap().to_le_bytes();
+        let prefix = format!("127.{}.{third}.", second | 128);
+        if let Ok(listener) = TcpListener::bind(format!("{prefix}10:8732")) {
+            return (listener, prefix);
+        }
+    }
+    panic!("found no free loopback subnet");
+}
+
+fn baker_key() -> SecretKey {
+    SecretKey::parse(SANDBOX_ACCOUNTS[0].1).unwrap()
 }

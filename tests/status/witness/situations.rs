@@ -1,6 +1,7 @@
-//! Real nodes get into trouble. Each page, `cluster status`, `check` and the metric must name the same cause first, and
-//! the phone must ring if it costs rewards. A minute takes 1.2 seconds.
+//! Causes problems on real nodes, and checks that the status page, `cluster status`, `check` and the
+//! metrics agree on the most serious one. If it costs rewards, the monitoring pings must stop.
 
+use std::cell::Cell;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,15 +9,18 @@ use std::time::Duration;
 use cli::dev::message::consensus;
 use parking_lot::Mutex;
 use status::{Code, Cost, Problem};
-use test_kit::octez_node::Fault;
+use test_kit::octez_node::{Fault, MockOctezNode};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
-use tokio::time::{Instant, sleep};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::bakery::Bakery;
 use crate::status::commands::check_json;
 use crate::support::world::{CHAIN, PATIENCE, level_round, post};
 
+/// A minute on the chain monitor's accelerated clock.
 const MINUTE: Duration = Duration::from_millis(1200);
 
 /// What the baker does at each level.
@@ -24,114 +28,81 @@ const MINUTE: Duration = Duration::from_millis(1200);
 enum Baker {
     Off,
     Works,
-    /// The chain does not get its attestations.
+    /// Its attestations aren't included in blocks.
     IsLate,
     /// Its attestations have two more bytes.
     HasNewProtocol,
-    HasTwin,
+    /// A second baker requests conflicting attestations.
+    Conflicts,
+    /// It also uses a key that the cluster doesn't have.
     HasSecondKey,
 }
 
-struct Scene {
+struct Scenario {
     bakery: Bakery,
     baker: Arc<Mutex<Baker>>,
 }
 
-fn stranger() -> PublicKey {
+fn unknown_key() -> PublicKey {
     SecretKey::generate(Curve::Ed25519)
         .unwrap()
         .public_key()
         .clone()
 }
 
-impl Scene {
+impl Scenario {
     /// Starts a cluster without a key, and a baker that is off.
     async fn start(settings: &str) -> Self {
         let bakery = Bakery::start(Curve::Ed25519, 100, settings).await;
-        let (chain, key, baker) = (
+        let hash = bakery.key.hash();
+        {
+            let mut facts = bakery.chain.facts();
+            facts.baker = Some((hash, hash));
+            facts.keys = Some((hash, None));
+            facts.has_empty_blocks = true;
+        }
+
+        let baker = Arc::new(Mutex::new(Baker::Off));
+        let ports = [1, 2, 3].map(|id| bakery.world.port(id));
+        tokio::spawn(run_baker(
+            Arc::clone(&baker),
             bakery.chain.clone(),
             bakery.key.clone(),
-            Arc::new(Mutex::new(Baker::Off)),
-        );
-        {
-            let mut facts = chain.facts();
-            (facts.baker, facts.keys, facts.has_empty_blocks) = (
-                Some((key.hash(), key.hash())),
-                Some((key.hash(), None)),
-                true,
-            );
-        }
-        let (ports, does, second) = (
-            [1, 2, 3].map(|id| bakery.world.port(id)),
-            Arc::clone(&baker),
-            stranger(),
-        );
-        tokio::spawn(async move {
-            for level in 101.. {
-                sleep(Duration::from_millis(300)).await;
-                let does = *does.lock();
-                {
-                    let mut facts = chain.facts();
-                    facts.level = level;
-                    facts.missed += u32::from(does == Baker::IsLate);
-                }
-                let message = |kind, content| {
-                    consensus(Curve::Ed25519, kind, CHAIN, level_round(level, 0), content)
-                };
-                let [block, vote] = [Kind::Block, Kind::Attestation].map(|kind| message(kind, 0));
-                let requests = match does {
-                    Baker::Off => vec![],
-                    Baker::Works | Baker::IsLate => vec![(&key, block), (&key, vote)],
-                    Baker::HasNewProtocol => {
-                        vec![(&key, block), (&key, [vote, vec![0, 0]].concat())]
-                    }
-                    Baker::HasTwin => vec![(&key, vote), (&key, message(Kind::Attestation, 1))],
-                    Baker::HasSecondKey => vec![(&key, vote.clone()), (&second, vote)],
-                };
-                for (key, bytes) in requests {
-                    send(&ports, &post(key, &bytes)).await;
-                }
-            }
-        });
+            ports,
+        ));
         Self { bakery, baker }
     }
 
     async fn healthy() -> Self {
-        let scene = Self::start("heartbeat_url = \"$URL/ping/secret\"").await;
-        scene.enroll().await;
-        scene.back_up().await;
-        scene.is_well().await;
-        scene
+        let scenario = Self::start("heartbeat_url = \"$URL/ping/secret\"").await;
+        scenario.enroll().await;
+        scenario.back_up().await;
+        scenario.wait_until_healthy().await;
+        scenario
     }
 
     async fn enroll(&self) {
         self.bakery
             .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
             .await;
-        self.baker(Baker::Works);
+        self.set_baker(Baker::Works);
     }
 
     async fn back_up(&self) {
-        let dir = self
-            .bakery
-            .world
-            .dir()
-            .join("backups")
-            .display()
-            .to_string();
-        self.bakery
-            .world
+        let world = &self.bakery.world;
+        let dir = world.dir().join("backups").display().to_string();
+        world
             .quorate(1, &["watermarks", "export", "--out", &dir])
             .await;
     }
 
-    fn baker(&self, does: Baker) {
-        *self.baker.lock() = does;
+    fn set_baker(&self, behavior: Baker) {
+        *self.baker.lock() = behavior;
     }
 
     async fn key(&self, command: &str, options: &[&str]) {
-        let (done, said) = self.bakery.key(command, options).await;
-        assert!(done, "{said}");
+        let (succeeded, output) = self.bakery.key(command, options).await;
+        assert!(succeeded, "{output}");
     }
 
     fn restart_with(&mut self, id: u64, change: impl Fn(String) -> String) {
@@ -141,117 +112,133 @@ impl Scene {
         self.bakery.world.start(id);
     }
 
-    /// Waits until everything on each running node has this cause first.
-    async fn names(&self, cause: Option<(Code, Cost)>) -> Vec<Problem> {
-        let Bakery { world, .. } = &self.bakery;
-        // Ages and counts go on.
-        let words = |text: &str| text.replace(|it: char| it.is_ascii_digit() || it == 's', "");
-        let mut shown = Vec::<Problem>::new();
-        let running = || (1..=3).filter(|id| world.node(*id).pid().is_some());
-        for id in running() {
-            let look = || async {
-                let problems = world
-                    .cluster
-                    .status(id)
-                    .await
-                    .map_err(|error| error.to_string())?
-                    .problems();
-                let first = problems.first().cloned();
-                let mut firsts = Vec::new();
-                for other in running() {
-                    let status = world
-                        .cluster
-                        .status(other)
-                        .await
-                        .map_err(|error| error.to_string())?;
-                    firsts.push(status.problems().first().map(|it| words(&it.what)));
-                }
-                if firsts
-                    .iter()
-                    .any(|other| *other != first.as_ref().map(|it| words(&it.what)))
-                {
-                    return Err(format!("the nodes say {firsts:#?}"));
-                }
-                let wrong =
-                    |shown: &str| Err(format!("node {id} has {problems:#?}, and shows\n{shown}"));
-                if first.as_ref().map(|it| (it.code, it.cost)) != cause {
-                    return wrong("");
-                }
-                let (page, metrics) = (
-                    self.bakery.get(id, "/").await.body,
-                    self.bakery.get(id, "/metrics").await.body,
-                );
-                let card = page
-                    .split("data-code=\"")
-                    .nth(1)
-                    .and_then(|rest| rest.split('"').next());
-                let is_counted = |code: Code| {
-                    metrics.contains(&format!("quorate_problem{{code=\"{}\"}} 1", code.name()))
-                };
-                if card != cause.map(|(code, _)| code.name())
-                    || !cause.is_none_or(|(code, _)| is_counted(code))
-                {
-                    return wrong(&page);
-                }
-                let diagnosis = first.as_ref().map(|problem| words(&problem.what));
-                let (_, status) = world.said(id, &["cluster", "status"]).await;
-                let line = status
-                    .lines()
-                    .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
-                if line.map(words) != diagnosis {
-                    return wrong(&status);
-                }
-
-                let check = check_json(world, id).await?;
-                let finding = &check["reports"][0]["findings"][0];
-                if finding["code"].as_str() != cause.map(|(code, _)| code.name())
-                    || finding["what"].as_str().map(words) != diagnosis
-                {
-                    return wrong(&check.to_string());
-                }
-
-                let passes = check["ok"] == true;
-                let is_baking = self.bakery.get(id, "/baking").await.status == 200;
-                let cost = cause.map_or(Cost::Nothing, |(_, cost)| cost);
-                match (passes, is_baking) == (cost == Cost::Nothing, cost > Cost::Now) {
-                    true => Ok(first),
-                    false => wrong(&format!("{check}\n/baking: {is_baking}")),
-                }
-            };
-            shown.extend(
-                wait_for(&format!("{cause:?}"), PATIENCE * 2, look)
-                    .await
-                    .unwrap(),
-            );
+    /// Waits until every running node reports `cause` first, and returns each node's report of it.
+    async fn wait_for_diagnosis(&self, cause: Option<(Code, Cost)>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for id in self.running_nodes() {
+            let poll = || self.check_node(id, cause);
+            let problem = wait_for(&format!("{cause:?}"), PATIENCE * 2, poll)
+                .await
+                .unwrap();
+            problems.extend(problem);
         }
-        shown
+        problems
     }
 
-    /// Waits until there was no heartbeat for some minutes.
-    async fn is_silent_for(&self, minutes: u32) {
-        let last = Mutex::new((self.bakery.chain.requests("secret"), Instant::now()));
-        let look = || async {
-            let (count, mut last) = (self.bakery.chain.requests("secret"), last.lock());
-            if count != last.0 {
-                *last = (count, Instant::now());
+    fn running_nodes(&self) -> impl Iterator<Item = u64> {
+        (1..=3).filter(|id| self.bakery.world.node(*id).pid().is_some())
+    }
+
+    async fn problems(&self, id: u64) -> Result<Vec<Problem>, String> {
+        let status = self.bakery.world.cluster.status(id).await;
+        Ok(status.map_err(|error| error.to_string())?.problems())
+    }
+
+    /// Returns a node's first problem if it matches `cause`, the other nodes and all of its own output.
+    async fn check_node(
+        &self,
+        id: u64,
+        cause: Option<(Code, Cost)>,
+    ) -> Result<Option<Problem>, String> {
+        let problems = self.problems(id).await?;
+        let first = problems.first();
+
+        let mut diagnoses = Vec::new();
+        for other in self.running_nodes() {
+            diagnoses.push(self.problems(other).await?.first().map(diagnosis));
+        }
+        if diagnoses.iter().any(|other| *other != first.map(diagnosis)) {
+            return Err(format!("the nodes disagree: {diagnoses:#?}"));
+        }
+
+        if first.map(|problem| (problem.code, problem.cost)) != cause {
+            return Err(format!("node {id} has {problems:#?}"));
+        }
+        self.check_outputs(id, first)
+            .await
+            .map_err(|output| format!("node {id} has {problems:#?}, but shows\n{output}"))?;
+        Ok(first.cloned())
+    }
+
+    /// Fails with the first of a node's outputs that doesn't reflect `problem`.
+    async fn check_outputs(&self, id: u64, problem: Option<&Problem>) -> Result<(), String> {
+        let world = &self.bakery.world;
+        let code = problem.map(|problem| problem.code.name());
+        let cost = problem.map_or(Cost::Nothing, |problem| problem.cost);
+        let expected = problem.map(diagnosis);
+
+        let page = self.bakery.get(id, "/").await.body;
+        let code_on_page = page
+            .split("data-code=\"")
+            .nth(1)
+            .and_then(|rest| rest.split('"').next());
+        if code_on_page != code {
+            return Err(page);
+        }
+
+        let metrics = self.bakery.get(id, "/metrics").await.body;
+        if let Some(code) = code
+            && !metrics.contains(&format!("quorate_problem{{code=\"{code}\"}} 1"))
+        {
+            return Err(metrics);
+        }
+
+        let (_, status) = world.said(id, &["cluster", "status"]).await;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
+        if line.map(without_counts) != expected {
+            return Err(status);
+        }
+
+        let check = check_json(world, id).await?;
+        let finding = &check["reports"][0]["findings"][0];
+        let should_pass = cost == Cost::Nothing;
+        if finding["code"].as_str() != code
+            || finding["what"].as_str().map(without_counts) != expected
+            || check["ok"] != should_pass
+        {
+            return Err(check.to_string());
+        }
+
+        let is_baking = self.bakery.get(id, "/baking").await.status == 200;
+        let should_be_baking = cost > Cost::Now;
+        if is_baking != should_be_baking {
+            return Err(format!("/baking: {is_baking}"));
+        }
+        Ok(())
+    }
+
+    /// Waits until no monitoring ping has arrived for this many simulated minutes.
+    async fn wait_for_ping_gap(&self, minutes: u32) {
+        let pings = Cell::new(self.bakery.chain.requests("secret"));
+        let last_ping = Cell::new(Instant::now());
+        let poll = || async {
+            let count = self.bakery.chain.requests("secret");
+            if count != pings.get() {
+                pings.set(count);
+                last_ping.set(Instant::now());
             }
-            (last.1.elapsed() > MINUTE * minutes)
-                .then_some(())
-                .ok_or_else(|| format!("{count} heartbeats"))
+
+            if last_ping.get().elapsed() <= MINUTE * minutes {
+                return Err(format!("{count} pings"));
+            }
+            Ok(())
         };
-        wait_for("the heartbeats to stop", PATIENCE * 2, look)
+
+        wait_for("the monitoring pings to stop", PATIENCE * 2, poll)
             .await
             .unwrap();
     }
 
-    /// Checks the cause, and the phone.
-    async fn has(&self, code: Code, cost: Cost) -> Problem {
-        let shown = self.names(Some((code, cost))).await;
+    /// Waits for a problem, and checks that the monitoring pings behave as its cost requires.
+    async fn expect_problem(&self, code: Code, cost: Cost) -> Problem {
+        let shown = self.wait_for_diagnosis(Some((code, cost))).await;
         match cost {
-            Cost::Stake | Cost::Now => self.is_silent_for(3).await,
-            // Longer than the grace time of the manual, and then the alarm is armed again.
+            Cost::Stake | Cost::Now => self.wait_for_ping_gap(3).await,
+            // The pings pause for longer than the documented grace period, then resume to rearm the alert.
             Cost::Soon => {
-                self.is_silent_for(7).await;
+                self.wait_for_ping_gap(7).await;
                 assert_eq!(self.bakery.get(1, "/baking").await.status, 200);
                 self.bakery.chain.asked("secret", 2).await;
             }
@@ -262,184 +249,246 @@ impl Scene {
         shown.into_iter().next().unwrap()
     }
 
-    async fn is_well(&self) {
-        self.names(None).await;
+    async fn wait_until_healthy(&self) {
+        self.wait_for_diagnosis(None).await;
         self.bakery.chain.asked("secret", 1).await;
     }
 }
 
-/// Sends a request to the first node that runs, and waits for its answer.
+fn diagnosis(problem: &Problem) -> String {
+    without_counts(&problem.what)
+}
+
+/// Strips digits and plurals (in fact, every "s"), because ages and counts change between requests.
+fn without_counts(text: &str) -> String {
+    text.replace(|char: char| char.is_ascii_digit() || char == 's', "")
+}
+
+/// Advances the chain forever, and sends the requests that `baker` calls for at each level.
+async fn run_baker(
+    baker: Arc<Mutex<Baker>>,
+    chain: MockOctezNode,
+    key: PublicKey,
+    ports: [u16; 3],
+) {
+    let second_key = unknown_key();
+    for level in 101.. {
+        sleep(Duration::from_millis(300)).await;
+        let behavior = *baker.lock();
+        {
+            let mut facts = chain.facts();
+            facts.level = level;
+            if behavior == Baker::IsLate {
+                facts.missed += 1;
+            }
+        }
+
+        let message =
+            |kind, content| consensus(Curve::Ed25519, kind, CHAIN, level_round(level, 0), content);
+        let block = message(Kind::Block, 0);
+        let vote = message(Kind::Attestation, 0);
+        let requests = match behavior {
+            Baker::Off => vec![],
+            Baker::Works | Baker::IsLate => vec![(&key, block), (&key, vote)],
+            Baker::HasNewProtocol => vec![(&key, block), (&key, [vote, vec![0, 0]].concat())],
+            Baker::Conflicts => vec![(&key, vote), (&key, message(Kind::Attestation, 1))],
+            Baker::HasSecondKey => vec![(&key, vote.clone()), (&second_key, vote)],
+        };
+
+        for (key, bytes) in requests {
+            send(&ports, &post(key, &bytes)).await;
+        }
+    }
+}
+
+/// Sends a request to the first reachable node, and waits for its response.
 async fn send(ports: &[u16], request: &[u8]) {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     for port in ports {
-        if let Ok(mut stream) = tokio::net::TcpStream::connect(("127.0.0.1", *port)).await {
+        if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", *port)).await {
             stream.write_all(request).await.ok();
-            return drop(tokio::time::timeout(PATIENCE, stream.read(&mut [0; 1024])).await);
+            timeout(PATIENCE, stream.read(&mut [0; 1024])).await.ok();
+            return;
         }
     }
 }
 
 #[tokio::test]
-async fn refusals_are_named_while_other_things_are_signed() {
-    let scene = Scene::healthy().await;
-    scene.key("edit", &["--kind", "block"]).await;
-    let refused = scene.has(Code::Refused, Cost::Now).await;
+async fn refusals_are_reported_even_while_other_requests_succeed() {
+    let scenario = Scenario::healthy().await;
+    scenario.key("edit", &["--kind", "block"]).await;
+    let refused = scenario.expect_problem(Code::Refused, Cost::Now).await;
     assert!(refused.next.contains("quorate key edit"), "{refused}");
-    // That command would now undo this one.
-    scene.baker(Baker::Off);
-    scene
+
+    // The suggested command must disappear after another edit, because it would undo that edit.
+    scenario.set_baker(Baker::Off);
+    scenario
         .key(
             "edit",
             &["--kind", "block,attestation", "--operation", "stake"],
         )
         .await;
-    assert!(
-        !scene
-            .bakery
-            .world
-            .said(1, &["cluster", "status"])
-            .await
-            .1
-            .contains("key edit")
-    );
-    scene.baker(Baker::HasNewProtocol);
-    let unknown = scene.has(Code::UnknownMessage, Cost::Now).await;
+    let (_, status) = scenario.bakery.world.said(1, &["cluster", "status"]).await;
+    assert!(!status.contains("key edit"), "{status}");
+
+    scenario.set_baker(Baker::HasNewProtocol);
+    let unknown = scenario
+        .expect_problem(Code::UnknownMessage, Cost::Now)
+        .await;
     assert!(
         unknown
             .next
             .contains("protocol has changed, upgrade Quorate"),
         "{unknown}"
     );
-    scene.baker(Baker::Works);
-    scene.is_well().await;
-    scene.baker(Baker::HasSecondKey);
-    scene.has(Code::Refused, Cost::Now).await;
-    scene.baker(Baker::Works);
-    scene.key("disable", &[]).await;
-    scene.has(Code::KeyDisabled, Cost::Now).await;
+
+    scenario.set_baker(Baker::Works);
+    scenario.wait_until_healthy().await;
+
+    scenario.set_baker(Baker::HasSecondKey);
+    scenario.expect_problem(Code::Refused, Cost::Now).await;
+
+    scenario.set_baker(Baker::Works);
+    scenario.key("disable", &[]).await;
+    scenario.expect_problem(Code::KeyDisabled, Cost::Now).await;
 }
 
 #[tokio::test]
-async fn what_the_chain_knows_is_named() {
-    let scene = Scene::healthy().await;
-    let chain = &scene.bakery.chain;
-    scene.baker(Baker::IsLate);
-    scene.has(Code::Missed, Cost::Now).await;
-    scene.baker(Baker::Works);
-    scene.is_well().await;
-    scene.baker(Baker::Off);
+async fn on_chain_problems_are_reported() {
+    let scenario = Scenario::healthy().await;
+    let chain = &scenario.bakery.chain;
+
+    scenario.set_baker(Baker::IsLate);
+    scenario.expect_problem(Code::Missed, Cost::Now).await;
+    scenario.set_baker(Baker::Works);
+    scenario.wait_until_healthy().await;
+
+    scenario.set_baker(Baker::Off);
     chain.facts().is_deactivated = true;
-    scene.has(Code::Deactivated, Cost::Now).await;
+    scenario.expect_problem(Code::Deactivated, Cost::Now).await;
+
     chain.facts().is_deactivated = false;
     chain.facts().missed += 1;
-    scene.has(Code::BakerSilent, Cost::Now).await;
-    // The same misses, but of another key.
-    chain.facts().keys = Some((stranger().hash(), None));
-    scene.has(Code::KeyNeeded, Cost::Now).await;
-    chain.facts().keys = Some((stranger().hash(), Some(scene.bakery.key.hash())));
-    scene.is_well().await;
-    scene.bakery.shows("becomes active in cycle 9").await;
+    scenario.expect_problem(Code::BakerSilent, Cost::Now).await;
+
+    // The same misses have a different cause if the delegate uses another consensus key.
+    chain.facts().keys = Some((unknown_key().hash(), None));
+    scenario.expect_problem(Code::KeyNeeded, Cost::Now).await;
+
+    chain.facts().keys = Some((unknown_key().hash(), Some(scenario.bakery.key.hash())));
+    scenario.wait_until_healthy().await;
+    scenario
+        .bakery
+        .wait_for_text("becomes active in cycle 9")
+        .await;
+
     chain.facts().denunciations = 1;
-    scene.has(Code::Denounced, Cost::Stake).await;
+    scenario.expect_problem(Code::Denounced, Cost::Stake).await;
 }
 
 #[tokio::test]
-async fn what_comes_on_a_known_day_rings_before() {
-    let scene = Scene::healthy().await;
-    let chain = &scene.bakery.chain;
+async fn protocol_and_key_changes_are_reported_in_advance() {
+    let scenario = Scenario::healthy().await;
+    let chain = &scenario.bakery.chain;
+
     chain.facts().adoption = Some("PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
     chain.asked("current_proposal", 1).await;
-    scene.is_well().await;
+    scenario.wait_until_healthy().await;
+
     chain.facts().adoption = Some("PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
-    let new = scene.has(Code::NewProtocol, Cost::Soon).await;
+    let new = scenario.expect_problem(Code::NewProtocol, Cost::Soon).await;
     assert!(
         new.what.contains("PtVersai") && new.what.contains(" days"),
         "{new}"
     );
-    chain.facts().keys = Some((scene.bakery.key.hash(), Some(stranger().hash())));
-    scene.names(Some((Code::KeyNeeded, Cost::Soon))).await;
+
+    chain.facts().keys = Some((scenario.bakery.key.hash(), Some(unknown_key().hash())));
+    scenario
+        .wait_for_diagnosis(Some((Code::KeyNeeded, Cost::Soon)))
+        .await;
 }
 
 #[tokio::test]
-async fn a_cluster_without_a_spare_rings_once() {
-    let mut scene = Scene::healthy().await;
-    // It may be the leader.
-    scene.bakery.world.kill(3);
-    let (killed, before) = (Instant::now(), scene.bakery.chain.requests("secret"));
-    scene.has(Code::NodeSilent, Cost::Soon).await;
-    // A reboot wakes nobody.
-    assert!(killed.elapsed() > MINUTE * 25 && scene.bakery.chain.requests("secret") > before + 5);
-    scene.bakery.world.kill(2);
-    scene.has(Code::NoMajority, Cost::Now).await;
+async fn losing_fault_tolerance_alerts_once() {
+    let mut scenario = Scenario::healthy().await;
+
+    // It doesn't matter whether this node is the leader.
+    scenario.bakery.world.kill(3);
+    let killed = Instant::now();
+    let pings_before = scenario.bakery.chain.requests("secret");
+    scenario.expect_problem(Code::NodeSilent, Cost::Soon).await;
+
+    // The pings continued at first, so a reboot wouldn't have paged anyone.
+    assert!(killed.elapsed() > MINUTE * 25);
+    assert!(scenario.bakery.chain.requests("secret") > pings_before + 5);
+
+    scenario.bakery.world.kill(2);
+    scenario.expect_problem(Code::NoMajority, Cost::Now).await;
 }
 
 #[tokio::test]
-async fn a_missing_key_a_second_baker_and_a_second_signer() {
-    let mut scene = Scene::healthy().await;
-    let keys = scene.bakery.world.node(3).data_dir().join("keys");
-    fs::remove_file(keys.join(format!("{}.key", scene.bakery.hash))).unwrap();
-    scene.restart_with(3, |text| text);
-    scene.has(Code::KeyMissing, Cost::Later).await;
-    scene.baker(Baker::HasTwin);
-    scene.has(Code::Conflict, Cost::Now).await;
-    scene.baker(Baker::Off);
+async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
+    let mut scenario = Scenario::healthy().await;
+    let keys = scenario.bakery.world.node(3).data_dir().join("keys");
+    fs::remove_file(keys.join(format!("{}.key", scenario.bakery.hash))).unwrap();
+    scenario.restart_with(3, |text| text);
+    scenario.expect_problem(Code::KeyMissing, Cost::Later).await;
+
+    scenario.set_baker(Baker::Conflicts);
+    scenario.expect_problem(Code::Conflict, Cost::Now).await;
+
+    scenario.set_baker(Baker::Off);
     let found = || async {
-        let level = scene.bakery.chain.facts().level;
-        scene.bakery.other_signs(level);
-        (!scene.bakery.policy().await.enabled)
-            .then_some(())
-            .ok_or_else(String::new)
+        let level = scenario.bakery.chain.facts().level;
+        scenario.bakery.other_signs(level);
+        !scenario.bakery.policy().await.enabled
     };
     wait_for("the other signer to be found", PATIENCE, found)
         .await
         .unwrap();
-    scene.has(Code::OtherSigner, Cost::Stake).await;
+    scenario
+        .expect_problem(Code::OtherSigner, Cost::Stake)
+        .await;
 }
 
 #[tokio::test]
-async fn what_costs_nothing_yet_does_not_ring() {
-    let mut scene = Scene::start("heartbeat_url = \"$URL/ping/secret\"").await;
-    scene.has(Code::NoKey, Cost::Now).await;
-    scene
+async fn minor_problems_do_not_alert() {
+    let mut scenario = Scenario::start("heartbeat_url = \"$URL/ping/secret\"").await;
+    scenario.expect_problem(Code::NoKey, Cost::Now).await;
+
+    scenario
         .bakery
         .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
         .await;
-    scene.has(Code::NotAsked, Cost::Little).await;
-    scene.baker(Baker::Works);
-    scene.has(Code::NoBackup, Cost::Little).await;
-    scene.back_up().await;
-    scene.bakery.chain.facts().pong = "OK (not found)";
-    assert!(
-        scene
-            .has(Code::Setting, Cost::Later)
-            .await
-            .what
-            .contains("heartbeat_url")
-    );
-    scene.bakery.chain.facts().pong = "OK";
-    scene.is_well().await;
-    scene.bakery.chain.facts().fault = Fault::NoJson;
-    assert!(
-        scene
-            .has(Code::Setting, Cost::Later)
-            .await
-            .what
-            .contains("octez_node")
-    );
-    scene.bakery.chain.facts().fault = Fault::None;
-    scene.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
-    assert!(
-        scene
-            .has(Code::SettingsDiffer, Cost::Later)
-            .await
-            .what
-            .contains("[times]")
-    );
+    scenario.expect_problem(Code::NotAsked, Cost::Little).await;
+
+    scenario.set_baker(Baker::Works);
+    scenario.expect_problem(Code::NoBackup, Cost::Little).await;
+    scenario.back_up().await;
+
+    scenario.bakery.chain.facts().pong = "OK (not found)";
+    let problem = scenario.expect_problem(Code::Setting, Cost::Later).await;
+    assert!(problem.what.contains("heartbeat_url"), "{problem}");
+    scenario.bakery.chain.facts().pong = "OK";
+    scenario.wait_until_healthy().await;
+
+    scenario.bakery.chain.facts().fault = Fault::NoJson;
+    let problem = scenario.expect_problem(Code::Setting, Cost::Later).await;
+    assert!(problem.what.contains("octez_node"), "{problem}");
+    scenario.bakery.chain.facts().fault = Fault::None;
+
+    scenario.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
+    let problem = scenario
+        .expect_problem(Code::SettingsDiffer, Cost::Later)
+        .await;
+    assert!(problem.what.contains("[times]"), "{problem}");
+
     for id in 1..=3 {
-        scene.restart_with(id, |text| {
+        scenario.restart_with(id, |text| {
             text.replace("times.drain_wait_ms = 900", "")
                 .replace("heartbeat_url", "# ")
         });
     }
-    scene.names(Some((Code::NoAlert, Cost::Nothing))).await;
+    scenario
+        .wait_for_diagnosis(Some((Code::NoAlert, Cost::Nothing)))
+        .await;
 }

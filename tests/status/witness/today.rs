@@ -1,4 +1,5 @@
-//! What was signed and missed, and the heartbeats that stop when the baker needs attention.
+//! The daily counts of signatures and misses, and the monitoring pings that stop when the baker needs
+//! attention.
 
 use std::fs;
 
@@ -29,14 +30,16 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     bakery
         .enroll(&["--chain", &chain, "--role", "consensus"])
         .await;
+
     for level in first + 2..first + 10 {
         bakery
             .bake(level, &[Kind::Attestation, Kind::Attestation])
             .await;
     }
     bakery
-        .shows("today 8 attestations, 0 missed; 2 of 3 blocks")
+        .wait_for_text("today 8 attestations, 0 missed; 2 of 3 blocks")
         .await;
+
     bakery.chain.facts().missed = 3;
     let leader = bakery.world.leader().await;
     let missed = format!(
@@ -45,16 +48,16 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     );
     reports(&bakery.world, leader, &missed).await;
     bakery
-        .shows("today 8 attestations, 3 missed; 2 of 3 blocks")
+        .wait_for_text("today 8 attestations, 3 missed; 2 of 3 blocks")
         .await;
 
-    // The next leader continues, and the old one learns it.
+    // The new leader continues the count, and the old one catches up after its restart.
     bakery.world.kill(leader);
     bakery.bake(first + 10, &[Kind::Attestation]).await;
     bakery.world.start(leader);
     bakery.world.ready().await;
     bakery
-        .shows("today 9 attestations, 3 missed; 2 of 3 blocks")
+        .wait_for_text("today 9 attestations, 3 missed; 2 of 3 blocks")
         .await;
     println!(
         "{}",
@@ -70,9 +73,12 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     }
     bakery.bake(2 * CYCLE, Kind::ALL).await;
     bakery.chain.facts().level += 2;
-    bakery.shows("today 1 attestation, 0 missed; 1 block").await;
+    bakery
+        .wait_for_text("today 1 attestation, 0 missed; 1 block")
+        .await;
+
     bakery.restart_all().await;
-    bakery.shows("today at least ").await;
+    bakery.wait_for_text("today at least ").await;
 }
 
 #[tokio::test]
@@ -81,19 +87,20 @@ async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(5, 0), 0);
     world.insist(&[1], &key, &message).await.signature();
-    let look = || async {
+
+    let poll = || async {
         let status = world.quorate(2, &["cluster", "status"]).await;
         let counts = status.contains(&format!("{}  today 1 attestation; 0 blocks", key.hash()));
         let lacks = status.contains("has no `octez_node` in node.toml");
-        (counts && lacks).then_some(()).ok_or(status)
+        if counts && lacks { Ok(()) } else { Err(status) }
     };
-    let shown = wait_for("the counts", crate::support::world::PATIENCE, look);
+    let shown = wait_for("the counts", crate::support::world::PATIENCE, poll);
     shown.await.unwrap();
 }
 
 impl Bakery {
-    /// Waits until every node says that all is well, and for a heartbeat.
-    async fn is_well(&self) {
+    /// Waits until every node is healthy and a monitoring ping arrives.
+    async fn wait_until_healthy(&self) {
         for id in 1..=3 {
             self.status(id, |status| status.not_baking.is_none()).await;
         }
@@ -101,16 +108,18 @@ impl Bakery {
         assert_eq!(self.get(1, "/baking").await.status, 200);
     }
 
-    /// Waits until a node names this reason, and checks that two minutes have no heartbeat.
-    async fn is_silent(&self, id: u64, reason: &str) {
-        let says = |status: &status::Status| {
+    /// Waits until a node reports `reason`, then checks that no ping arrives for two simulated minutes.
+    async fn assert_pings_stop(&self, id: u64, reason: &str) {
+        let has_reason = |status: &status::Status| {
             let text = status.not_baking.as_ref();
             text.is_some_and(|text| text.contains(reason))
         };
-        self.status(id, says).await;
+        self.status(id, has_reason).await;
         let answer = self.get(id, "/baking").await;
         assert_eq!(answer.status, 503, "{}", answer.body);
-        // One may be on its way. Each node asks for the head at each interval, because the chain stands still.
+
+        // Let any ping in flight arrive first. Header requests serve as a clock, because every node
+        // sends one per interval while the chain isn't advancing.
         self.chain.asked("header", 12).await;
         let before = self.chain.requests("secret");
         let nodes = self.world.cluster.nodes().iter();
@@ -123,49 +132,52 @@ impl Bakery {
 }
 
 #[tokio::test]
-async fn heartbeats_stop_when_the_baker_needs_attention() {
+async fn monitoring_pings_stop_when_the_baker_needs_attention() {
     let url = "heartbeat_url = \"$URL/ping/secret?status=up&msg=OK\"";
     let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
     let hash = bakery.key.hash();
     bakery.chain.facts().baker = Some((hash, hash));
     let leader = bakery.world.leader().await;
-    bakery.is_silent(leader, "No key is enrolled").await;
+    bakery.assert_pings_stop(leader, "No key is enrolled").await;
+
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     bakery.bake(100, Kind::ALL).await;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
-    // A small baker has no turn for six minutes. Then it has one, and is off.
+    // A small baker has no rights for six minutes, and then misses an attestation.
     bakery.chain.asked("secret", 6).await;
     bakery.chain.facts().missed = 1;
     bakery
-        .is_silent(leader, "Check that your baker is running")
+        .assert_pings_stop(leader, "Check that your baker is running")
         .await;
-    bakery.shows("the chain shows that it had rights").await;
+    bakery
+        .wait_for_text("the chain shows that it had rights")
+        .await;
     bakery.bake(101, Kind::ALL).await;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
     bakery.chain.facts().denunciations = 1;
-    bakery.is_silent(leader, "denounced").await;
+    bakery.assert_pings_stop(leader, "denounced").await;
     let denounced = format!("quorate_denunciations{{key=\"{hash}\"}} 1");
     reports(&bakery.world, 2, &denounced).await;
     bakery.chain.facts().denunciations = 0;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
-    // The octez-node is stuck, so the baker asks for nothing, and nothing counts as missed.
+    // With a stuck octez-node, the baker sends no requests, yet the chain reports no misses.
     bakery.chain.facts().fault = Fault::Stuck;
     bakery
-        .is_silent(leader, "has signed no attestations for")
+        .assert_pings_stop(leader, "has signed no attestations for")
         .await;
-    bakery.shows("cannot detect other signers").await;
+    bakery.wait_for_text("cannot detect other signers").await;
     bakery.chain.facts().fault = Fault::None;
     bakery.bake(102, Kind::ALL).await;
-    bakery.is_well().await;
+    bakery.wait_until_healthy().await;
 
     let leader = bakery.world.leader().await;
     for follower in bakery.world.followers().await {
         bakery.world.kill(follower);
     }
-    bakery.is_silent(leader, "No quorum").await;
+    bakery.assert_pings_stop(leader, "No quorum").await;
 }
 
 #[tokio::test]
@@ -174,7 +186,9 @@ async fn a_companion_key_alone_does_not_bake() {
     bakery
         .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "companion"])
         .await;
-    bakery.shows("its consensus key is not enabled").await;
+    bakery
+        .wait_for_text("its consensus key is not enabled")
+        .await;
     assert_eq!(bakery.get(1, "/baking").await.status, 503);
 }
 
@@ -184,13 +198,18 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     let leader = bakery.world.leader().await;
+
     let failed = format!(
         "heartbeat_url is not working: {} responded with 404",
         bakery.chain.url
     );
-    let status = bakery.status(leader, |status| status.warnings.concat().contains(&failed));
-    let log = || fs::read_to_string(bakery.world.node(leader).log()).unwrap();
-    assert!(!format!("{:?} {}", status.await, log()).contains("ping/"));
+    let status = bakery
+        .status(leader, |status| status.warnings.concat().contains(&failed))
+        .await;
+
+    // The URL's path is a secret.
+    let log = fs::read_to_string(bakery.world.node(leader).log()).unwrap();
+    assert!(!format!("{status:?} {log}").contains("ping/"));
 
     let follower = bakery.world.followers().await[0];
     let config = bakery.world.node(follower).config();
@@ -200,6 +219,6 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     bakery.world.start(follower);
     bakery.world.ready().await;
     bakery
-        .shows(&format!("heartbeat_url is missing on n{follower}"))
+        .wait_for_text(&format!("heartbeat_url is missing on n{follower}"))
         .await;
 }

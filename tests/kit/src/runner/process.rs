@@ -1,4 +1,4 @@
-//! The process of one test, and all that it starts.
+//! Runs one test as a process, enforces its timeout, and cleans up everything that it spawned.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,12 +18,12 @@ use crate::plan::{self, Load};
 /// How long a test has to unmount its disks after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A test: a command that ends with 0.
+/// A command that passes by exiting with status 0.
 #[derive(Debug)]
 pub(crate) struct Test {
     pub(crate) name: String,
     /// The program and its arguments.
-    pub(crate) words: Vec<OsString>,
+    pub(crate) argv: Vec<OsString>,
     pub(crate) variables: Vec<(&'static str, OsString)>,
     pub(crate) dir: PathBuf,
     pub(crate) limit: Duration,
@@ -32,7 +32,6 @@ pub(crate) struct Test {
     pub(crate) is_ignored: bool,
 }
 
-/// How a test ended.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Outcome {
     Passed,
@@ -40,18 +39,17 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
-/// A test that has ended.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct TestResult {
     pub(crate) name: String,
     pub(crate) outcome: Outcome,
     pub(crate) took: Duration,
-    /// The processor time of the test, and of the processes that it has waited for.
-    pub(crate) computed: Duration,
+    /// The CPU time of the test, including the child processes that it reaped.
+    pub(crate) cpu_time: Duration,
     pub(crate) log: PathBuf,
 }
 
-/// A test that runs. Dropping it kills all its processes.
+/// A test in progress. Dropping it kills all of its processes.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) test: Test,
@@ -68,9 +66,10 @@ impl Test {
         program: impl Into<OsString>,
         arguments: impl IntoIterator<Item: Into<OsString>>,
     ) -> Self {
-        let (name, arguments) = (name.into(), arguments.into_iter().map(Into::into));
+        let name = name.into();
+        let arguments = arguments.into_iter().map(Into::into);
         Self {
-            words: [program.into()].into_iter().chain(arguments).collect(),
+            argv: [program.into()].into_iter().chain(arguments).collect(),
             variables: Vec::new(),
             dir: PathBuf::from("."),
             limit: plan::LIMIT,
@@ -86,7 +85,7 @@ impl Test {
         let out = File::create(log)?;
         let child = Command::new("setsid")
             .args(["setpriv", "--pdeathsig", "KILL", "--"])
-            .args(&self.words)
+            .args(&self.argv)
             .envs(self.variables.clone())
             .env(test_kit::SKIPS, skips(log))
             .env(test_kit::NEEDS, needs(log))
@@ -95,6 +94,7 @@ impl Test {
             .stdout(out.try_clone()?)
             .stderr(out)
             .spawn()?;
+
         Ok(Running {
             test: self,
             child,
@@ -106,14 +106,16 @@ impl Test {
 }
 
 impl Running {
-    /// Returns the result if the test has ended. Ends it if its time is over.
-    pub(crate) fn check(&mut self) -> io::Result<Option<Ended>> {
-        let before = processor_time_of_children();
+    /// Returns the result if the test has finished, and stops the test if it has timed out.
+    pub(crate) fn check(&mut self) -> io::Result<Option<TestResult>> {
+        // The kernel adds a child's CPU time to our total when `try_wait` reaps it.
+        let before = children_cpu_time();
         let status = self.child.try_wait()?;
+
         let outcome = match (status, &self.stopped) {
-            // A process in a file system that hangs may never end.
+            // The wait is bounded, because a process blocked on a hung file system may never exit.
             (_, Some((at, _))) if at.elapsed() < GRACE && self.group_is_alive() => return Ok(None),
-            (_, Some((_, why))) => Outcome::Failed(why.clone()),
+            (_, Some((_, reason))) => Outcome::Failed(reason.clone()),
             (None, None) => {
                 if self.started.elapsed() > self.test.limit {
                     self.stop(&format!(
@@ -126,11 +128,12 @@ impl Running {
             (Some(status), None) if !status.success() => Outcome::Failed(status.to_string()),
             (Some(_), None) => self.outcome_after_success()?,
         };
-        Ok(Some(Ended {
+
+        Ok(Some(TestResult {
             name: self.test.name.clone(),
             outcome,
             took: self.started.elapsed(),
-            computed: processor_time_of_children().saturating_sub(before),
+            cpu_time: children_cpu_time().saturating_sub(before),
             log: self.log.clone(),
         }))
     }
@@ -150,10 +153,10 @@ impl Running {
         test_kill_process_group(Pid::from_child(&self.child)).is_ok()
     }
 
-    /// Asks the test to end. It has failed for this reason.
-    pub(crate) fn stop(&mut self, why: &str) {
+    /// Sends SIGTERM, and marks the test as failed for the given reason.
+    pub(crate) fn stop(&mut self, reason: &str) {
         if self.stopped.is_none() {
-            self.stopped = Some((Instant::now(), why.to_owned()));
+            self.stopped = Some((Instant::now(), reason.to_owned()));
             // Signal the whole group, because a scenario runs in a child of its test binary.
             kill_process_group(Pid::from_child(&self.child), Signal::TERM).ok();
         }
@@ -163,6 +166,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.child.kill().ok();
+
         let session = Pid::from_child(&self.child);
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let id = entry.file_name().to_str().and_then(|id| id.parse().ok());
@@ -206,7 +210,7 @@ fn stat_field(process: &Path, number: usize) -> Option<u64> {
     rest.split(' ').nth(number - 3)?.parse().ok()
 }
 
-fn processor_time_of_children() -> Duration {
+fn children_cpu_time() -> Duration {
     let ticks = TIMES_OF_CHILDREN.map(|number| stat_field(Path::new("/proc/self"), number));
     Duration::from_millis(10 * ticks.into_iter().flatten().sum::<u64>())
 }
@@ -215,20 +219,24 @@ fn processor_time_of_children() -> Duration {
 /// the start stays ignored, as `nohup` expects.
 pub(crate) fn interrupted() -> io::Result<impl Future<Output = ()>> {
     let status = fs::read_to_string("/proc/self/status")?;
-    let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored =
         u64::from_str_radix(ignored.unwrap_or_default().trim(), 16).map_err(io::Error::other)?;
+
     let mut signals = Vec::new();
     for kind in [Signal::HUP, Signal::INT, Signal::TERM].map(Signal::as_raw) {
         if ignored & (1 << (kind - 1)) == 0 {
             signals.push(signal(SignalKind::from_raw(kind))?);
         }
     }
+
     Ok(poll_fn(move |context| {
-        let mut polled = signals.iter_mut().map(|it| it.poll_recv(context));
-        match polled.any(|poll| poll.is_ready()) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        for listener in &mut signals {
+            let received = listener.poll_recv(context);
+            if received.is_ready() {
+                return Poll::Ready(());
+            }
         }
+        Poll::Pending
     }))
 }

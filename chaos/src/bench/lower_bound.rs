@@ -19,15 +19,15 @@ const SAMPLES: usize = 100;
 /// The size of a write and of a message: about one log entry.
 const BYTES: [u8; 256] = [0x51; 256];
 
-/// The steps without which there is no signature. All times are in milliseconds.
-pub(super) struct Limit {
+/// Timings of the unavoidable steps, in milliseconds.
+pub(super) struct LowerBound {
     secret: SecretKey,
     fdatasync: Vec<f64>,
     round_trip: Vec<f64>,
     sign: Vec<f64>,
 }
 
-impl Limit {
+impl LowerBound {
     pub(super) fn new(curve: Curve) -> Result<Self, Error> {
         Ok(Self {
             secret: SecretKey::generate(curve)?,
@@ -37,12 +37,12 @@ impl Limit {
         })
     }
 
-    /// Returns the median of an fdatasync.
+    /// Returns the median fdatasync time.
     pub(super) fn fdatasync(&self) -> f64 {
         percentile(&self.fdatasync, 50)
     }
 
-    /// Returns the time of all steps together.
+    /// Returns the sum of the steps' medians.
     pub(super) fn total(&self) -> f64 {
         percentile(&self.round_trip, 50) + self.fdatasync() + percentile(&self.sign, 50)
     }
@@ -54,14 +54,14 @@ impl Limit {
         for _ in 0..SAMPLES {
             let start = Instant::now();
             black_box(self.secret.sign(black_box(&BYTES)));
-            self.sign.push(milliseconds(start));
+            self.sign.push(elapsed_ms(start));
         }
         Ok(())
     }
 }
 
-/// Measures a small write and its fdatasync. The file's blocks are written in advance, because growing
-/// a file also commits the file system's journal, which a signer can avoid.
+/// Measures a small write and its fdatasync. The file's blocks are written in advance, because
+/// growing a file also commits the file system's journal, which a signer can avoid.
 fn fdatasync(dir: &Path) -> Result<Vec<f64>, Error> {
     let mut file = File::create(dir.join("fdatasync"))?;
     file.write_all(&BYTES.repeat(SAMPLES))?;
@@ -73,7 +73,7 @@ fn fdatasync(dir: &Path) -> Result<Vec<f64>, Error> {
         let start = Instant::now();
         file.write_all(&BYTES)?;
         file.sync_data()?;
-        times.push(milliseconds(start));
+        times.push(elapsed_ms(start));
     }
     Ok(times)
 }
@@ -85,22 +85,26 @@ fn round_trips() -> Result<Vec<f64>, Error> {
     let (mut server, _) = listener.accept()?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let echo = thread::spawn(move || {
         let mut bytes = BYTES;
         while server.read_exact(&mut bytes).is_ok() && server.write_all(&bytes).is_ok() {}
     });
-    let (mut bytes, mut times) = (BYTES, Vec::new());
+
+    let mut bytes = BYTES;
+    let mut times = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();
         client.write_all(&bytes)?;
         client.read_exact(&mut bytes)?;
-        times.push(milliseconds(start));
+        times.push(elapsed_ms(start));
     }
+
     drop(client);
     echo.join().ok();
     Ok(times)
 }
 
-pub(super) fn milliseconds(since: Instant) -> f64 {
+pub(super) fn elapsed_ms(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1_000.0
 }
