@@ -123,7 +123,7 @@ impl MutantSearch {
             found.tried = tried;
             let schedule = Schedule {
                 seed,
-                span: SPAN,
+                fault_duration: SPAN,
                 theme: Some(theme(self.mutant)),
             };
             let Some((detected_by, text)) = run_with_mutant(self.mutant, schedule) else {
@@ -187,7 +187,7 @@ fn run_with_mutant(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, S
 
 /// Prefers violated invariants to unexplained exits, because most mutants cause both.
 fn describe(outcome: &Outcome) -> (Vec<String>, String) {
-    let broken = outcome.result.broken();
+    let broken = outcome.result.violated_invariants();
     let mut detected_by: Vec<String> = broken
         .iter()
         .map(|invariant| format!("{invariant:?}"))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::results::{Broken, Results, ScenarioOutcome, ScenarioResult, Summary};
+use crate::results::{Results, ScenarioOutcome, ScenarioResult, Summary, ViolationRecord};
 
 const INTRODUCTION: &str = "\
 `make chaos` generates this report. [Fault injection](chaos.md) explains the method, the invariants
@@ -81,7 +81,7 @@ fn failures(results: &Results) -> Option<String> {
     )
 }
 
-fn list_violations(violations: &[Broken]) -> String {
+fn list_violations(violations: &[ViolationRecord]) -> String {
     let descriptions: Vec<_> = violations
         .iter()
         .take(VIOLATIONS_MAX)
@@ -276,7 +276,7 @@ mod tests {
             text: String::new(),
             seed: 1,
             outcome,
-            violations: vec![Broken {
+            violations: vec![ViolationRecord {
                 invariant: invariant.to_owned(),
                 at_ms: 7,
                 text: "a | b\nc".to_owned(),

@@ -33,13 +33,13 @@ fn every_theme_upholds_all_invariants() {
     for theme in Theme::value_variants() {
         let schedule = Schedule {
             seed: 77,
-            span: SPAN,
+            fault_duration: SPAN,
             theme: Some(*theme),
         };
 
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "{theme:?}: {}", failures(&outcome));
-        assert!(outcome.counts.of("answer: signed") > 0, "{theme:?}");
+        assert!(outcome.counts.get("answer: signed") > 0, "{theme:?}");
     }
 }
 
@@ -48,7 +48,7 @@ fn every_drill_reaches_its_expected_outcome() {
     for seed in 1..=drills::COUNT {
         let schedule = Schedule {
             seed,
-            span: SPAN,
+            fault_duration: SPAN,
             theme: Some(Theme::Drills),
         };
 
@@ -63,7 +63,7 @@ fn only_one_of_two_clusters_signs_r12() {
     for seed in 1..rivals::COUNT + 5 {
         let schedule = Schedule {
             seed,
-            span: SPAN,
+            fault_duration: SPAN,
             theme: Some(Theme::Rivals),
         };
 
@@ -89,7 +89,7 @@ fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
     for seed in 1..=100 {
         let schedule = Schedule {
             seed,
-            span: SPAN,
+            fault_duration: SPAN,
             theme: Some(Theme::Traitor),
         };
 
@@ -97,7 +97,7 @@ fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
 
         counts.add(&outcome.counts);
-        if attacks.iter().all(|attack| counts.of(attack) > 0) {
+        if attacks.iter().all(|attack| counts.get(attack) > 0) {
             return;
         }
     }
@@ -127,13 +127,13 @@ const CHILD_SEED: &str = "QUORATE_CHAOS_SIMULATION_SEED";
 fn a_seed_gives_the_same_history_in_every_process() {
     let schedule = |seed| Schedule {
         seed,
-        span: SPAN,
+        fault_duration: SPAN,
         theme: None,
     };
 
     if let Ok(seed) = env::var(CHILD_SEED) {
         let outcome = schedule(seed.parse().unwrap()).run();
-        writeln!(io::stdout(), "trace:{}:", outcome.trace).unwrap();
+        writeln!(io::stdout(), "trace:{}:", outcome.history_hash).unwrap();
         return;
     }
 
@@ -151,7 +151,14 @@ fn a_seed_gives_the_same_history_in_every_process() {
             .split("trace:")
             .nth(1)
             .and_then(|rest| rest.split(':').next());
-        assert_eq!(trace, Some(outcome.trace.as_str()), "seed {seed}: {output}");
-        assert_ne!(outcome.trace, schedule(seed + 1000).run().trace);
+        assert_eq!(
+            trace,
+            Some(outcome.history_hash.as_str()),
+            "seed {seed}: {output}"
+        );
+        assert_ne!(
+            outcome.history_hash,
+            schedule(seed + 1000).run().history_hash
+        );
     }
 }

@@ -434,11 +434,11 @@ pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport> {
     let damaged = |error: io::Error| ExitError::new(Exit::Damaged, error);
     let log = data_dir.open_store(&Auditor::default())?;
     let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
-    let (state, applied) = reader.with_whole_log(&log).map_err(damaged)?;
+    let (state, applied) = reader.state_including_uncommitted(&log).map_err(damaged)?;
 
     let origin = (binding.cluster_id, binding.me);
     Ok(WatermarkExport {
         from_disk: true,
-        ..WatermarkExport::of(&state, applied, origin, data_dir.peer_records())
+        ..WatermarkExport::from_state(&state, applied, origin, data_dir.peer_records())
     })
 }

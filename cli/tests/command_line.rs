@@ -22,7 +22,7 @@ struct TestDir {
 impl TestDir {
     fn new() -> Self {
         let test_dir = Self {
-            dir: TempDir::new_in(test_kit::place_for_nodes(
+            dir: TempDir::new_in(test_kit::node_base_dir(
                 env!("CARGO_TARGET_TMPDIR").as_ref(),
             ))
             .unwrap(),

@@ -82,7 +82,7 @@ async fn the_module_process_signs_under_sustained_load() {
 
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "--ignored", "subprocess_main", "--nocapture"])
-        .envs(&config.launch.set)
+        .envs(&config.launch.set_env)
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();

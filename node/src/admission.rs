@@ -24,7 +24,7 @@ pub struct Admission<K: Ord + Copy> {
 
 /// Counts toward the limits until dropped.
 #[derive(Debug)]
-pub struct Admitted<K: Ord + Copy> {
+pub struct AdmissionPermit<K: Ord + Copy> {
     admission: Admission<K>,
     key: K,
 }
@@ -48,7 +48,7 @@ impl<K: Ord + Copy> Admission<K> {
     }
 
     /// Admits one more request or connection for `key`, without waiting.
-    pub fn admit(&self, key: K) -> Result<Admitted<K>, AdmissionError> {
+    pub fn admit(&self, key: K) -> Result<AdmissionPermit<K>, AdmissionError> {
         let mut per_key = self.per_key.lock();
         if *self.in_progress.borrow() >= self.max {
             return Err(AdmissionError {
@@ -67,7 +67,7 @@ impl<K: Ord + Copy> Admission<K> {
         per_key.insert(key, count.saturating_add(1));
         self.in_progress
             .send_modify(|total| *total = total.saturating_add(1));
-        Ok(Admitted {
+        Ok(AdmissionPermit {
             admission: self.clone(),
             key,
         })
@@ -79,7 +79,7 @@ impl<K: Ord + Copy> Admission<K> {
     }
 }
 
-impl<K: Ord + Copy> Drop for Admitted<K> {
+impl<K: Ord + Copy> Drop for AdmissionPermit<K> {
     fn drop(&mut self) {
         let mut per_key = self.admission.per_key.lock();
         if let Some(count) = per_key.get_mut(&self.key) {

@@ -38,18 +38,18 @@ impl Exit {
 
 /// An error that ends the process.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub struct ExitError {
     pub exit: Exit,
     /// What went wrong and how to fix it, possibly on several lines.
-    pub what: String,
+    pub message: String,
 }
 
 impl ExitError {
     pub fn new(exit: Exit, message: impl Display) -> Self {
         Self {
             exit,
-            what: message.to_string(),
+            message: message.to_string(),
         }
     }
 

@@ -54,7 +54,7 @@ impl SnapshotFile {
     /// Reads and checks the published snapshot.
     pub(crate) fn read(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         let _published = self.published.lock();
-        read(&self.path).map_err(|error| disk::at(&self.path, error))
+        read(&self.path).map_err(|error| disk::with_path_context(&self.path, error))
     }
 }
 

@@ -7,17 +7,17 @@
 use tezos::Digest;
 
 use crate::ClusterId;
-use crate::lost_cluster::{ORDERS_MAX, Orders};
+use crate::lost_cluster::{FENCING_SIGNATURES_MAX, FencingSignatures};
 use crate::state::State;
 
 /// The message that orders the nodes of one lost cluster to stop permanently.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct StopOrder {
+pub struct FencingOrder {
     text: String,
     digest: Digest,
 }
 
-impl StopOrder {
+impl FencingOrder {
     /// Creates the order against the cluster with the given ID.
     #[must_use]
     pub fn new(cluster: ClusterId) -> Self {
@@ -39,13 +39,16 @@ impl StopOrder {
     }
 
     /// Returns whether `orders` contains a valid signature of this order by an enrolled key.
-    pub fn is_signed(&self, state: &State, orders: &Orders) -> bool {
+    pub fn has_valid_signature(&self, state: &State, orders: &FencingSignatures) -> bool {
         // The sender isn't trusted yet, so limit how many signatures it can make us verify.
-        orders.iter().take(ORDERS_MAX).any(|(hash, signature)| {
-            state
-                .keys
-                .get(hash)
-                .is_some_and(|key| key.public_key.verify(self.bytes(), signature).is_ok())
-        })
+        orders
+            .iter()
+            .take(FENCING_SIGNATURES_MAX)
+            .any(|(hash, signature)| {
+                state
+                    .keys
+                    .get(hash)
+                    .is_some_and(|key| key.public_key.verify(self.bytes(), signature).is_ok())
+            })
     }
 }

@@ -4,7 +4,7 @@
 pub const FORMAT: u16 = 4;
 
 /// The first format that supports [`SignatureMode::Auto`](crate::state::SignatureMode::Auto).
-pub const AUTO_FORMAT: u16 = 4;
+pub const AUTO_MODE_FORMAT: u16 = 4;
 
 /// The first format in which an entry identifies which of a key's bakers sent the request.
-pub const BAKERS_FORMAT: u16 = 3;
+pub const REDUNDANT_BAKERS_FORMAT: u16 = 3;

@@ -22,5 +22,5 @@ pub mod names;
 pub mod policy;
 pub mod state;
 
-pub use apply::{SIZES, apply, apply_membership, check_granted};
+pub use apply::{CLUSTER_SIZES, apply, apply_membership, check_granted};
 pub use id::{ClusterId, NodeId};

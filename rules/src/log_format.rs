@@ -14,7 +14,9 @@ use std::collections::BTreeSet;
 
 use tezos::PublicKey;
 
-use crate::command::{Action, ApplyOutcome, BAKERS_FORMAT, OperatorCommand, Proposal, Refusal};
+use crate::command::{
+    Action, ApplyOutcome, OperatorCommand, Proposal, REDUNDANT_BAKERS_FORMAT, Refusal,
+};
 use crate::state::{Policy, State};
 
 /// The format of a new cluster.
@@ -47,10 +49,11 @@ pub fn needed_by_command(state: &State, command: &OperatorCommand) -> u16 {
     };
     let bakers: BTreeSet<_> = authorized_keys.iter().map(PublicKey::hash).collect();
     let enrolled = command.key().and_then(|key| state.keys.get(&key));
-    let adds_baker = enrolled.is_none_or(|key| !bakers.is_subset(&key.policy.clients()));
+    let adds_baker =
+        enrolled.is_none_or(|key| !bakers.is_subset(&key.policy.authorized_key_hashes()));
 
     if adds_baker && bakers.len() > 1 {
-        command.format().max(BAKERS_FORMAT)
+        command.format().max(REDUNDANT_BAKERS_FORMAT)
     } else {
         command.format()
     }
@@ -80,7 +83,7 @@ fn needed_by_bakers(policy: &Policy) -> u16 {
     // The leader checks this on every heartbeat, so avoid hashing the keys.
     let keys = &policy.authorized_keys;
     if keys.iter().any(|key| Some(key) != keys.first()) {
-        BAKERS_FORMAT
+        REDUNDANT_BAKERS_FORMAT
     } else {
         INITIAL_FORMAT
     }

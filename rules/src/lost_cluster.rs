@@ -12,11 +12,11 @@ use tezos::{PublicKeyHash, Signature};
 use crate::NodeId;
 use crate::member::Member;
 
-pub use crate::fencing::StopOrder;
+pub use crate::fencing::FencingOrder;
 
 /// The maximum number of signatures on a fencing order. Several keys sign it because an old node
 /// can verify only the keys that it knows to be enrolled.
-pub const ORDERS_MAX: usize = 8;
+pub const FENCING_SIGNATURES_MAX: usize = 8;
 
 /// The progress of fencing one lost cluster.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -24,7 +24,7 @@ pub struct LostCluster {
     /// The old nodes, by their IDs in the lost cluster.
     pub nodes: BTreeMap<NodeId, LostNode>,
     /// The signatures of the fencing order against the lost cluster.
-    pub orders: Orders,
+    pub orders: FencingSignatures,
 }
 
 /// A node of a lost cluster.
@@ -37,11 +37,11 @@ pub struct LostNode {
 }
 
 /// The signatures of a fencing order, by signing key.
-pub type Orders = BTreeMap<PublicKeyHash, Signature>;
+pub type FencingSignatures = BTreeMap<PublicKeyHash, Signature>;
 
 impl LostCluster {
     /// Returns the nodes that haven't been fenced yet, and so might still sign.
-    pub fn missing(&self) -> impl Iterator<Item = (NodeId, &Member)> {
+    pub fn unfenced_nodes(&self) -> impl Iterator<Item = (NodeId, &Member)> {
         self.nodes
             .iter()
             .filter(|(_, node)| !node.stopped)
@@ -57,7 +57,7 @@ impl LostCluster {
         }
 
         for (key, signature) in &other.orders {
-            if self.orders.len() < ORDERS_MAX && !self.orders.contains_key(key) {
+            if self.orders.len() < FENCING_SIGNATURES_MAX && !self.orders.contains_key(key) {
                 self.orders.insert(*key, signature.clone());
             }
         }

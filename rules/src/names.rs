@@ -12,7 +12,7 @@ use std::ops::Deref;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize};
-use tezos::typed::trim;
+use tezos::user_input::trim;
 
 /// The default port for peer connections.
 pub const PEERS_PORT: u16 = 7101;
@@ -116,7 +116,7 @@ fn is_token(text: &str, punctuation: &str, length_max: usize) -> bool {
 
 impl Version {
     /// Returns the version of this program.
-    pub fn own() -> Self {
+    pub fn current() -> Self {
         Self(env!("CARGO_PKG_VERSION").to_owned())
     }
 }
@@ -139,7 +139,7 @@ impl Address {
     ///
     /// The port and the brackets around an IPv6 address are optional. A URL scheme, a `user@`
     /// prefix, a trailing slash and a CIDR prefix length are ignored.
-    pub fn typed(text: &str, default_port: u16) -> Result<Self, &'static str> {
+    pub fn parse_user_input(text: &str, default_port: u16) -> Result<Self, &'static str> {
         let mut text = trim(text).trim_end_matches([',', ';']);
         if let Some((_scheme, rest)) = text.split_once("://") {
             text = rest;
@@ -206,7 +206,7 @@ impl Address {
     }
 
     /// Returns the address for display, omitting the port if it's [`PEERS_PORT`].
-    pub fn short(&self) -> &str {
+    pub fn without_default_port(&self) -> &str {
         if self.port() == PEERS_PORT {
             self.bare_host()
         } else {

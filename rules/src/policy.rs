@@ -18,7 +18,7 @@ use tezos::{ChainId, Curve, Kind, Level, PublicKey, PublicKeyHash, Signature, au
 
 use crate::ClusterId;
 use crate::command::{Advance, PermitSubject, Refusal};
-use crate::fencing::StopOrder;
+use crate::fencing::FencingOrder;
 use crate::mutant::{self, Mutant};
 use crate::state::{Chains, EnrolledKey, KeyRole, State};
 
@@ -39,7 +39,7 @@ pub struct Request {
 
 /// A request for a proof of possession. Nodes forward it unchanged.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct ProveRequest {
+pub struct PossessionRequest {
     /// The key that signs the proof.
     pub key: PublicKeyHash,
     /// The public key that the proof covers, if it isn't `key` itself.
@@ -52,7 +52,7 @@ pub struct ProveRequest {
 
 /// A request to sign the [fencing order](crate::fencing) for a lost cluster.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct StopRequest {
+pub struct FencingRequest {
     /// The key that signs the order.
     pub key: PublicKeyHash,
     /// The ID of the lost cluster.
@@ -77,14 +77,14 @@ pub enum PolicyDecision {
     /// An allowed consensus message, which must still pass the watermark check.
     Consensus(AllowedConsensus),
     /// An allowed message without a watermark, which still needs a committed entry.
-    Other(AllowedOther),
+    NonConsensus(AllowedNonConsensus),
     /// The policy forbids the request.
     Refused(Refusal),
 }
 
 /// Proof that the policy allows a consensus message. Only this module can construct one.
 ///
-/// It's a separate type from [`AllowedOther`] so that a consensus message can't bypass its
+/// It's a separate type from [`AllowedNonConsensus`] so that a consensus message can't bypass its
 /// watermark by being submitted for a permit.
 #[derive(Debug)]
 pub struct AllowedConsensus {
@@ -95,20 +95,20 @@ pub struct AllowedConsensus {
 
 /// Proof that the policy allows a non-consensus message. Only this module can construct one.
 #[derive(Debug)]
-pub struct AllowedOther {
+pub struct AllowedNonConsensus {
     key: PublicKey,
-    subject: Subject,
+    subject: NonConsensusMessage,
 }
 
 /// A message that takes no part in consensus, and therefore has no watermark.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Subject {
+pub enum NonConsensusMessage {
     /// One or more generic operations, such as transfers or ballots.
     Operation(Operation),
     /// A BLS proof of possession.
     Possession(ProofOfPossession),
     /// A fencing order for the nodes of a lost cluster.
-    StopOrder(StopOrder),
+    FencingOrder(FencingOrder),
 }
 
 /// The newest signature version that Octez defines.
@@ -128,14 +128,14 @@ pub fn allow(state: &State, request: &Request) -> PolicyDecision {
 /// Decides whether the policy allows a proof of possession. Each node's configuration separately
 /// controls whether its signer API accepts such requests at all.
 #[must_use]
-pub fn allow_possession(state: &State, request: &ProveRequest) -> PolicyDecision {
+pub fn allow_possession(state: &State, request: &PossessionRequest) -> PolicyDecision {
     check_possession(state, request).unwrap_or_else(PolicyDecision::Refused)
 }
 
 /// Decides whether a key can sign a fencing order, which is allowed only against a cluster that
 /// this one has replaced.
 #[must_use]
-pub fn allow_stop_order(state: &State, request: &StopRequest) -> PolicyDecision {
+pub fn allow_fencing_order(state: &State, request: &FencingRequest) -> PolicyDecision {
     let Some(key) = state.keys.get(&request.key) else {
         return PolicyDecision::Refused(Refusal::UnknownKey);
     };
@@ -143,9 +143,9 @@ pub fn allow_stop_order(state: &State, request: &StopRequest) -> PolicyDecision 
         return PolicyDecision::Refused(Refusal::UnknownKey);
     }
 
-    PolicyDecision::Other(AllowedOther {
+    PolicyDecision::NonConsensus(AllowedNonConsensus {
         key: key.public_key.clone(),
-        subject: Subject::StopOrder(StopOrder::new(request.cluster)),
+        subject: NonConsensusMessage::FencingOrder(FencingOrder::new(request.cluster)),
     })
 }
 
@@ -205,15 +205,17 @@ fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Ref
             consensus,
             baker,
         }),
-        SignableMessage::Operation(operation) => PolicyDecision::Other(AllowedOther {
-            key,
-            subject: Subject::Operation(operation),
-        }),
+        SignableMessage::Operation(operation) => {
+            PolicyDecision::NonConsensus(AllowedNonConsensus {
+                key,
+                subject: NonConsensusMessage::Operation(operation),
+            })
+        }
     })
 }
 
-fn check_possession(state: &State, request: &ProveRequest) -> Result<PolicyDecision, Refusal> {
-    let ProveRequest {
+fn check_possession(state: &State, request: &PossessionRequest) -> Result<PolicyDecision, Refusal> {
+    let PossessionRequest {
         key: hash, bls_pk, ..
     } = request;
     let key = state.keys.get(hash).ok_or(Refusal::UnknownKey)?;
@@ -226,9 +228,9 @@ fn check_possession(state: &State, request: &ProveRequest) -> Result<PolicyDecis
     }
     check_authorized_only(key, request.authorized_only)?;
 
-    Ok(PolicyDecision::Other(AllowedOther {
+    Ok(PolicyDecision::NonConsensus(AllowedNonConsensus {
         key: key.public_key.clone(),
-        subject: Subject::Possession(possession),
+        subject: NonConsensusMessage::Possession(possession),
     }))
 }
 
@@ -262,7 +264,7 @@ fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<()
     // request could block the key until the chain reached its level. `apply` can't make this check,
     // because it also replays the logs of older versions, in which such keys have signed.
     let is_listed = matches!(key.policy.chains, Chains::Listed(_));
-    if is_listed && first_level == Level::ZERO && key.highest(chain).is_none() {
+    if is_listed && first_level == Level::ZERO && key.highest_watermark(chain).is_none() {
         return Err(Refusal::NoFirstLevel { chain });
     }
     Ok(())
@@ -306,13 +308,13 @@ fn check_authentication(
     }
 
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
-    let client =
-        signer_of(&key.policy.authorized_keys, signed, text).ok_or(Refusal::BadAuthentication)?;
+    let client = find_authenticating_key(&key.policy.authorized_keys, signed, text)
+        .ok_or(Refusal::BadAuthentication)?;
     Ok(Some(client.hash()))
 }
 
 /// Finds the client whose key verifies `signature`, a Base58Check signature of `signed`.
-pub fn signer_of<'a>(
+pub fn find_authenticating_key<'a>(
     clients: &'a [PublicKey],
     signed: &[u8],
     signature: &str,
@@ -354,30 +356,30 @@ impl AllowedConsensus {
     }
 }
 
-impl AllowedOther {
+impl AllowedNonConsensus {
     /// Returns the key whose policy allowed the message.
     pub const fn key(&self) -> &PublicKey {
         &self.key
     }
 
     /// Returns the message that passed the policy check.
-    pub const fn subject(&self) -> &Subject {
+    pub const fn subject(&self) -> &NonConsensusMessage {
         &self.subject
     }
 
     /// Consumes the approval, returning the key and the message.
-    pub fn into_parts(self) -> (PublicKey, Subject) {
+    pub fn into_parts(self) -> (PublicKey, NonConsensusMessage) {
         (self.key, self.subject)
     }
 }
 
-impl Subject {
+impl NonConsensusMessage {
     /// Returns the bytes to sign.
     pub fn message(&self) -> &[u8] {
         match self {
             Self::Operation(operation) => operation.bytes(),
             Self::Possession(possession) => possession.bytes(),
-            Self::StopOrder(order) => order.bytes(),
+            Self::FencingOrder(order) => order.bytes(),
         }
     }
 
@@ -386,17 +388,17 @@ impl Subject {
         match self {
             Self::Operation(operation) => operation.digest(),
             Self::Possession(possession) => possession.digest(),
-            Self::StopOrder(order) => order.digest(),
+            Self::FencingOrder(order) => order.digest(),
         }
     }
 
     /// Returns the summary that goes into the log entry, for the second policy check.
-    pub fn permitted(&self) -> PermitSubject {
+    pub fn to_permit_subject(&self) -> PermitSubject {
         match self {
             Self::Operation(operation) => permit_subject(operation),
             Self::Possession(_) => PermitSubject::Possession,
             // Every policy allows an empty list of operations, so the key only has to be enabled.
-            Self::StopOrder(_) => PermitSubject::Operation {
+            Self::FencingOrder(_) => PermitSubject::Operation {
                 names: BTreeSet::new(),
                 ballots: BTreeSet::new(),
             },

@@ -16,7 +16,7 @@ use tezos::{
     Signature,
 };
 
-use crate::format::BAKERS_FORMAT;
+use crate::format::REDUNDANT_BAKERS_FORMAT;
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 use crate::{ClusterId, NodeId};
@@ -219,24 +219,24 @@ impl State {
     /// Returns whether the rules for redundant bakers apply to `key`, in which case its entries
     /// must identify the requesting baker.
     #[must_use]
-    pub fn tells_bakers_apart(&self, key: &PublicKeyHash) -> bool {
-        self.format >= BAKERS_FORMAT
+    pub fn has_redundant_bakers(&self, key: &PublicKeyHash) -> bool {
+        self.format >= REDUNDANT_BAKERS_FORMAT
             && self
                 .keys
                 .get(key)
-                .is_some_and(|key| key.policy.clients().len() > 1)
+                .is_some_and(|key| key.policy.authorized_key_hashes().len() > 1)
     }
 }
 
 impl Policy {
     /// Returns the hashes of the authorized keys, without duplicates.
-    pub fn clients(&self) -> BTreeSet<PublicKeyHash> {
+    pub fn authorized_key_hashes(&self) -> BTreeSet<PublicKeyHash> {
         self.authorized_keys.iter().map(PublicKey::hash).collect()
     }
 
     /// Returns the hash of the authorized key, if there is exactly one.
-    pub fn only_client(&self) -> Option<PublicKeyHash> {
-        let clients = self.clients();
+    pub fn sole_authorized_key(&self) -> Option<PublicKeyHash> {
+        let clients = self.authorized_key_hashes();
         if clients.len() != 1 {
             return None;
         }
@@ -269,7 +269,7 @@ impl Chains {
 impl NodeStatus {
     /// Returns whether the node belongs to the cluster once all changes are complete.
     #[must_use]
-    pub const fn stays(self) -> bool {
+    pub const fn is_in_target_membership(self) -> bool {
         matches!(self, Self::Joining | Self::Voter)
     }
 }
@@ -298,7 +298,7 @@ impl EnrolledKey {
 
     /// Returns the highest watermark of any kind on `chain`.
     #[must_use]
-    pub fn highest(&self, chain: ChainId) -> Option<LevelRound> {
+    pub fn highest_watermark(&self, chain: ChainId) -> Option<LevelRound> {
         Kind::ALL
             .iter()
             .filter_map(|kind| self.watermarks.get(&(chain, *kind)))

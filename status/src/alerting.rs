@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Code, Cost, Status};
+use crate::{Code, Severity, Status};
 
 /// How long a [`Cost::Soon`] problem must last to trigger an alert. A reboot takes less.
 const GRACE_MINUTES: u64 = 15;
@@ -37,7 +37,7 @@ impl AlertState {
 
         let mut reason = status.not_baking.clone();
         for problem in status.problems() {
-            if problem.cost != Cost::Soon {
+            if problem.cost != Severity::Soon {
                 continue;
             }
 

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnose::activation_notice;
 use crate::diagnose::attestations::{
-    Activity, THREE_LEVELS_S, describe_pause, is_checked, quiet_s,
+    Activity, THREE_LEVELS_S, attestation_gap_s, describe_attestation_gap, has_recent_miss_check,
 };
-use crate::words::{capital, duration};
-use crate::{Code, Cost, Facts, KeyFacts, Problem};
+use crate::phrasing::{capitalize, duration};
+use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
 const SIGNING: &str = "Quorate is signing";
 const NOT_YET: &str = "Quorate is not signing yet";
@@ -124,7 +124,7 @@ impl Headline {
             return;
         }
 
-        if problem.cost == Cost::Stake {
+        if problem.cost == Severity::Stake {
             *self = Self::new(Outlook::Bad, AT_RISK, &problem.what);
         } else if problem.stops_baking() && self.outlook != Outlook::Bad {
             *self = Self::new(
@@ -132,7 +132,7 @@ impl Headline {
                 "an urgent problem needs your attention",
                 &problem.what,
             );
-        } else if problem.cost <= Cost::Later && self.outlook == Outlook::Good {
+        } else if problem.cost <= Severity::Later && self.outlook == Outlook::Good {
             self.outlook = Outlook::Warning;
             self.title = format!("{SIGNING}, but needs your attention");
         }
@@ -149,7 +149,7 @@ impl Headline {
         if reason.starts_with("tz") {
             return Some(format!("{reason}."));
         }
-        Some(format!("{}.", capital(reason)))
+        Some(format!("{}.", capitalize(reason)))
     }
 }
 
@@ -193,7 +193,7 @@ impl Evidence<'_> {
 
     fn judge_activity(&self, first_problem: Option<&Problem>) -> Headline {
         if let Some(key) = self.find(Activity::Stopped) {
-            return Headline::new(Outlook::Bad, MISSING, &describe_pause(key));
+            return Headline::new(Outlook::Bad, MISSING, &describe_attestation_gap(key));
         }
         if let Some(key) = self.find(Activity::Degraded) {
             let reason = format!(
@@ -210,7 +210,7 @@ impl Evidence<'_> {
     }
 
     fn signing(&self, key: &KeyFacts, first_problem: Option<&Problem>) -> Headline {
-        let age = duration(key.signed_s().unwrap_or_default());
+        let age = duration(key.last_signature_age_s().unwrap_or_default());
         let mut reason = format!("the last signature was {age} ago");
         if self.find(Activity::Signing).is_none() {
             reason.push_str(", and your baker has had no attestation rights since");
@@ -218,10 +218,10 @@ impl Evidence<'_> {
 
         let signing_but =
             |caveat, reason: &str| warning(&format!("{SIGNING}, but {caveat}"), reason);
-        if self.facts.has_no_spare() && !self.facts.settling {
+        if self.facts.has_lost_fault_tolerance() && !self.facts.settling {
             return signing_but("has no fault tolerance", &reason);
         }
-        if first_problem.is_some_and(|problem| problem.cost <= Cost::Later) {
+        if first_problem.is_some_and(|problem| problem.cost <= Severity::Later) {
             return signing_but("needs your attention", &reason);
         }
         if let Some(reason) = self.describe_lagging_key() {
@@ -231,7 +231,7 @@ impl Evidence<'_> {
         if self
             .keys
             .iter()
-            .any(|(key, _)| key.bakes() && key.missed.is_none())
+            .any(|(key, _)| key.is_expected_to_bake() && key.missed_attestations.is_none())
         {
             reason.push_str(" (missed attestations cannot be checked on the chain)");
         }
@@ -250,16 +250,16 @@ impl Evidence<'_> {
         Some(format!(
             "{} last attested {} ago",
             key.hash,
-            duration(quiet_s(key))
+            duration(attestation_gap_s(key))
         ))
     }
 
     fn idle(&self) -> Headline {
         let unconfirmed = self.find(Activity::Unconfirmed);
         if let Some(key) = unconfirmed
-            && let Some(age_s) = key.signed_s()
+            && let Some(age_s) = key.last_signature_age_s()
         {
-            let reason = if !is_checked(key) {
+            let reason = if !has_recent_miss_check(key) {
                 "Quorate has no current data from the chain, so your baker may be missing \
                  attestations"
             } else if key.attests_most_levels() {
@@ -271,7 +271,7 @@ impl Evidence<'_> {
 
             // The key might still be signing other kinds of messages, or on another chain.
             let title = if age_s < THREE_LEVELS_S {
-                format!("no attestation for {}", duration(quiet_s(key)))
+                format!("no attestation for {}", duration(attestation_gap_s(key)))
             } else {
                 format!("no signature for {}", duration(age_s))
             };
@@ -313,14 +313,14 @@ impl Evidence<'_> {
             .iter()
             .filter(|(_, activity)| *activity == wanted)
             .map(|(key, _)| *key)
-            .min_by_key(|key| key.signed_s().unwrap_or(u64::MAX))
+            .min_by_key(|key| key.last_signature_age_s().unwrap_or(u64::MAX))
     }
 
     fn signature_within(&self, minutes: u64) -> Option<u64> {
-        let limit_s = self.facts.minutes(minutes).max(60);
+        let limit_s = self.facts.minutes_to_seconds(minutes).max(60);
         self.facts
             .enabled_keys()
-            .filter_map(KeyFacts::signed_s)
+            .filter_map(KeyFacts::last_signature_age_s)
             .min()
             .filter(|age_s| self.facts.has_leader() && *age_s < limit_s)
     }

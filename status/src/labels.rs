@@ -27,7 +27,7 @@ macro_rules! labels {
 /// The severity of a problem, from most to least serious.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cost {
+pub enum Severity {
     /// The baker risks being slashed.
     Stake,
     /// The baker is losing rewards.

@@ -11,29 +11,31 @@ mod diagnose;
 mod facts;
 mod headline;
 mod labels;
-mod note;
+mod node_diagnostics;
 mod overview;
 mod page;
+pub mod phrasing;
 mod problem;
 mod report;
 mod rivals;
 mod screen;
 mod text;
-pub mod words;
 
 pub use alerting::AlertState;
-pub use diagnose::bakers::BEHIND_MAX;
-pub use diagnose::{needed_keys, unknown_to, voting_command};
+pub use diagnose::bakers::LAG_LEVELS_MAX;
+pub use diagnose::{diagnose_registered_keys, unknown_members_fix, voting_command};
 pub use facts::{
-    Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, RecentMisses, Role, Silence,
-    Stuck,
+    BLOCK_TIME_S, Delegate, DelegateKey, Facts, KeyFacts, NodeFacts, NodeReport, RecentMisses,
+    Role, StuckReason, UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
-pub use labels::{Code, Cost, Reason};
-pub use note::{DrillHistory, Fault, Note, Speed, Unsigned, UnsignedRequest};
+pub use labels::{Code, Reason, Severity};
+pub use node_diagnostics::{
+    DrillHistory, Fault, NodeDiagnostics, RejectedRequest, RejectionStats, SigningLatency,
+};
 pub use overview::{Overview, severity};
 pub use page::page;
-pub use problem::{Problem, numbered};
-pub use report::{KeyToday, Status};
-pub use rivals::{Finding, OldNode, RemovalReport, Rival, Verdict};
+pub use problem::{Problem, numbered_list};
+pub use report::{KeyCycleStats, Status};
+pub use rivals::{OldNode, OtherSignerProof, RemovalReport, Rival, Verdict};
 pub use text::TextOptions;

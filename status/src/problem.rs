@@ -5,13 +5,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-use crate::{Code, Cost};
+use crate::{Code, Severity};
 
 /// Something that is wrong, and how to fix it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Problem {
     pub code: Code,
-    pub cost: Cost,
+    pub cost: Severity,
     /// The diagnosis, without a final period. It uses node names, so it reads the same everywhere.
     pub what: String,
     /// The fix. If there are commands, this ends by saying where to run them.
@@ -24,7 +24,7 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem without advice.
-    pub fn new(code: Code, cost: Cost, diagnosis: impl Into<String>) -> Self {
+    pub fn new(code: Code, cost: Severity, diagnosis: impl Into<String>) -> Self {
         Self {
             code,
             cost,
@@ -37,7 +37,7 @@ impl Problem {
 
     /// Adds a fix.
     #[must_use]
-    pub fn next(self, next: impl Into<String>) -> Self {
+    pub fn with_fix(self, next: impl Into<String>) -> Self {
         Self {
             next: next.into(),
             ..self
@@ -46,14 +46,14 @@ impl Problem {
 
     /// Adds a fix that leads up to a command. A colon is appended to `next`.
     #[must_use]
-    pub fn run(self, next: impl fmt::Display, command: impl Into<String>) -> Self {
+    pub fn with_command(self, next: impl fmt::Display, command: impl Into<String>) -> Self {
         Self {
             commands: vec![command.into()],
-            ..self.next(format!("{next}:"))
+            ..self.with_fix(format!("{next}:"))
         }
     }
 
-    pub(crate) fn about(self, key: PublicKeyHash) -> Self {
+    pub(crate) fn with_key(self, key: PublicKeyHash) -> Self {
         Self {
             key: Some(key),
             ..self
@@ -66,14 +66,14 @@ impl Problem {
 
     /// Returns whether `/baking` fails and the monitoring pings stop.
     pub fn stops_baking(&self) -> bool {
-        self.cost <= Cost::Now
+        self.cost <= Severity::Now
     }
 
     /// Returns the cost by which to rank and label this problem on a screen.
-    pub fn urgency(&self) -> Cost {
+    pub fn display_severity(&self) -> Severity {
         // No alert fires during the first minutes, but whoever is looking should act now.
-        if self.code == Code::BakerSilent && self.cost == Cost::Later {
-            return Cost::Now;
+        if self.code == Code::BakerSilent && self.cost == Severity::Later {
+            return Severity::Now;
         }
         self.cost
     }
@@ -94,7 +94,7 @@ impl fmt::Display for Problem {
 }
 
 /// Formats a numbered list, with a blank line after each problem.
-pub fn numbered(problems: &[Problem]) -> String {
+pub fn numbered_list(problems: &[Problem]) -> String {
     let mut list = String::new();
     for (number, problem) in (1..=problems.len()).zip(problems) {
         let mut item = format!("{}.\n{}", problem.what, problem.next);

@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
-use crate::words::count;
-use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, Reason, UnsignedRequest};
+use crate::phrasing::count_noun;
+use crate::{
+    Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason, RejectedRequest, Severity,
+};
 
 /// Limits problems of one kind, which would otherwise bury the rest in a cluster with many keys.
 const SIMILAR_PROBLEMS_MAX: usize = 4;
@@ -31,9 +33,9 @@ pub struct Status {
     pub signing: Headline,
     /// The urgent problem that suspends the monitoring pings and makes `GET /baking` fail.
     pub not_baking: Option<String>,
-    pub keys: Vec<KeyToday>,
+    pub keys: Vec<KeyCycleStats>,
     /// Recently refused or failed requests, newest first.
-    pub unsigned: Vec<UnsignedRequest>,
+    pub unsigned: Vec<RejectedRequest>,
     /// Each host that regularly sends health checks, with the running nodes that it checks.
     pub load_balancers: BTreeMap<IpAddr, BTreeSet<NodeId>>,
 }
@@ -52,11 +54,11 @@ impl Status {
         let keys = facts
             .enrolled
             .values()
-            .map(|key| KeyToday::new(&facts, key, urgent_by_key.get(&key.hash).copied()))
+            .map(|key| KeyCycleStats::new(&facts, key, urgent_by_key.get(&key.hash).copied()))
             .collect();
 
         let mut unsigned: Vec<_> = facts
-            .unsigned()
+            .rejections()
             .map(|requests| requests.last.clone())
             .collect();
         unsigned.sort_by_key(|request| request.age_s);
@@ -66,7 +68,7 @@ impl Status {
         Self {
             warnings: problems
                 .iter()
-                .filter(|problem| problem.cost <= Cost::Later)
+                .filter(|problem| problem.cost <= Severity::Later)
                 .map(Problem::to_string)
                 .collect(),
             signing: Headline::diagnose(&facts, &problems),
@@ -92,16 +94,16 @@ impl Status {
         let urgent = self
             .not_baking
             .iter()
-            .map(|text| Problem::new(Code::Other, Cost::Now, text));
+            .map(|text| Problem::new(Code::Other, Severity::Now, text));
         let warnings = self
             .warnings
             .iter()
-            .map(|text| Problem::new(Code::Other, Cost::Later, text));
+            .map(|text| Problem::new(Code::Other, Severity::Later, text));
         urgent.chain(warnings).collect()
     }
 
     /// Returns whether this cluster has no enabled key because it deferred to another signer.
-    pub fn has_given_way(&self) -> bool {
+    pub fn has_deferred_to_other_signer(&self) -> bool {
         let is_ours = |key| self.keys.is_empty() || self.keys.iter().any(|today| today.key == key);
         let has_rival = self.rivals.iter().any(|rival| is_ours(rival.key));
         let has_other_signer = self.keys.iter().any(|key| key.other_signer.is_some());
@@ -110,7 +112,7 @@ impl Status {
     }
 
     /// Describes the cluster's fault tolerance.
-    pub fn summary(&self) -> String {
+    pub fn fault_tolerance_summary(&self) -> String {
         let voters = self.voters().count();
         if voters == 0 {
             return "No quorum: this node has not reached its cluster yet.".to_owned();
@@ -148,11 +150,11 @@ impl Status {
 
     /// Returns the unsigned requests, apart from those that an observation period is meant to
     /// refuse. The key's own summary explains that period for as long as it lasts.
-    pub(crate) fn unexpected_unsigned(&self) -> impl Iterator<Item = UnsignedRequest> {
+    pub(crate) fn unexpected_rejections(&self) -> impl Iterator<Item = RejectedRequest> {
         self.unsigned
             .iter()
             .filter(|request| request.reason != Reason::BelowFirstLevel)
-            .map(|request| UnsignedRequest {
+            .map(|request| RejectedRequest {
                 sender: self.describe_host(&request.sender),
                 ..request.clone()
             })
@@ -188,7 +190,7 @@ fn collapse_similar(sorted: &[Problem]) -> Vec<Problem> {
 
 /// A key's activity in the current cycle, or since midnight UTC if the cycle is unknown.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct KeyToday {
+pub struct KeyCycleStats {
     pub key: PublicKeyHash,
     /// A one-line summary.
     pub text: String,
@@ -203,21 +205,21 @@ pub struct KeyToday {
     /// The number of pending denunciations of the delegate.
     pub denunciations: u32,
     /// Proof of another signer, for as long as it keeps the key disabled.
-    pub other_signer: Option<Finding>,
+    pub other_signer: Option<OtherSignerProof>,
     /// The key's urgent problem and its fix.
     pub problem: Option<String>,
 }
 
-impl KeyToday {
+impl KeyCycleStats {
     fn new(facts: &Facts, key: &KeyFacts, problem: Option<&Problem>) -> Self {
         Self {
             key: key.hash,
             text: describe_key(facts, key),
             attestations: key.attestations,
-            missed: key.missed,
+            missed: key.missed_attestations,
             blocks: key.blocks,
             blocks_due: key.blocks_due,
-            bakers: key.bakers.clone(),
+            bakers: key.last_level_by_baker.clone(),
             denunciations: key.denunciations,
             other_signer: key.other_signer.clone().map(|(finding, _)| finding),
             problem: problem.map(Problem::to_string),
@@ -245,16 +247,23 @@ fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
     if let Some(notice) = activation_notice(facts, key) {
         return notice;
     }
-    if key.baker.is_some() && !key.bakes() {
+    if key.delegate.is_some() && !key.is_expected_to_bake() {
         return format!("not the baker's active key; {counts}");
     }
     format!("{counts}{}", bakers::summary(key))
 }
 
 fn describe_counts(key: &KeyFacts) -> String {
-    let at_least = if key.is_partial { "at least " } else { "" };
-    let mut text = format!("today {at_least}{}", count(key.attestations, "attestation"));
-    if let Some(missed) = key.missed {
+    let at_least = if key.has_incomplete_counts {
+        "at least "
+    } else {
+        ""
+    };
+    let mut text = format!(
+        "today {at_least}{}",
+        count_noun(key.attestations, "attestation")
+    );
+    if let Some(missed) = key.missed_attestations {
         text.push_str(&format!(", {missed} missed"));
     }
 
@@ -262,7 +271,7 @@ fn describe_counts(key: &KeyFacts) -> String {
         return text;
     }
     match key.blocks_due {
-        Some(due) => format!("{text}; {} of {}", key.blocks, count(due, "block")),
-        None => format!("{text}; {}", count(key.blocks, "block")),
+        Some(due) => format!("{text}; {} of {}", key.blocks, count_noun(due, "block")),
+        None => format!("{text}; {}", count_noun(key.blocks, "block")),
     }
 }

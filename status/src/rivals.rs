@@ -9,14 +9,14 @@ use rules::names::Address;
 use rules::state::State;
 use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
 
-use crate::{Code, Cost, Problem};
+use crate::{Code, Problem, Severity};
 
 /// An attestation or preattestation from another signer. Anyone can verify it with the public key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Finding {
+pub struct OtherSignerProof {
     pub chain: ChainId,
     pub level: Level,
     pub round: Round,
@@ -70,7 +70,7 @@ impl Rival {
     }
 
     pub(crate) fn diagnosis(&self) -> String {
-        let address = self.address.short();
+        let address = self.address.without_default_port();
         let key = self.key;
         match self.verdict {
             Verdict::Stranded => {
@@ -157,12 +157,12 @@ pub struct OldNode {
 
 impl OldNode {
     /// Returns the old nodes that could still return.
-    pub fn all(state: &State) -> Vec<Self> {
-        Self::with(state, &BTreeSet::new())
+    pub fn unfenced(state: &State) -> Vec<Self> {
+        Self::unfenced_or_running(state, &BTreeSet::new())
     }
 
     /// Like [`Self::all`], but includes `running` nodes even if the operator declared them gone.
-    pub fn with(state: &State, running: &BTreeSet<Fingerprint>) -> Vec<Self> {
+    pub fn unfenced_or_running(state: &State, running: &BTreeSet<Fingerprint>) -> Vec<Self> {
         let mut nodes = Vec::new();
         for (mut node, has_stopped) in Self::lost(state) {
             if running.contains(&node.fingerprint) {
@@ -176,7 +176,7 @@ impl OldNode {
     }
 
     /// Returns the old nodes that have stopped permanently.
-    pub fn stopped(state: &State) -> impl Iterator<Item = Self> {
+    pub fn fenced(state: &State) -> impl Iterator<Item = Self> {
         Self::lost(state)
             .filter(|(_, has_stopped)| *has_stopped)
             .map(|(node, _)| node)
@@ -208,8 +208,8 @@ impl OldNode {
         if let Some(reason) = &self.runs {
             let diagnosis =
                 format!("Node {id} of the lost cluster is still running at {address} ({reason})");
-            return Problem::new(Code::OldNode, Cost::Stake, diagnosis)
-                .next("It can double sign and get you slashed, so switch it off now.");
+            return Problem::new(Code::OldNode, Severity::Stake, diagnosis)
+                .with_fix("It can double sign and get you slashed, so switch it off now.");
         }
 
         let diagnosis = format!("Node {id} of the lost cluster could return at {address}");
@@ -227,7 +227,9 @@ impl OldNode {
              elsewhere.\n\
              Once its disk is erased or destroyed, or its machine has joined this cluster, run"
         };
-        Problem::new(Code::OldNode, Cost::Stake, diagnosis)
-            .run(fix, format!("quorate cluster forget {}", shell(&**address)))
+        Problem::new(Code::OldNode, Severity::Stake, diagnosis).with_command(
+            fix,
+            format!("quorate cluster forget {}", shell_quote(&**address)),
+        )
     }
 }

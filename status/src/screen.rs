@@ -7,9 +7,9 @@ use rules::member::Power;
 use rules::state::NodeStatus;
 
 use crate::overview::NodeRow;
+use crate::phrasing::{capitalize, duration};
 use crate::text::layout::{Span, align};
-use crate::words::{capital, duration};
-use crate::{Code, Cost, NodeReport, Status, numbered};
+use crate::{Code, NodeReport, Severity, Status, numbered_list};
 
 impl Status {
     /// Describes the cluster. The last line is always its fault tolerance.
@@ -21,7 +21,7 @@ impl Status {
         let mut sections = Vec::new();
         // Version 0.1.0 sends no headline.
         if !self.signing.title.is_empty() {
-            sections.push(vec![capital(&self.signing.to_string())]);
+            sections.push(vec![capitalize(&self.signing.to_string())]);
         }
 
         let rows: Vec<_> = self.nodes.iter().map(node_row).collect();
@@ -35,7 +35,7 @@ impl Status {
         );
 
         let mut unsigned: Vec<_> = self
-            .unexpected_unsigned()
+            .unexpected_rejections()
             .map(|request| format!("  {request}"))
             .collect();
         if !unsigned.is_empty() {
@@ -49,14 +49,18 @@ impl Status {
             screen.push_str(&lines.join("\n"));
             screen.push_str("\n\n");
         }
-        format!("{screen}{}{}", numbered(&self.problems()), self.summary())
+        format!(
+            "{screen}{}{}",
+            numbered_list(&self.problems()),
+            self.fault_tolerance_summary()
+        )
     }
 
     /// Describes only this node, followed by any warnings.
     fn node_screen(&self) -> String {
         let mut lines = self.own_lines();
         for problem in self.problems() {
-            if problem.cost <= Cost::Later && problem.code != Code::NoCluster {
+            if problem.cost <= Severity::Later && problem.code != Code::NoCluster {
                 lines.push(format!("warning: {problem}"));
             }
         }

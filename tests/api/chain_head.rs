@@ -3,51 +3,51 @@
 use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::cluster::power::reports;
-use crate::keys::migrate::{header, octez_node, redirect};
+use crate::cluster::power::wait_for_metric;
+use crate::keys::migrate::{block_header, start_https_redirect, start_octez_node};
 use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round};
 
 #[tokio::test]
 async fn a_level_far_above_the_head_is_refused() {
-    let url = octez_node(header("now"), "synced");
+    let url = start_octez_node(block_header("now"), "synced");
     let settings = format!("octez_node = \"{CHAIN}={url}\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
     for id in 1..=3 {
-        reports(&world, id, "quorate_chain_head_level 500").await;
+        wait_for_metric(&world, id, "quorate_chain_head_level 500").await;
     }
 
     let key = world.key(Curve::Ed25519);
     let message = |level| attestation(&key, level_round(level, 0), 0);
-    let refused = world.ask(&[2], &key, &message(601)).await.conflict();
+    let refused = world.try_sign(&[2], &key, &message(601)).await.conflict();
     assert!(refused.contains("far above the head"), "{refused}");
 
-    world.ask(&[2], &key, &message(600)).await.signature();
+    world.try_sign(&[2], &key, &message(600)).await.signature();
 }
 
 /// A head that might be stale must not affect what is signed.
 #[tokio::test]
 async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
-    let url = octez_node(header("now"), "unsynced");
+    let url = start_octez_node(block_header("now"), "unsynced");
     let settings = format!("octez_node = \"{CHAIN}={url}\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(601, 0), 0);
 
-    world.ask(&[1], &key, &message).await.signature();
-    reports(&world, 1, "quorate_chain_head_level 0").await;
+    world.try_sign(&[1], &key, &message).await.signature();
+    wait_for_metric(&world, 1, "quorate_chain_head_level 0").await;
 }
 
 #[tokio::test]
 async fn settings_that_never_worked_are_reported() {
-    let url = redirect().await;
+    let url = start_https_redirect().await;
     let settings =
         format!("octez_node = \"{url}\"\npower = {{ file = \"gone\" }}\nlog.level = \"verbose\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
 
     let reported = async || {
         let log = std::fs::read_to_string(world.node(1).log()).unwrap();
-        let (_, status) = world.said(1, &["cluster", "status"]).await;
+        let (_, status) = world.run_command(1, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(1).ports().ops, &raw::get("/")).await;
         let parts = [
             "setting octez_node",
@@ -64,6 +64,6 @@ async fn settings_that_never_worked_are_reported() {
     };
     wait_for("the warnings", PATIENCE, reported).await.unwrap();
 
-    let (valid, output) = world.said(1, &["config", "check"]).await;
+    let (valid, output) = world.run_command(1, &["config", "check"]).await;
     assert!(!valid && output.contains("is not a log level"), "{output}");
 }

@@ -19,12 +19,12 @@ use crate::support::world::{PATIENCE, directory, quorate};
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A self-signed certificate for localhost and its private key, both in PEM format.
-pub(crate) struct Issued {
+pub(crate) struct TestCertificate {
     pub(crate) pem: String,
     pub(crate) key: String,
 }
 
-pub(crate) fn issue(valid_for: Duration) -> Issued {
+pub(crate) fn issue_certificate(valid_for: Duration) -> TestCertificate {
     #[expect(clippy::disallowed_methods, reason = "certificates have dates")]
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
@@ -35,7 +35,7 @@ pub(crate) fn issue(valid_for: Duration) -> Issued {
 
     let key = KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap();
-    Issued {
+    TestCertificate {
         pem: certificate.pem(),
         key: key.serialize_pem(),
     }
@@ -54,7 +54,7 @@ fn replace_symlink(dir: &Path, name: &str, text: &str) {
 }
 
 /// Sends a request like a client that trusts only `issued`.
-async fn connect_trusting(node: &NodeProcess, issued: &Issued) -> Result<(), String> {
+async fn connect_trusting(node: &NodeProcess, issued: &TestCertificate) -> Result<(), String> {
     let url = format!("https://localhost:{}", node.ports().signer).parse()?;
     let options = Options {
         trusted_certificates: Some(issued.pem.clone().into()),
@@ -75,8 +75,8 @@ async fn a_renewed_certificate_needs_no_restart() {
     let text = fs::read_to_string(node.config()).unwrap() + settings;
     raft_store::disk::write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
 
-    let old = issue(90 * DAY);
-    let new = issue(10 * DAY);
+    let old = issue_certificate(90 * DAY);
+    let new = issue_certificate(10 * DAY);
     replace_symlink(&node.dir, "fullchain.pem", &old.pem);
     replace_symlink(&node.dir, "privkey.pem", &old.key);
     let member = node.run(&["init"]).await.unwrap();
@@ -96,7 +96,7 @@ async fn a_renewed_certificate_needs_no_restart() {
     let bootstrap = ["cluster", "bootstrap", "--single", &member];
     wait_for_output("the node to start", &bootstrap, "").await;
 
-    let wait_for_certificate = async |issued: &Issued| {
+    let wait_for_certificate = async |issued: &TestCertificate| {
         let connects = wait_for("the certificate", PATIENCE, || {
             connect_trusting(&node, issued)
         });
@@ -166,7 +166,7 @@ impl StoppedHttpsNode {
 
 #[tokio::test]
 async fn encrypted_https_key_is_rejected_with_advice() {
-    let node = StoppedHttpsNode::new(&issue(90 * DAY).pem);
+    let node = StoppedHttpsNode::new(&issue_certificate(90 * DAY).pem);
 
     for start in [
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\n",
@@ -186,7 +186,7 @@ async fn encrypted_https_key_is_rejected_with_advice() {
 /// Keys often lose their line breaks in an environment variable, a YAML file or a console.
 #[tokio::test]
 async fn mangled_https_key_is_parsed_or_rejected_without_leaking_r32() {
-    let issued = issue(90 * DAY);
+    let issued = issue_certificate(90 * DAY);
     let node = StoppedHttpsNode::new(&issued.pem);
     let key = issued.key.trim();
 

@@ -5,7 +5,7 @@
 
 use tezos::{Curve, PublicKey};
 
-use crate::support::raw::{self, Answer};
+use crate::support::raw::{self, Response};
 use crate::support::world::{CURVES, World, attestation, quoted};
 
 /// The header that octez sends (`src/lib_rpc_http/media_type.ml`): JSON first, then two binary
@@ -83,7 +83,7 @@ fn chunked_request(port: u16, key: &PublicKey, message: &[u8], sizes: &[usize]) 
     request.into_bytes()
 }
 
-fn verified_signature(key: &PublicKey, message: &[u8], response: &Answer) -> String {
+fn verified_signature(key: &PublicKey, message: &[u8], response: &Response) -> String {
     let text = response.signature();
     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
     assert!(key.verify(message, &signature).is_ok());
@@ -153,7 +153,7 @@ async fn expect_header_is_answered_with_100_continue() {
     );
 
     let mut sent = raw::send(world.port(2), head.as_bytes()).await;
-    assert_eq!(sent.line().await, "HTTP/1.1 100 Continue");
+    assert_eq!(sent.interim_status_line().await, "HTTP/1.1 100 Continue");
     sent.write(body.as_bytes()).await;
-    assert_eq!(sent.answer().await.unwrap().status, 200);
+    assert_eq!(sent.response().await.unwrap().status, 200);
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use test_kit::wait_for;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{Curve, PublicKey};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -31,7 +31,7 @@ async fn idle_connections_cannot_exhaust_file_descriptors_r43() {
         format!(
             "#!/bin/sh\nulimit -Sn {}\nexec {} \"$@\"\n",
             REQUIRED_FILES / 2,
-            shell(quorate())
+            shell_quote(quorate())
         ),
     )
     .unwrap();
@@ -80,7 +80,10 @@ async fn idle_connections_cannot_exhaust_file_descriptors_r43() {
 async fn sign(world: &mut World, id: u64, key: &PublicKey) {
     let level_round = world.next_level_round();
     let message = attestation(key, level_round, 0);
-    world.insist(&[id], key, &message).await.signature();
+    world
+        .sign_with_retry(&[id], key, &message)
+        .await
+        .signature();
 }
 
 /// Connects from an address that no baker uses.

@@ -79,7 +79,10 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
             panic!("expected an attestation and a transaction")
         };
         let message = hex::decode(&vote.message).unwrap();
-        let again = world.insist(&[1], &key, &message).await.signature();
+        let again = world
+            .sign_with_retry(&[1], &key, &message)
+            .await
+            .signature();
         assert_eq!(again.to_string(), vote.signature);
     }
 }

@@ -20,7 +20,7 @@ use raft_store::identity::ClusterState;
 use rules::NodeId;
 use rules::member::Fingerprint;
 use serde_json::{Value, json};
-use test_kit::hostile::{MARK, TEXT, is_raw};
+use test_kit::hostile::{MARK, TEXT, is_unescaped};
 use test_kit::wait_for;
 use tezos::{Curve, PublicKeyHash};
 use tokio::net::TcpListener;
@@ -133,7 +133,7 @@ impl PeerService for CompromisedNode {
         })))
     }
 
-    fn meet(
+    fn handle_discovery(
         &self,
         _: (Fingerprint, Option<IpAddr>),
         _: PeerRequest,
@@ -158,7 +158,7 @@ async fn checked_outputs(world: &World, node: u64) -> String {
         "key send --yes",
     ] {
         let args: Vec<_> = args.split(' ').collect();
-        let (_, output) = world.said(node, &args).await;
+        let (_, output) = world.run_command(node, &args).await;
         all.push(output);
     }
 
@@ -182,14 +182,14 @@ async fn checked_outputs(world: &World, node: u64) -> String {
         all.push(text);
     }
 
-    let (_, json) = world.said(node, &["status", "--json"]).await;
+    let (_, json) = world.run_command(node, &["status", "--json"]).await;
     let status: Value = serde_json::from_str(&json).unwrap();
     for problem in status["problems"].as_array().unwrap() {
         assert!(!problem["commands"].to_string().contains(MARK), "{problem}");
     }
 
     for text in &all {
-        assert!(!is_raw(text), "{text}");
+        assert!(!is_unescaped(text), "{text}");
     }
     all[1..].concat()
 }

@@ -14,7 +14,7 @@ use tezos::Curve;
 
 use crate::cluster::replace_nodes::bake;
 use crate::support::raw;
-use crate::support::world::{PATIENCE, World, directory, more, plan};
+use crate::support::world::{PATIENCE, World, directory, plan, wait_for_signatures};
 
 /// An `upsd` server with a mock UPS per node, `ups1` to `ups3`. Each reads its status from a file.
 struct UpsServer {
@@ -81,7 +81,7 @@ impl Drop for UpsServer {
 }
 
 /// Waits until a node's metrics contain exactly this line.
-pub(crate) async fn reports(world: &World, id: u64, line: &str) {
+pub(crate) async fn wait_for_metric(world: &World, id: u64, line: &str) {
     wait_for(line, PATIENCE, || async {
         let response = raw::exchange(world.node(id).ports().ops, &raw::get("/metrics")).await;
         if response.body.lines().any(|metric| metric == line) {
@@ -108,7 +108,7 @@ async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
     };
     let world = World::create(plan(&[Curve::Ed25519]), configure).await;
     for id in 1..=3 {
-        reports(&world, id, "quorate_power_unknown 0").await;
+        wait_for_metric(&world, id, "quorate_power_unknown 0").await;
     }
 
     let signed = Arc::new(AtomicUsize::new(0));
@@ -121,13 +121,13 @@ async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
         Arc::clone(&signed),
         Arc::clone(&stop),
     ));
-    more(&signed, 20).await;
+    wait_for_signatures(&signed, 20).await;
 
     let leader = world.leader().await;
     ups.set_status(leader, "OB DISCHRG");
-    reports(&world, leader, "quorate_power_on_battery 1").await;
-    reports(&world, leader, "quorate_raft_is_leader 0").await;
-    more(&signed, 20).await;
+    wait_for_metric(&world, leader, "quorate_power_on_battery 1").await;
+    wait_for_metric(&world, leader, "quorate_raft_is_leader 0").await;
+    wait_for_signatures(&signed, 20).await;
 
     let status = world.quorate(leader, &["cluster", "status"]).await;
     let advice = format!("n{leader} is running on battery");
@@ -137,8 +137,8 @@ async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
     for driver in &mut ups.drivers {
         driver.kill().unwrap();
     }
-    reports(&world, leader, "quorate_power_unknown 1").await;
-    more(&signed, 20).await;
+    wait_for_metric(&world, leader, "quorate_power_unknown 1").await;
+    wait_for_signatures(&signed, 20).await;
 
     stop.store(true, Ordering::Relaxed);
     baking.await.unwrap();

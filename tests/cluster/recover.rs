@@ -7,7 +7,7 @@ use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 
 use crate::support::new_node::NewNode;
-use crate::support::world::{PATIENCE, World, attestation, insist, level_round};
+use crate::support::world::{PATIENCE, World, attestation, level_round, sign_with_retry};
 
 fn only_file(dir: &Path) -> String {
     let mut files = std::fs::read_dir(dir).unwrap();
@@ -21,7 +21,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let message = |level| attestation(&key, level_round(level, 0), 0);
-    world.ask(&[1], &key, &message(10)).await.signature();
+    world.try_sign(&[1], &key, &message(10)).await.signature();
 
     let backup = world.dir().join("backup");
     let disk = world.dir().join("disk");
@@ -34,20 +34,20 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     assert!(status.contains("last backup: "), "{status}");
 
     // This level is on the old disks, but not in the backup.
-    world.ask(&[1], &key, &message(20)).await.signature();
+    world.try_sign(&[1], &key, &message(20)).await.signature();
     for id in 1..=3 {
         world.kill(id);
     }
 
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+    new.run_with_retry(&["cluster", "bootstrap", "--single", &new.member])
         .await;
 
     let data = world.node(1).data_dir().display().to_string();
     let out = disk.display().to_string();
     let export = ["watermarks", "export", "--data-dir", &data, "--out", &out];
-    new.runs(&export).await;
+    new.run_with_retry(&export).await;
 
     let backup = only_file(&backup);
     let disk = only_file(&disk);
@@ -81,20 +81,20 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
 
     assert_low_first_level_is_refused(&new, &recover, &key).await;
 
-    let output = new.runs(&recover).await;
+    let output = new.run_with_retry(&recover).await;
     println!("{output}");
     assert!(
         output.contains("signs on any chain from level 121"),
         "{output}"
     );
 
-    let again = new.runs(&recover).await;
+    let again = new.run_with_retry(&recover).await;
     assert!(again.contains("is already enrolled"), "{again}");
 
     let client = new.client();
-    let below = insist(&client, &world.checker, &key, &message(120)).await;
+    let below = sign_with_retry(&client, &world.checker, &key, &message(120)).await;
     assert!(format!("{below:?}").contains("at level 121"), "{below:?}");
-    insist(&client, &world.checker, &key, &message(121))
+    sign_with_retry(&client, &world.checker, &key, &message(121))
         .await
         .signature();
 }
@@ -104,7 +104,7 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+    new.run_with_retry(&["cluster", "bootstrap", "--single", &new.member])
         .await;
 
     let mut recover = vec!["cluster", "recover", "--yes", "--watermarks"];
@@ -116,7 +116,7 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
         let out = world.dir().join(format!("disk{id}"));
         let data = world.node(id).data_dir().display().to_string();
         let to = out.display().to_string();
-        new.runs(&["watermarks", "export", "--data-dir", &data, "--out", &to])
+        new.run_with_retry(&["watermarks", "export", "--data-dir", &data, "--out", &to])
             .await;
         files.push(only_file(&out));
     }
@@ -134,18 +134,19 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
 async fn assert_low_first_level_is_refused(new: &NewNode, recover: &[&str], key: &PublicKey) {
     let public = key.to_string();
     let hash = key.hash().to_string();
-    new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
+    new.run_with_retry(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
         .await;
 
     let refused = new.process.run(recover).await.unwrap_err().to_string();
     assert!(refused.contains("could double sign"), "{refused}");
-    let status = new.runs(&["cluster", "status"]).await;
+    let status = new.run_with_retry(&["cluster", "status"]).await;
     assert!(
         !status.contains("lost cluster"),
         "the refused recovery was committed: {status}"
     );
 
-    new.runs(&["key", "disable", &hash, "--yes"]).await;
+    new.run_with_retry(&["key", "disable", &hash, "--yes"])
+        .await;
 }
 
 /// Versions up to 0.4.0 produce an export without keys from a newer version's disk.

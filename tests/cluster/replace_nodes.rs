@@ -22,7 +22,8 @@ use tokio::task::JoinHandle;
 use crate::support::checker::Checker;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{
-    Outcome, PATIENCE, World, ask, attestation, insist, level_round, more, rounds,
+    Outcome, PATIENCE, World, attestation, level_round, rounds, sign_with_retry, try_sign,
+    wait_for_signatures,
 };
 
 /// Returns a client that tries these nodes in this order.
@@ -62,7 +63,7 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let signed = attestation(&key, level_round(1, 0), 0);
-    let first = world.ask(&[1], &key, &signed).await.signature();
+    let first = world.try_sign(&[1], &key, &signed).await.signature();
     world.kill(3);
 
     // The first replacement never starts, so it is replaced too.
@@ -95,28 +96,28 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     // The new node has the earlier watermarks, and keeps the quorum when another node fails.
     world.kill(1);
     let others = client(&[new.process.signer_url(), world.node(2).signer_url()]);
-    let same = insist(&others, &world.checker, &key, &signed).await;
+    let same = sign_with_retry(&others, &world.checker, &key, &signed).await;
     assert_eq!(same.signature(), first);
 
     let other = attestation(&key, level_round(1, 0), 1);
-    insist(&others, &world.checker, &key, &other)
+    sign_with_retry(&others, &world.checker, &key, &other)
         .await
         .conflict();
 
     let next = attestation(&key, level_round(2, 0), 0);
-    insist(&others, &world.checker, &key, &next)
+    sign_with_retry(&others, &world.checker, &key, &next)
         .await
         .signature();
 
     world.start(3);
     let old = world.cluster.node(3).unwrap();
-    let ended = old.wait_ended(PATIENCE).await.unwrap();
+    let ended = old.wait_for_exit(PATIENCE).await.unwrap();
     assert_eq!(ended.code(), Some(66));
     let log = fs::read_to_string(old.log()).unwrap();
     assert!(log.contains("removed from its cluster"), "{log}");
 
     old.start().unwrap();
-    assert_eq!(old.wait_ended(PATIENCE).await.unwrap().code(), Some(66));
+    assert_eq!(old.wait_for_exit(PATIENCE).await.unwrap().code(), Some(66));
 }
 
 /// Requests attestations for successive rounds until `stop` is set. Panics if one isn't signed.
@@ -132,7 +133,9 @@ pub(crate) async fn bake(
         }
 
         let message = attestation(&key, at, 0);
-        ask(&client, &checker, &key, &message).await.signature();
+        try_sign(&client, &checker, &key, &message)
+            .await
+            .signature();
         signed.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -159,7 +162,7 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
         Arc::clone(&signed),
         Arc::clone(&stop),
     ));
-    more(&signed, 20).await;
+    wait_for_signatures(&signed, 20).await;
 
     // Replace the leader first.
     let leader = world.leader().await;
@@ -170,14 +173,19 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
         let command = ["cluster", "replace", &id, &node.member, "--yes"];
         let output = world.quorate(*old, &command).await;
         println!("{output}");
-        let ended = world.cluster.node(*old).unwrap().wait_ended(PATIENCE).await;
+        let ended = world
+            .cluster
+            .node(*old)
+            .unwrap()
+            .wait_for_exit(PATIENCE)
+            .await;
         assert_eq!(ended.unwrap().code(), Some(66));
-        more(&signed, 20).await;
+        wait_for_signatures(&signed, 20).await;
     }
 
     stop.store(true, Ordering::Relaxed);
     baking.await.unwrap();
-    let status = new[0].runs(&["cluster", "status"]).await;
+    let status = new[0].run_with_retry(&["cluster", "status"]).await;
     assert!(status.ends_with("Fault tolerance: 1 node."), "{status}");
     assert_eq!(voter_count(&new[0].process).await, 3);
 }
@@ -190,16 +198,16 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     let keys = world.node(1).data_dir().join("keys");
     let first_node = NewNode::start(11, world.dir(), &keys, &[]).await;
     first_node
-        .runs(&["cluster", "bootstrap", "--single", &first_node.member])
+        .run_with_retry(&["cluster", "bootstrap", "--single", &first_node.member])
         .await;
 
     let public = key.to_string();
     let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
-    first_node.runs(&enroll).await;
+    first_node.run_with_retry(&enroll).await;
 
     let signed = attestation(&key, level_round(1, 0), 0);
     let alone = client(&[first_node.process.signer_url()]);
-    let first = insist(&alone, &world.checker, &key, &signed)
+    let first = sign_with_retry(&alone, &world.checker, &key, &signed)
         .await
         .signature();
 
@@ -226,13 +234,13 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
 
         let [.., a, b] = &new[..] else { unreachable!() };
         let output = first_node
-            .runs(&["cluster", "add", &a.member, &b.member])
+            .run_with_retry(&["cluster", "add", &a.member, &b.member])
             .await;
         assert!(output.ends_with(end), "{output}");
         assert_eq!(voter_count(&first_node.process).await, new.len() + 1);
 
         let others = client(&[a.process.signer_url(), b.process.signer_url()]);
-        let same = insist(&others, &world.checker, &key, &signed).await;
+        let same = sign_with_retry(&others, &world.checker, &key, &signed).await;
         assert_eq!(same.signature(), first);
     }
 
@@ -240,24 +248,24 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     new[0].process.kill().unwrap();
     new[1].process.kill().unwrap();
     let next = attestation(&key, level_round(2, 0), 0);
-    insist(&alone, &world.checker, &key, &next)
+    sign_with_retry(&alone, &world.checker, &key, &next)
         .await
         .signature();
 
     let output = first_node
-        .runs(&["cluster", "remove", "2", "3", "--yes"])
+        .run_with_retry(&["cluster", "remove", "2", "3", "--yes"])
         .await;
     assert!(output.ends_with("Fault tolerance: 1 node."), "{output}");
     assert_eq!(voter_count(&first_node.process).await, 3);
 
     let output = first_node
-        .runs(&["cluster", "remove", "4", "5", "--yes"])
+        .run_with_retry(&["cluster", "remove", "4", "5", "--yes"])
         .await;
     assert!(output.contains("Fault tolerance: 0 nodes."), "{output}");
     assert_eq!(voter_count(&first_node.process).await, 1);
 
     let other = attestation(&key, level_round(2, 0), 1);
-    insist(&alone, &world.checker, &key, &other)
+    sign_with_retry(&alone, &world.checker, &key, &other)
         .await
         .conflict();
 }
@@ -345,7 +353,7 @@ impl ConflictingBaker {
         for level_round in rounds(5) {
             let urls = self.urls.lock().unwrap().clone();
             let message = attestation(&self.key, level_round, self.variant);
-            let outcome = insist(&client(&urls), &self.checker, &self.key, &message).await;
+            let outcome = sign_with_retry(&client(&urls), &self.checker, &self.key, &message).await;
             if matches!(outcome, Outcome::Signed(_)) {
                 self.signed.fetch_add(1, Ordering::Relaxed);
             }
@@ -423,7 +431,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             };
             println!("{victim}, node {killed}, is killed when node {id} is {step:?}");
             fleet.node(killed).kill().unwrap();
-            more(&signed, 5).await;
+            wait_for_signatures(&signed, 5).await;
             fleet.node(killed).start().unwrap();
 
             let survivor = if killed == observer { leader } else { observer };
@@ -433,7 +441,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
                 .await;
             fleet.wait_until(survivor, old, None).await;
 
-            let ended = fleet.node(old).wait_ended(PATIENCE).await.unwrap();
+            let ended = fleet.node(old).wait_for_exit(PATIENCE).await.unwrap();
             assert_eq!(ended.code(), Some(66), "node {old}");
             let url = fleet.node(old).signer_url();
             fleet.urls.lock().unwrap().retain(|other| *other != url);
@@ -441,7 +449,7 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
         }
     }
 
-    more(&signed, 20).await;
+    wait_for_signatures(&signed, 20).await;
     stop.store(true, Ordering::Relaxed);
     for baker in bakers {
         baker.await.unwrap();

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use cli::dev::config::Plan;
 use cli::dev::ports::Ports;
-use node::cluster::card_at;
-use node::peers::tls_transport::call_as_nobody;
+use node::cluster::fetch_announcement;
+use node::peers::tls_transport::call_anonymously;
 use node::peers::transport::RequestKind;
 use raft_store::codec;
 use rules::ClusterId;
@@ -19,7 +19,9 @@ use tokio::time::sleep;
 
 use crate::compatibility::builds::release_build;
 use crate::support::new_node::{NewNode, configure};
-use crate::support::world::{Outcome, PATIENCE, World, attestation, insist, level_round, plan};
+use crate::support::world::{
+    Outcome, PATIENCE, World, attestation, level_round, plan, sign_with_retry,
+};
 
 /// The last level that the lost cluster signs. No backup contains it.
 const LAST_SIGNED_LEVEL: u32 = 150;
@@ -28,7 +30,10 @@ const LAST_SIGNED_LEVEL: u32 = 150;
 async fn lose_cluster(world: &mut World) -> String {
     let key = world.key(Curve::Ed25519);
     let first = attestation(&key, level_round(10, 0), 0);
-    world.insist(&[1, 2, 3], &key, &first).await.signature();
+    world
+        .sign_with_retry(&[1, 2, 3], &key, &first)
+        .await
+        .signature();
 
     let out = world.dir().join("backup");
     let to = out.display().to_string();
@@ -37,7 +42,10 @@ async fn lose_cluster(world: &mut World) -> String {
         .await;
 
     let last = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 0);
-    world.insist(&[1, 2, 3], &key, &last).await.signature();
+    world
+        .sign_with_retry(&[1, 2, 3], &key, &last)
+        .await
+        .signature();
     for id in 1..=3 {
         world.kill(id);
     }
@@ -48,17 +56,17 @@ async fn lose_cluster(world: &mut World) -> String {
 
 /// Recovers the keys on a new node, from level 101 on.
 async fn recover(new: &NewNode, backup: &str) -> String {
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+    new.run_with_retry(&["cluster", "bootstrap", "--single", &new.member])
         .await;
 
     let first = "NetXdQprcVkpaWU=1";
     let recover = ["cluster", "recover", "--yes", "--first-level", first];
-    new.runs(&[&recover[..], &["--watermarks", backup]].concat())
+    new.run_with_retry(&[&recover[..], &["--watermarks", backup]].concat())
         .await
 }
 
 async fn status(new: &NewNode) -> Status {
-    let json = new.runs(&["cluster", "status", "--json"]).await;
+    let json = new.run_with_retry(&["cluster", "status", "--json"]).await;
     serde_json::from_str(&json).unwrap()
 }
 
@@ -85,7 +93,7 @@ async fn assert_stop_without_signing(world: &mut World, mut running: Vec<u64>) {
 
     while !running.is_empty() {
         assert!(Instant::now() < deadline, "{running:?} are still running");
-        let outcome = world.ask(&running, &key, &message).await;
+        let outcome = world.try_sign(&running, &key, &message).await;
         assert!(!matches!(outcome, Outcome::Signed(_)), "an old node signed");
 
         running.retain(|id| {
@@ -126,17 +134,17 @@ async fn assert_old_nodes_are_fenced(mut world: World) {
     let key = world.key(Curve::Ed25519);
     let client = new.client();
     let again = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 1);
-    let refused = insist(&client, &world.checker, &key, &again).await;
+    let refused = sign_with_retry(&client, &world.checker, &key, &again).await;
     assert!(matches!(refused, Outcome::Refused(..)), "{refused:?}");
 
     let next = attestation(&key, level_round(LAST_SIGNED_LEVEL + 1, 0), 1);
-    let signed = insist(&client, &world.checker, &key, &next).await;
+    let signed = sign_with_retry(&client, &world.checker, &key, &next).await;
     signed.signature();
 
     // Fencing is permanent, even if the new node is no longer reachable.
     drop(new);
     world.start(1);
-    let ended = world.cluster.node(1).unwrap().wait_ended(PATIENCE).await;
+    let ended = world.cluster.node(1).unwrap().wait_for_exit(PATIENCE).await;
     assert_eq!(ended.unwrap().code(), Some(66));
 }
 
@@ -178,7 +186,8 @@ async fn old_node_learns_of_recovery_at_a_former_peer_address_r39() {
         .to_string();
     assert!(error.contains(&*address), "{error}");
 
-    new.runs(&["cluster", "forget", &address, "--yes"]).await;
+    new.run_with_retry(&["cluster", "forget", &address, "--yes"])
+        .await;
     wait_for_old_nodes(&new, 0).await;
 }
 
@@ -225,7 +234,10 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
     let key = world.key(Curve::Ed25519);
     let sign = async |level| {
         let message = attestation(&key, level_round(level, 0), 0);
-        world.insist(&[1], &key, &message).await.signature();
+        world
+            .sign_with_retry(&[1], &key, &message)
+            .await
+            .signature();
     };
     sign(1).await;
 
@@ -233,7 +245,11 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
     world.quorate(1, &["key", "list"]).await;
 
     let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
-    let mut announcement = card_at(&address.parse().unwrap()).await.unwrap().1.unwrap();
+    let mut announcement = fetch_announcement(&address.parse().unwrap())
+        .await
+        .unwrap()
+        .1
+        .unwrap();
     announcement.address = "forged.example:7".parse().unwrap();
     announcement.cluster = Some(ClusterId([0; 16]));
     announcement.majority = [Fingerprint::default()].into();
@@ -243,7 +259,7 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
     let before = read_log().len();
     let claims = async {
         loop {
-            let request = call_as_nobody(&address, RequestKind::Card, body.clone());
+            let request = call_anonymously(&address, RequestKind::Card, body.clone());
             tokio::join!(request, sleep(Duration::from_millis(100)));
         }
     };
@@ -294,7 +310,7 @@ async fn assert_running_old_node_is_reported(world: &mut World, keys: &Path) {
     wait_for("a warning", PATIENCE, check).await.unwrap();
 
     let first = world.cluster.node(1).unwrap();
-    assert!(first.ended().unwrap().is_none());
+    assert!(first.try_wait().unwrap().is_none());
 }
 
 fn change_port(config: &Path, from: u16, to: u16) {

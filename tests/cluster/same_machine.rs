@@ -72,7 +72,7 @@ async fn init_again_creates_a_new_node_and_keeps_the_old_data() {
     assert!(text.contains("`quorate init --again`"), "{text}");
 
     node.process.start().unwrap();
-    node.runs(&["cluster", "bootstrap", "--single", &node.member])
+    node.run_with_retry(&["cluster", "bootstrap", "--single", &node.member])
         .await;
     let (code, text) = run(&node.process, &["init", "--again"]);
     assert_eq!(code, Some(74), "{text}");
@@ -100,7 +100,7 @@ async fn init_again_creates_a_new_node_and_keeps_the_old_data() {
     assert_eq!(code, Some(0), "{text}");
 
     node.process.start().unwrap();
-    node.runs(&["status"]).await;
+    node.run_with_retry(&["status"]).await;
 }
 
 /// One machine is given a wrong fingerprint, so it waits for a cluster that never forms. Machine 0
@@ -125,7 +125,7 @@ async fn wrong_member_at_first_bootstrap_can_be_corrected() {
         wrong[1] = format!("{address}#sha256:{}", "0".repeat(64));
 
         let node = &mut nodes[machine];
-        node.runs(&bootstrap_args(&wrong)).await;
+        node.run_with_retry(&bootstrap_args(&wrong)).await;
         let (code, text) = run(&node.process, &bootstrap_args(&members));
         assert_eq!(code, Some(1), "{text}");
         assert!(text.contains("`quorate init --again`"), "{text}");
@@ -141,11 +141,13 @@ async fn wrong_member_at_first_bootstrap_can_be_corrected() {
         member.clone_into(&mut members[machine]);
         node.process.start().unwrap();
         for node in &nodes {
-            node.runs(&bootstrap_args(&members)).await;
+            node.run_with_retry(&bootstrap_args(&members)).await;
         }
 
         let ready = async || loop {
-            let text = nodes[machine].runs(&bootstrap_args(&members)).await;
+            let text = nodes[machine]
+                .run_with_retry(&bootstrap_args(&members))
+                .await;
             if text.contains("the cluster is ready") {
                 return;
             }
@@ -195,9 +197,9 @@ async fn running_as_root_leaves_no_root_owned_files() {
 
     let mut node = init_node(dir.path()).await;
     node.process.start().unwrap();
-    node.runs(&["cluster", "bootstrap", "--single", &node.member])
+    node.run_with_retry(&["cluster", "bootstrap", "--single", &node.member])
         .await;
-    node.runs(&["key", "generate", "ed25519"]).await;
+    node.run_with_retry(&["key", "generate", "ed25519"]).await;
 
     for file in walk(&data) {
         // The database can delete a file after we have listed it.

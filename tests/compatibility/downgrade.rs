@@ -21,7 +21,7 @@ async fn refusal(world: &mut World, id: u64, program: &Path) -> String {
     node.program = program.to_owned();
     node.start().unwrap();
 
-    let status = node.wait_ended(PATIENCE).await.unwrap();
+    let status = node.wait_for_exit(PATIENCE).await.unwrap();
     let log = fs::read_to_string(node.log()).unwrap();
     assert_eq!(status.code(), Some(65), "{log}");
     log
@@ -99,10 +99,12 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
         let key = world.key(Curve::Ed25519);
         let level_round = world.next_level_round();
         world
-            .insist(&[1], &key, &attestation(&key, level_round, 0))
+            .sign_with_retry(&[1], &key, &attestation(&key, level_round, 0))
             .await
             .signature();
-        world.marked(1, &key, Kind::Attestation, level_round).await;
+        world
+            .wait_for_watermark(1, &key, Kind::Attestation, level_round)
+            .await;
         shut_down(&mut world, 1).await;
 
         disk::remove(&database).unwrap();

@@ -160,16 +160,19 @@ async fn assert_signing_resumes(world: &World) {
 
         let at = LevelRound::new(last.level, last.round);
         let message = attestation(&key, at, 0);
-        let again = world.insist(&[1, 2, 3], &key, &message).await.signature();
+        let again = world
+            .sign_with_retry(&[1, 2, 3], &key, &message)
+            .await
+            .signature();
         assert_eq!(*last.signature.as_ref().unwrap_or(&again), again);
         world
-            .insist(&[2, 3, 1], &key, &attestation(&key, at, 1))
+            .sign_with_retry(&[2, 3, 1], &key, &attestation(&key, at, 1))
             .await
             .conflict();
 
         let next = LevelRound::new(last.level.next().unwrap(), Round::ZERO);
         world
-            .insist(&[3, 1, 2], &key, &attestation(&key, next, 0))
+            .sign_with_retry(&[3, 1, 2], &key, &attestation(&key, next, 0))
             .await
             .signature();
     }

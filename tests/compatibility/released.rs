@@ -20,7 +20,7 @@ use serde_json::Value;
 use test_kit::releases::releases;
 use tezos::Curve;
 
-use crate::api::https::{DAY, Issued, issue};
+use crate::api::https::{DAY, TestCertificate, issue_certificate};
 use crate::status::commands::check_json;
 use crate::support::world::{CURVES, World, attestation, level_round, plan};
 
@@ -70,7 +70,7 @@ async fn collect_outputs(world: &World) -> Outputs {
         let key = world.key(curve);
         for content in [0, 0, 1] {
             let message = attestation(&key, level_round(1, 0), content);
-            world.ask(&[1, 2], &key, &message).await;
+            world.try_sign(&[1, 2], &key, &message).await;
         }
     }
 
@@ -250,7 +250,7 @@ fn use_https(node: &NodeProcess) {
         return;
     }
 
-    let Issued { pem, key, .. } = issue(DAY);
+    let TestCertificate { pem, key, .. } = issue_certificate(DAY);
     fs::write(node.dir.join("tls.pem"), pem).unwrap();
     fs::write(node.dir.join("tls.key"), key).unwrap();
 

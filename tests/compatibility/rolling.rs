@@ -10,7 +10,7 @@ use tezos::Curve;
 use tokio::task::JoinHandle;
 
 use crate::cluster::replace_nodes::bake;
-use crate::support::world::{PATIENCE, World, more, plan};
+use crate::support::world::{PATIENCE, World, plan, wait_for_signatures};
 
 /// Bakers that keep requesting signatures in the background.
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl SigningLoad {
     }
 
     pub(super) async fn wait_for_progress(&self) {
-        more(&self.signed, 20).await;
+        wait_for_signatures(&self.signed, 20).await;
     }
 
     /// Stops the bakers, and fails the test if one of them panicked.
@@ -61,7 +61,7 @@ pub(super) async fn cluster_of(program: &Path) -> World {
 pub(super) async fn shut_down(world: &mut World, id: u64) {
     let node = world.cluster.node(id).unwrap();
     node.signal(Signal::TERM).unwrap();
-    assert!(node.wait_ended(PATIENCE).await.unwrap().success());
+    assert!(node.wait_for_exit(PATIENCE).await.unwrap().success());
 }
 
 pub(super) async fn restart(world: &mut World, id: u64, program: &Path) {

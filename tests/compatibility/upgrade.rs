@@ -9,7 +9,7 @@ use tezos::{Curve, Kind};
 
 use super::builds::{release_build, rolling_upgrade_builds};
 use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
-use crate::keys::two_bakers::{Baker, shows};
+use crate::keys::two_bakers::{Baker, wait_for_page};
 use crate::support::world::{PATIENCE, World, attestation, level_round, plan, quorate};
 
 #[tokio::test]
@@ -36,10 +36,10 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
         restart(&mut world, id, program).await;
     }
 
-    let [first, second] = Baker::two(&world, Curve::Ed25519).await;
-    first.ask(Kind::Attestation, (1, 0), 0).await.signature();
+    let [first, second] = Baker::authorized_pair(&world, Curve::Ed25519).await;
+    first.sign(Kind::Attestation, (1, 0), 0).await.signature();
     second
-        .ask(Kind::Preattestation, (1, 1), 1)
+        .sign(Kind::Preattestation, (1, 1), 1)
         .await
         .signature();
 
@@ -47,20 +47,23 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
     restart(&mut world, 2, &earlier).await;
     for id in [2, 3] {
         world
-            .marked(
+            .wait_for_watermark(
                 id,
                 &world.key(Curve::Ed25519),
                 Kind::Preattestation,
                 level_round(1, 1),
             )
             .await;
-        shows(&world, 1, "/nodes", r#""log_format":2"#).await;
+        wait_for_page(&world, 1, "/nodes", r#""log_format":2"#).await;
         restart(&mut world, id, Path::new(quorate())).await;
     }
 
-    shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
-    first.ask(Kind::Attestation, (2, 0), 0).await.signature();
-    let refusal = second.ask(Kind::Preattestation, (2, 1), 1).await.conflict();
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":3"#).await;
+    first.sign(Kind::Attestation, (2, 0), 0).await.signature();
+    let refusal = second
+        .sign(Kind::Preattestation, (2, 1), 1)
+        .await
+        .conflict();
     assert!(refusal.contains("waits for baker"), "{refusal}");
 }
 
@@ -71,10 +74,13 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
     let [first, second] = Baker::unauthorized_pair(&world, Curve::Ed25519);
     Baker::authorize(&world, &[&first]).await;
     restart(&mut world, 1, &release_build("9c812f83")).await;
-    first.ask(Kind::Attestation, (1, 0), 0).await.signature();
+    first.sign(Kind::Attestation, (1, 0), 0).await.signature();
 
     Baker::authorize(&world, &[&first, &second]).await;
-    let refusal = second.ask(Kind::Preattestation, (1, 1), 1).await.conflict();
+    let refusal = second
+        .sign(Kind::Preattestation, (1, 1), 1)
+        .await
+        .conflict();
     assert!(refusal.contains("waits for baker"), "{refusal}");
 }
 
@@ -82,7 +88,7 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
 #[ignore = "needs earlier releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
     let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
-    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
 }
 
 #[tokio::test]
@@ -100,8 +106,8 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
         load.wait_for_progress().await;
     }
     let active_format = format!(r#""active_log_format":{format}"#);
-    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
-    shows(&world, 1, "/nodes", &active_format).await;
+    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
+    wait_for_page(&world, 1, "/nodes", &active_format).await;
 
     for id in 1..=3 {
         restart(&mut world, id, earlier).await;
@@ -124,7 +130,7 @@ async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
 
     world.cluster.node(3).unwrap().program = release_build("9c812f83");
     world.start(3);
-    shows(&world, 1, "/", "may be unable to read the log").await;
+    wait_for_page(&world, 1, "/", "may be unable to read the log").await;
 }
 
 #[tokio::test]
@@ -138,26 +144,26 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
     for id in [1, 2] {
         restart(&mut world, id, Path::new(quorate())).await;
     }
-    let (succeeded, output) = world.said(1, &edit).await;
+    let (succeeded, output) = world.run_command(1, &edit).await;
     assert!(
         !succeeded && output.contains("newer than 0.7.0"),
         "{output}"
     );
 
     restart(&mut world, 3, Path::new(quorate())).await;
-    let (succeeded, output) = world.said(3, &edit).await;
+    let (succeeded, output) = world.run_command(3, &edit).await;
     assert!(
         succeeded && output.contains("no node can be downgraded"),
         "{output}"
     );
-    shows(&world, 1, "/nodes", r#""log_format":4"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""log_format":4"#).await;
 
     // Signatures are recorded until the leader has heard about every keystore.
     let level = AtomicU32::new(1);
     let unrecorded = wait_for("a signature without a record", PATIENCE, || async {
         let at = level_round(level.fetch_add(1, Ordering::Relaxed), 0);
         world
-            .insist(&[1], &key, &attestation(&key, at, 0))
+            .sign_with_retry(&[1], &key, &attestation(&key, at, 0))
             .await
             .signature();
 
@@ -201,7 +207,7 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         load.wait_for_progress().await;
 
         // Installing the package replaces the CLI while the old node is still running.
-        let (succeeded, output) = world.said(id, &["cluster", "status"]).await;
+        let (succeeded, output) = world.run_command(id, &["cluster", "status"]).await;
         assert!(succeeded, "{output}");
         restart(&mut world, id, Path::new(quorate())).await;
 
@@ -227,8 +233,11 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         );
     }
 
-    let log_format = format!(r#""log_format":{}"#, rules::command::BAKERS_FORMAT);
-    shows(&world, 1, "/nodes", &log_format).await;
+    let log_format = format!(
+        r#""log_format":{}"#,
+        rules::command::REDUNDANT_BAKERS_FORMAT
+    );
+    wait_for_page(&world, 1, "/nodes", &log_format).await;
     load.wait_for_progress().await;
     load.stop().await;
 }

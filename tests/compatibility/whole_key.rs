@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use node::peers::invitation::Code;
+use node::peers::invitation::InvitationCode;
 use raft_store::disk;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use crate::support::world::{directory, quorate};
 #[test]
 #[ignore = "needs earlier releases"]
 fn keys_from_0_6_0_and_0_7_0_open_with_ordinary_password_files() {
-    let generated = Code::random().unwrap().to_string();
+    let generated = InvitationCode::random().unwrap().to_string();
     let utf16: Vec<u8> = "\u{feff}offline for years\r\n"
         .encode_utf16()
         .flat_map(u16::to_le_bytes)

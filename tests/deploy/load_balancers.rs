@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use crate::support::raw;
 use crate::support::world::{
-    Outcome, PATIENCE, World, ask, attestation, level_round, more, post, rounds,
+    Outcome, PATIENCE, World, attestation, level_round, post, rounds, try_sign, wait_for_signatures,
 };
 
 /// How many times the leader is killed.
@@ -193,7 +193,7 @@ async fn no_request_is_lost(program: &str) {
                 }
 
                 let started = Instant::now();
-                let reply = ask(&client, &checker, &key, &attestation(&key, at, baker)).await;
+                let reply = try_sign(&client, &checker, &key, &attestation(&key, at, baker)).await;
                 match reply {
                     Outcome::Signed(_) => {
                         counts.signed.fetch_add(1, Ordering::Relaxed);
@@ -211,13 +211,13 @@ async fn no_request_is_lost(program: &str) {
     let bakers: Vec<_> = bakers.collect();
 
     // Warm up, and discard the latencies so far.
-    more(&counts.signed, 50).await;
+    wait_for_signatures(&counts.signed, 50).await;
     counts.take_longest_ms();
 
     for _ in 0..KILLS {
         let leader = world.leader().await;
         world.kill(leader);
-        more(&counts.signed, 50).await;
+        wait_for_signatures(&counts.signed, 50).await;
         world.start(leader);
         world.ready().await;
     }
@@ -226,10 +226,10 @@ async fn no_request_is_lost(program: &str) {
     for id in 1..=3 {
         let node = world.cluster.node(id).unwrap();
         node.signal(Signal::TERM).unwrap();
-        node.wait_ended(PATIENCE).await.unwrap();
+        node.wait_for_exit(PATIENCE).await.unwrap();
         world.start(id);
         world.ready().await;
-        more(&counts.signed, 50).await;
+        wait_for_signatures(&counts.signed, 50).await;
     }
     let restarted_ms = counts.take_longest_ms();
 
@@ -390,14 +390,14 @@ async fn retries_a_request_with_a_late_body(program: &str) {
             let mut sent = raw::send(balancer.port, headers).await;
             let early = timeout(BODY_DELAY, received.recv()).await;
             sent.write(body).await;
-            let response = sent.answer().await.unwrap();
+            let response = sent.response().await.unwrap();
             assert_eq!(response.status, status, "{response:?}");
 
             let forwarded = early.ok().flatten().or_else(|| received.try_recv().ok());
             if let Some(headers) = forwarded {
                 break headers;
             }
-            assert!(!deadline.passed(), "the first node got no request");
+            assert!(!deadline.has_expired(), "the first node got no request");
         };
 
         let client = "x-forwarded-for: 127.0.0.1".to_owned();

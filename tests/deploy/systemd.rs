@@ -121,7 +121,7 @@ async fn a_node_notifies_systemd_of_startup_and_shutdown() {
 
     service.node.signal(Signal::TERM).unwrap();
     service.wait_for_notification("STOPPING=1");
-    let exit_status = service.node.wait_ended(PATIENCE).await.unwrap();
+    let exit_status = service.node.wait_for_exit(PATIENCE).await.unwrap();
     assert!(exit_status.success());
 }
 
@@ -156,6 +156,6 @@ async fn a_node_works_while_systemd_hangs() {
     service.wait_until_responsive().await;
 
     service.node.signal(Signal::TERM).unwrap();
-    let exit_status = service.node.wait_ended(PATIENCE).await.unwrap();
+    let exit_status = service.node.wait_for_exit(PATIENCE).await.unwrap();
     assert!(exit_status.success());
 }

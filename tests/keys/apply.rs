@@ -30,7 +30,7 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
     let apply = ["key", "apply", file.to_str().unwrap(), "--yes"];
 
     write(&keys);
-    let (succeeded, output) = world.said(2, &apply).await;
+    let (succeeded, output) = world.run_command(2, &apply).await;
     assert!(
         !succeeded && output.contains("1025 keys exceed the maximum of 1024"),
         "{output}"
@@ -40,7 +40,7 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
 
     keys.truncate(3);
     write(&keys);
-    let (succeeded, output) = world.said(2, &apply).await;
+    let (succeeded, output) = world.run_command(2, &apply).await;
     assert!(succeeded, "{output}");
     assert_eq!(count_enrolled(&world).await, 4);
 }

@@ -9,8 +9,8 @@ use rules::state::SignatureMode;
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
-use super::migrate::imported;
-use super::two_bakers::{Baker, shows};
+use super::migrate::import_new_key;
+use super::two_bakers::{Baker, wait_for_page};
 use crate::support::new_node::NewNode;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, plan};
 
@@ -18,12 +18,15 @@ use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, pl
 async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
     let mut world = World::with(&[Curve::Ed25519], "recorded", "").await;
     let existing = world.key(Curve::Ed25519);
-    let enrolled = imported(&world, Curve::P256).await;
-    let applied = imported(&world, Curve::Ed25519).await;
+    let enrolled = import_new_key(&world, Curve::P256).await;
+    let applied = import_new_key(&world, Curve::Ed25519).await;
 
     world.kill(3);
     let message = attestation(&existing, level_round(1, 0), 0);
-    world.insist(&[1], &existing, &message).await.signature();
+    world
+        .sign_with_retry(&[1], &existing, &message)
+        .await
+        .signature();
 
     enroll(&world, &enrolled).await;
     let file = world.dir().join("keys.toml");
@@ -47,7 +50,7 @@ async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
             SignatureMode::Auto
         );
         world
-            .insist(&[1], key, &attestation(key, level_round(7, 0), 0))
+            .sign_with_retry(&[1], key, &attestation(key, level_round(7, 0), 0))
             .await
             .signature();
     }
@@ -70,10 +73,10 @@ async fn a_recovered_key_stays_automatic_r39() {
     }
 
     let new = NewNode::start(11, world.dir(), &world.node(1).data_dir().join("keys"), &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+    new.run_with_retry(&["cluster", "bootstrap", "--single", &new.member])
         .await;
     let first_level = format!("--first-level={CHAIN}=500");
-    new.runs(&[
+    new.run_with_retry(&[
         "cluster",
         "recover",
         "--yes",
@@ -83,30 +86,33 @@ async fn a_recovered_key_stays_automatic_r39() {
     ])
     .await;
 
-    let list = new.runs(&["key", "list", "--json"]).await;
+    let list = new.run_with_retry(&["key", "list", "--json"]).await;
     assert!(list.contains(r#""auto_signatures":"#), "{list}");
 }
 
 #[tokio::test]
 async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let roster = shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    let roster = wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
     assert!(roster.contains(r#""active_log_format":1"#), "{roster}");
 
-    let [first, second] = Baker::two(&world, Curve::Ed25519).await;
-    first.ask(Kind::Attestation, (1, 0), 0).await.signature();
-    let refusal = second.ask(Kind::Preattestation, (1, 1), 1).await.conflict();
+    let [first, second] = Baker::authorized_pair(&world, Curve::Ed25519).await;
+    first.sign(Kind::Attestation, (1, 0), 0).await.signature();
+    let refusal = second
+        .sign(Kind::Preattestation, (1, 1), 1)
+        .await
+        .conflict();
     assert!(refusal.contains("waits for baker"));
-    shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":3"#).await;
 
-    enroll(&world, &imported(&world, Curve::P256).await).await;
-    shows(&world, 1, "/nodes", r#""active_log_format":4"#).await;
+    enroll(&world, &import_new_key(&world, Curve::P256).await).await;
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":4"#).await;
 }
 
 #[tokio::test]
 async fn a_refused_command_activates_no_log_format_r36() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let key = imported(&world, Curve::P256).await.to_string();
+    let key = import_new_key(&world, Curve::P256).await.to_string();
 
     let stale_enroll = [
         "key",
@@ -116,9 +122,9 @@ async fn a_refused_command_activates_no_log_format_r36() {
         "--generation=5",
         "--yes",
     ];
-    let (succeeded, output) = world.said(1, &stale_enroll).await;
+    let (succeeded, output) = world.run_command(1, &stale_enroll).await;
     assert!(!succeeded && output.contains("refused"), "{output}");
-    shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":1"#).await;
 }
 
 #[tokio::test]
@@ -130,14 +136,17 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
     )
     .await;
     let existing = world.key(Curve::Ed25519);
-    let key = imported(&world, Curve::P256).await;
+    let key = import_new_key(&world, Curve::P256).await;
 
     // Restarting node 1 makes it forget which version node 3 runs.
     world.kill(3);
     world.kill(1);
     world.start(1);
     let message = attestation(&existing, level_round(1, 0), 0);
-    world.insist(&[1], &existing, &message).await.signature();
+    world
+        .sign_with_retry(&[1], &existing, &message)
+        .await
+        .signature();
 
     enroll(&world, &key).await;
     assert_eq!(
@@ -153,17 +162,17 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
         )
     };
     let add_bakers = ["key", "edit", &hash, &authorize(), &authorize(), "--yes"];
-    let (succeeded, output) = world.said(1, &add_bakers).await;
+    let (succeeded, output) = world.run_command(1, &add_bakers).await;
     assert!(
         !succeeded && output.contains("n3 is unreachable"),
         "{output}"
     );
-    shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":1"#).await;
 
     world.start(3);
     world.ready().await;
     world.quorate(1, &add_bakers).await;
-    shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":3"#).await;
 }
 
 #[tokio::test]
@@ -207,7 +216,9 @@ async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
         world.kill(id);
         world.start(id);
         world.ready().await;
-        world.can_sign(id, std::slice::from_ref(key)).await;
+        world
+            .wait_until_can_sign(id, std::slice::from_ref(key))
+            .await;
         sign_until(&world, key, &level, SignatureMode::Recorded).await;
     }
 
@@ -220,10 +231,13 @@ async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: Sig
     let sign = || async {
         let next_level = level.fetch_add(1, Ordering::Relaxed);
         let message = attestation(key, level_round(next_level, 0), 0);
-        let signature = world.insist(&[1], key, &message).await.signature();
+        let signature = world.sign_with_retry(&[1], key, &message).await.signature();
         for id in [2, 3] {
             assert_eq!(
-                world.insist(&[id], key, &message).await.signature(),
+                world
+                    .sign_with_retry(&[id], key, &message)
+                    .await
+                    .signature(),
                 signature
             );
         }

@@ -3,20 +3,23 @@
 use test_kit::octez_node::MockOctezNode;
 use tezos::{Curve, PublicKey};
 
-use super::migrate::{header, imported, octez_node};
+use super::migrate::{block_header, import_new_key, start_octez_node};
 use crate::support::world::{CHAIN, World, attestation, level_round};
 
 #[tokio::test]
 async fn enroll_starts_30_levels_above_the_configured_octez_node() {
     let configured = MockOctezNode::start(CHAIN, 500);
     let world = start(&configured.url).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
 
     enroll(&world, &key, &[]).await.unwrap();
     assert_eq!(first_level(&world, &key).await, Some(530));
 
     let too_early = attestation(&key, level_round(529, 0), 0);
-    world.insist(&[1], &key, &too_early).await.conflict();
+    world
+        .sign_with_retry(&[1], &key, &too_early)
+        .await
+        .conflict();
 }
 
 #[tokio::test]
@@ -31,7 +34,7 @@ async fn enroll_options_override_the_configured_octez_node() {
         ("--any-chain-from=506".to_owned(), 506),
         (format!("--watermarks={CHAIN}=490/0"), 490),
     ] {
-        let key = imported(&world, Curve::Ed25519).await;
+        let key = import_new_key(&world, Curve::Ed25519).await;
         enroll(&world, &key, &[&option]).await.unwrap();
         assert_eq!(first_level(&world, &key).await, Some(expected), "{option}");
     }
@@ -39,8 +42,8 @@ async fn enroll_options_override_the_configured_octez_node() {
 
 #[tokio::test]
 async fn enroll_fails_if_the_configured_octez_node_is_not_synced() {
-    let world = start(&octez_node(header("now"), "unsynced")).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let world = start(&start_octez_node(block_header("now"), "unsynced")).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
 
     let error = enroll(&world, &key, &[]).await.unwrap_err();
     assert!(error.contains("not synced"), "{error}");
@@ -50,7 +53,7 @@ async fn enroll_fails_if_the_configured_octez_node_is_not_synced() {
 #[tokio::test]
 async fn enroll_needs_a_first_level_if_no_octez_node_is_configured() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
 
     let error = enroll(&world, &key, &[]).await.unwrap_err();
     assert!(error.contains("no first level"), "{error}");
@@ -61,7 +64,7 @@ async fn enroll_needs_a_first_level_if_no_octez_node_is_configured() {
 async fn enroll_without_a_first_level_leaves_a_disabled_key_alone() {
     let configured = MockOctezNode::start(CHAIN, 500);
     let world = start(&configured.url).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
 
     let chain = format!("--chain={CHAIN}=505");
@@ -81,7 +84,7 @@ async fn start(octez_node_url: &str) -> World {
 async fn enroll(world: &World, key: &PublicKey, options: &[&str]) -> Result<(), String> {
     let hash = key.hash().to_string();
     let command = [&["key", "enroll", &hash, "--yes"], options].concat();
-    let (succeeded, output) = world.said(1, &command).await;
+    let (succeeded, output) = world.run_command(1, &command).await;
     if succeeded { Ok(()) } else { Err(output) }
 }
 

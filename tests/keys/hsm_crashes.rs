@@ -84,7 +84,7 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
 
         for id in [1, 2] {
             for args in [&set_deterministic_args(&hash)[..], &enroll] {
-                let (succeeded, output) = world.said(id, args).await;
+                let (succeeded, output) = world.run_command(id, args).await;
                 assert!(!succeeded && output.contains("n1 has"), "{output}");
                 assert!(output.contains("--signatures recorded"), "{output}");
             }
@@ -105,8 +105,8 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
         .collect();
 
     // The edit is accepted while the token is missing, because no node knows which keys it holds.
-    world.pull(1, true);
-    let (succeeded, output) = world.said(1, &["key", "reload"]).await;
+    world.set_token_unplugged(1, true);
+    let (succeeded, output) = world.run_command(1, &["key", "reload"]).await;
     assert!(
         !succeeded && output.contains("token with label"),
         "{output}"
@@ -115,15 +115,15 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
         world.quorate(2, &set_deterministic_args(hash)).await;
     }
 
-    world.pull(1, false);
+    world.set_token_unplugged(1, false);
     // `key reload` waits until the token is open.
-    let (succeeded, output) = world.said(1, &["key", "reload"]).await;
+    let (succeeded, output) = world.run_command(1, &["key", "reload"]).await;
     assert!(succeeded && output.contains("keys loaded: 3"), "{output}");
 
     for id in [1, 2] {
         let reason = format!("  n1: {} is set to `deterministic`", hashes[0]);
         let reports_reason = || async {
-            let (succeeded, output) = world.said(id, &["key", "check"]).await;
+            let (succeeded, output) = world.run_command(id, &["key", "check"]).await;
             if !succeeded && output.contains(&reason) && output.contains("n2  can sign") {
                 Ok(())
             } else {
@@ -153,7 +153,10 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
         let key = world.key(curve);
         let message = attestation(&key, world.next_level_round(), 0);
         for id in 1..=3 {
-            world.insist(&[id], &key, &message).await.signature();
+            world
+                .sign_with_retry(&[id], &key, &message)
+                .await
+                .signature();
         }
     }
 }
@@ -171,30 +174,30 @@ async fn crash_at_every_point(shimmed: &mut Shimmed) {
 
             // If the response arrived before the crash, its signature counts as released.
             if let Some(response) = sent
-                .answer()
+                .response()
                 .await
                 .filter(|response| response.status == 200)
             {
                 let signature = tezos::Signature::parse(curve, &response.signature()).unwrap();
-                world.checker.saw(key.hash(), &message, &signature);
+                world.checker.record(key.hash(), &message, &signature);
             }
 
             let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
             for other in &others {
-                let retry = world.insist(&[*other], &key, &message).await;
+                let retry = world.sign_with_retry(&[*other], &key, &message).await;
                 retry.signature();
             }
 
             world.start(leader);
             world.ready().await;
-            let retry = world.insist(&[leader], &key, &message).await;
+            let retry = world.sign_with_retry(&[leader], &key, &message).await;
             retry.signature();
             println!("{curve}, the leader {leader} died at {point:?}");
         }
     }
 
     assert_eq!(
-        shimmed.world.checker.places(),
+        shimmed.world.checker.signed_slots(),
         CURVES.len() * CRASH_POINTS.len()
     );
     shimmed.check_rules();
@@ -210,7 +213,7 @@ async fn kill_leader_at(
     key: &PublicKey,
     level_round: LevelRound,
     message: &[u8],
-) -> raw::Sent {
+) -> raw::PendingRequest {
     let faults = shimmed.faults(leader);
     let world = &mut shimmed.world;
     let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config())

@@ -12,7 +12,9 @@ use tokio::task::JoinSet;
 
 use crate::support::raw;
 use crate::support::shimmed::{CURVES, Shimmed};
-use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, more, post, rounds};
+use crate::support::world::{
+    Outcome, PATIENCE, World, attestation, post, rounds, try_sign, wait_for_signatures,
+};
 
 /// A generous margin over the request deadline of two seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,14 +43,16 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
                     break;
                 }
                 let message = attestation(&key, level_round, 0);
-                ask(&client, &checker, &key, &message).await.signature();
+                try_sign(&client, &checker, &key, &message)
+                    .await
+                    .signature();
                 signed.fetch_add(1, Ordering::Relaxed);
             }
         });
     }
-    more(&signed, 20).await;
+    wait_for_signatures(&signed, 20).await;
 
-    world.pull(leader, true);
+    world.set_token_unplugged(leader, true);
     let leader_changed = || async {
         if world.leader().await == leader {
             return Err("the node without a token is still the leader".to_owned());
@@ -58,12 +62,12 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
     wait_for("another leader", PATIENCE, leader_changed)
         .await
         .unwrap();
-    more(&signed, 20).await;
+    wait_for_signatures(&signed, 20).await;
     stop.store(true, Ordering::Relaxed);
     bakers.join_all().await;
 
-    world.pull(leader, false);
-    world.can_sign(leader, &keys).await;
+    world.set_token_unplugged(leader, false);
+    world.wait_until_can_sign(leader, &keys).await;
 }
 
 /// The next leader answers the request before its deadline.
@@ -75,7 +79,9 @@ async fn a_request_is_signed_while_the_leaders_token_hangs_r30() {
     let hang = FaultRule::new("C_Sign", FaultAction::DelayMs(60_000));
     let pick_follower = |leader| if leader == 1 { 2 } else { 1 };
 
-    let attempt = shimmed.meet("hang", &hang, &key, pick_follower).await;
+    let attempt = shimmed
+        .sign_with_fault("hang", &hang, &key, pick_follower)
+        .await;
     attempt.outcome.signature();
     println!(
         "answered after {:?} while the leader's token hung",
@@ -88,7 +94,7 @@ async fn a_request_is_signed_while_the_leaders_token_hangs_r30() {
     assert_ne!(shimmed.world.leader().await, leader);
 
     faults.remove("hang");
-    shimmed.world.can_sign(leader, &[key]).await;
+    shimmed.world.wait_until_can_sign(leader, &[key]).await;
     shimmed.check_rules();
 }
 
@@ -121,13 +127,15 @@ async fn one_module_failure_only_delays_a_request_r28() {
         for curve in CURVES {
             let key = shimmed.world.key(curve);
             let rule = FaultRule::new("C_Sign", action.clone()).times(1);
-            let attempt = shimmed.meet(name, &rule, &key, |leader| leader).await;
+            let attempt = shimmed
+                .sign_with_fault(name, &rule, &key, |leader| leader)
+                .await;
             attempt.outcome.signature();
 
             for id in 1..=3 {
                 shimmed
                     .world
-                    .insist(&[id], &key, &attempt.message)
+                    .sign_with_retry(&[id], &key, &attempt.message)
                     .await
                     .signature();
             }
@@ -146,11 +154,13 @@ async fn an_invalid_signature_is_never_released_r29() {
         let key = shimmed.world.key(curve);
         // The client and the checker verify all signatures.
         let wrong = FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1);
-        let attempt = shimmed.meet("wrong", &wrong, &key, |leader| leader).await;
+        let attempt = shimmed
+            .sign_with_fault("wrong", &wrong, &key, |leader| leader)
+            .await;
 
         let message = attempt.message;
         let signed = wait_for("the signature", PATIENCE, || async {
-            match shimmed.world.ask(&[1, 2, 3], &key, &message).await {
+            match shimmed.world.try_sign(&[1, 2, 3], &key, &message).await {
                 Outcome::Signed(_) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
@@ -182,7 +192,11 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
         // It still votes, stores entries and forwards requests.
         let level_round = shimmed.world.next_level_round();
         let message = attestation(&key, level_round, 0);
-        shimmed.world.insist(&[3], &key, &message).await.signature();
+        shimmed
+            .world
+            .sign_with_retry(&[3], &key, &message)
+            .await
+            .signature();
         if start < 2 {
             shimmed.world.kill(3);
         }
@@ -194,7 +208,7 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     );
 
     std::fs::write(&pin_file, correct_pin).unwrap();
-    shimmed.world.can_sign(3, &[key]).await;
+    shimmed.world.wait_until_can_sign(3, &[key]).await;
     assert_eq!(faults.calls("C_Login"), logins_before + 2);
     shimmed.check_rules();
 }
@@ -222,7 +236,7 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
     shimmed.world.kill(3);
-    shimmed.world.pull(3, true);
+    shimmed.world.set_token_unplugged(3, true);
 
     let faults = shimmed.faults(3);
     let logins_before = faults.calls("C_Login");
@@ -244,8 +258,8 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
         "the node logged in without a token"
     );
 
-    shimmed.world.pull(3, false);
-    shimmed.world.can_sign(3, &[key]).await;
+    shimmed.world.set_token_unplugged(3, false);
+    shimmed.world.wait_until_can_sign(3, &[key]).await;
     assert_eq!(faults.calls("C_Login"), logins_before + 1);
 }
 
@@ -260,7 +274,7 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
     let world = &shimmed.world;
 
     for id in 1..=3 {
-        world.pull(id, true);
+        world.set_token_unplugged(id, true);
     }
     wait_for("the loss of all tokens", PATIENCE, || async {
         let status = world.cluster.status(1).await;
@@ -281,13 +295,16 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
     assert_eq!(response.status, 502, "{response:?}");
 
     for id in 1..=3 {
-        world.pull(id, false);
+        world.set_token_unplugged(id, false);
     }
     for id in 1..=3 {
         let keys = std::slice::from_ref(&key);
-        world.can_sign(id, keys).await;
+        world.wait_until_can_sign(id, keys).await;
     }
-    world.insist(&[1], &key, &message).await.signature();
+    world
+        .sign_with_retry(&[1], &key, &message)
+        .await
+        .signature();
 }
 
 #[tokio::test]
@@ -296,14 +313,14 @@ async fn a_request_fails_with_a_reason_if_no_token_is_left() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
     for id in 1..=3 {
-        shimmed.world.pull(id, true);
+        shimmed.world.set_token_unplugged(id, true);
     }
 
     let level_round = shimmed.world.next_level_round();
     let message = attestation(&key, level_round, 0);
     let reason = wait_for("the failure", PATIENCE, || async {
         let started = Instant::now();
-        let outcome = shimmed.world.ask(&[1], &key, &message).await;
+        let outcome = shimmed.world.try_sign(&[1], &key, &message).await;
         assert!(started.elapsed() < RESPONSE_TIMEOUT, "{outcome:?}");
 
         match outcome {
@@ -320,11 +337,15 @@ async fn a_request_fails_with_a_reason_if_no_token_is_left() {
     assert!(reason.contains("quorate key check"), "{reason}");
 
     for id in 1..=3 {
-        shimmed.world.pull(id, false);
+        shimmed.world.set_token_unplugged(id, false);
     }
     for id in 1..=3 {
         let keys = std::slice::from_ref(&key);
-        shimmed.world.can_sign(id, keys).await;
+        shimmed.world.wait_until_can_sign(id, keys).await;
     }
-    shimmed.world.insist(&[1], &key, &message).await.signature();
+    shimmed
+        .world
+        .sign_with_retry(&[1], &key, &message)
+        .await
+        .signature();
 }

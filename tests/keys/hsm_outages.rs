@@ -7,7 +7,7 @@ use shim_faults::{FaultAction, FaultRule};
 use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::cluster::power::reports;
+use crate::cluster::power::wait_for_metric;
 use crate::support::raw;
 use crate::support::shimmed::Shimmed;
 use crate::support::world::{CURVES, Outcome, PATIENCE, attestation};
@@ -36,7 +36,7 @@ impl Shimmed {
             }
 
             let message = attestation(&key, self.world.next_level_round(), 0);
-            let outcome = self.world.ask(&[1, 2, 3], &key, &message).await;
+            let outcome = self.world.try_sign(&[1, 2, 3], &key, &message).await;
             assert!(
                 !matches!(outcome, Outcome::Signed(_)),
                 "a request was signed during the outage"
@@ -71,7 +71,7 @@ async fn every_key_signs_again_after_an_outage_of_all_hsms_r28() {
             .await;
         let keeps_trying = async || {
             let logins = [1, 2, 3].map(|id| shimmed.faults(id).used("C_Login"));
-            let (_, output) = shimmed.world.said(1, &["cluster", "status"]).await;
+            let (_, output) = shimmed.world.run_command(1, &["cluster", "status"]).await;
             if logins.iter().all(|count| *count > 3) && output.contains(code) {
                 Ok(())
             } else {
@@ -93,7 +93,7 @@ async fn every_key_signs_again_after_an_outage_of_all_hsms_r28() {
         }
         let restored_at = Instant::now();
         for id in 1..=3 {
-            shimmed.world.can_sign(id, &keys).await;
+            shimmed.world.wait_until_can_sign(id, &keys).await;
         }
         println!(
             "{code}: all nodes can sign {:.1?} after the HSM is back",
@@ -105,7 +105,7 @@ async fn every_key_signs_again_after_an_outage_of_all_hsms_r28() {
             let message = attestation(key, shimmed.world.next_level_round(), 0);
             shimmed
                 .world
-                .insist(&[1, 2, 3], key, &message)
+                .sign_with_retry(&[1, 2, 3], key, &message)
                 .await
                 .signature();
         }
@@ -150,7 +150,7 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     shimmed.start_outage(follower, &FaultAction::Hang);
     let hung_at = Instant::now();
     // The sealed key stays usable, because it is already in memory.
-    reports(world, follower, "quorate_keys_usable 1").await;
+    wait_for_metric(world, follower, "quorate_keys_usable 1").await;
     println!(
         "the metric shows a hanging HSM after {:.1?}",
         hung_at.elapsed()
@@ -158,7 +158,7 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     assert!(hung_at.elapsed() < Duration::from_secs(10));
 
     let shown = async || {
-        let (_, status) = world.said(leader, &["cluster", "status"]).await;
+        let (_, status) = world.run_command(leader, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(leader).ports().ops, &raw::get("/")).await;
 
         let node = format!("n{follower} (");

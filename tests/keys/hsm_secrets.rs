@@ -43,10 +43,13 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
     let level_round = world.next_level_round();
     for id in 1..=3 {
         let keys = std::slice::from_ref(&key);
-        world.can_sign(id, keys).await;
+        world.wait_until_can_sign(id, keys).await;
     }
     let message = attestation(&key, level_round, 0);
-    world.insist(&[1, 2, 3], &key, &message).await.signature();
+    world
+        .sign_with_retry(&[1, 2, 3], &key, &message)
+        .await
+        .signature();
 
     let mut children = 0;
     for id in 1..=3 {

@@ -17,7 +17,10 @@ async fn sign_via_each_node(world: &mut World, key: &PublicKey) {
     for id in 1..=3 {
         let level_round = world.next_level_round();
         let message = consensus(key.curve(), Kind::Attestation, CHAIN, level_round, 0);
-        world.insist(&[id], key, &message).await.signature();
+        world
+            .sign_with_retry(&[id], key, &message)
+            .await
+            .signature();
     }
 }
 
@@ -73,7 +76,7 @@ async fn copied_imported_and_sealed_keys_sign_on_three_hsms() {
     // A companion key signs attestations only.
     let level_round = world.next_level_round();
     let block = consensus(Curve::Bls12_381, Kind::Block, CHAIN, level_round, 0);
-    let refused = world.insist(&[1], &companion, &block).await;
+    let refused = world.sign_with_retry(&[1], &companion, &block).await;
     assert!(matches!(refused, Outcome::Refused(403, _)), "{refused:?}");
 
     assert_no_secret_leaked(&world, &ceremony);
@@ -134,7 +137,7 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
     // The other nodes report the reason too.
     let reason = format!("{}.sealed: decryption", companion.hash());
     let reports_reason = || async {
-        let (_, output) = world.said(1, &["key", "check"]).await;
+        let (_, output) = world.run_command(1, &["key", "check"]).await;
         if output.contains("  n2: ") && output.contains(&reason) {
             Ok(())
         } else {

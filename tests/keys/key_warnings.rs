@@ -5,13 +5,13 @@ use std::fs;
 use serde_json::json;
 use tezos::{Curve, Kind, SecretKey};
 
-use crate::keys::migrate::{backdate_files, imported};
+use crate::keys::migrate::{backdate_files, import_new_key};
 use crate::support::world::{CHAIN, World, attestation, directory, level_round};
 
 /// Runs `quorate key` and returns its output. Without `--yes`, it stops at the confirmation prompt.
 async fn run_key_command(world: &World, line: &str) -> String {
     let args: Vec<_> = ["key"].into_iter().chain(line.split(' ')).collect();
-    world.said(1, &args).await.1
+    world.run_command(1, &args).await.1
 }
 
 #[track_caller]
@@ -78,7 +78,7 @@ async fn a_tz4_key_needs_its_companion_key() {
 async fn an_edit_warns_about_the_permissions_it_removes() {
     let world = World::of(&[Curve::Ed25519]).await;
     let first = world.key(Curve::Ed25519);
-    let second = imported(&world, Curve::P256).await;
+    let second = import_new_key(&world, Curve::P256).await;
     let hash = second.hash();
 
     let chains = format!("--chain {CHAIN}=3 --chain {CHAIN}=9 --chain {CHAIN}=7 --chain mainnet=5");
@@ -109,10 +109,12 @@ async fn an_edit_warns_about_the_permissions_it_removes() {
 
     let at = level_round(9, 0);
     world
-        .insist(&[1], &second, &attestation(&second, at, 0))
+        .sign_with_retry(&[1], &second, &attestation(&second, at, 0))
         .await
         .signature();
-    world.marked(1, &second, Kind::Attestation, at).await;
+    world
+        .wait_for_watermark(1, &second, Kind::Attestation, at)
+        .await;
     let output = edit("--chain mainnet=5").await;
     assert_contains(&output, &format!("has signed on {CHAIN} in the last hour"));
     let output = edit(&format!("--chain {CHAIN}=9")).await;

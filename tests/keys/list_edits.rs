@@ -5,7 +5,7 @@ use std::process::Stdio;
 use cli::dev::message::consensus;
 use node::admin::{KeyPolicyReport, WatermarkExport};
 use rules::state::{Chains, Policy};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
@@ -79,7 +79,7 @@ async fn an_added_chain_signs_from_its_first_level_and_a_removed_one_stops() {
 async fn authorized_keys_are_added_and_revoked_one_at_a_time() {
     let world = World::of(&[CURVE]).await;
     let [old, new] = Baker::unauthorized_pair(&world, CURVE);
-    let attest = async |baker: &Baker, level| baker.ask(Kind::Attestation, (level, 0), 0).await;
+    let attest = async |baker: &Baker, level| baker.sign(Kind::Attestation, (level, 0), 0).await;
 
     edit(
         &world,
@@ -153,9 +153,9 @@ async fn a_list_edit_does_not_undo_a_change_made_during_its_prompt() {
 
     let command = format!(
         "exec {} key edit {} --add-operation stake --config {}",
-        shell(quorate()),
+        shell_quote(quorate()),
         world.key(CURVE).hash(),
-        shell(world.node(2).config())
+        shell_quote(world.node(2).config())
     );
     let mut terminal = Command::from(test_kit::command("script"))
         .args(["-qefc", &command, "/dev/null"])
@@ -235,7 +235,9 @@ async fn report(world: &World) -> KeyPolicyReport {
 
 async fn sign(world: &World, kind: Kind, chain: ChainId, level: u32) -> Outcome {
     let message = consensus(CURVE, kind, chain, level_round(level, 0), 0);
-    world.insist(&[2], &world.key(CURVE), &message).await
+    world
+        .sign_with_retry(&[2], &world.key(CURVE), &message)
+        .await
 }
 
 #[track_caller]

@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use crate::support::world::{CHAIN, Outcome, World, attestation, level_round};
 
 /// Imports a new key on every node.
-pub(crate) async fn imported(world: &World, curve: Curve) -> PublicKey {
+pub(crate) async fn import_new_key(world: &World, curve: Curve) -> PublicKey {
     let secret = tezos::SecretKey::generate(curve).unwrap();
     let file = world.dir().join("secret");
     fs::write(&file, &*secret.reveal()).unwrap();
@@ -42,7 +42,7 @@ pub(crate) fn backdate_files(dir: &Path) {
 
 async fn attest(world: &World, key: &PublicKey, level: u32, round: u32) -> Outcome {
     let message = attestation(key, level_round(level, round), 0);
-    world.insist(&[2], key, &message).await
+    world.sign_with_retry(&[2], key, &message).await
 }
 
 /// Returns the watermark of the key from a file of octez-signer.
@@ -73,7 +73,7 @@ async fn a_recorded_signature_moves_back_to_octez_signer_r42() {
 
 async fn round_trip_watermarks(is_recorded: bool) {
     let world = World::of(&[Curve::Ed25519]).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
 
     let old_signer_dir = crate::support::world::directory();
@@ -113,7 +113,7 @@ async fn round_trip_watermarks(is_recorded: bool) {
     );
 
     backdate_files(old);
-    let (_, output) = world.said(1, &enroll).await;
+    let (_, output) = world.run_command(1, &enroll).await;
     assert!(output.contains("add `--authorized-keys-file"), "{output}");
     let output = world.quorate(1, &enroll).await;
     assert!(output.contains("nothing to change"));
@@ -162,7 +162,7 @@ async fn round_trip_watermarks(is_recorded: bool) {
 #[tokio::test]
 async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
     let chain = format!("{CHAIN}=7");
 
@@ -181,7 +181,7 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
             "--old-signer",
             old,
         ];
-        world.said(1, &args).await
+        world.run_command(1, &args).await
     };
 
     for (old, expected) in [
@@ -209,7 +209,7 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
 }
 
 /// Returns the header of a block at level 500. `date` is its time, in the format of `date -d`.
-pub(crate) fn header(date: &str) -> Value {
+pub(crate) fn block_header(date: &str) -> Value {
     let mut command = std::process::Command::new("date");
     let output = command.args(["-u", "-d", date, "+%FT%TZ"]).output();
     let timestamp = String::from_utf8(output.unwrap().stdout).unwrap();
@@ -217,7 +217,7 @@ pub(crate) fn header(date: &str) -> Value {
 }
 
 /// Starts a mock octez-node that only serves this header and sync state. Returns its address.
-pub(crate) fn octez_node(header: Value, sync_state: &str) -> String {
+pub(crate) fn start_octez_node(header: Value, sync_state: &str) -> String {
     let node = MockOctezNode::start(CHAIN, 500);
     node.facts().unstubbed_status = Some(404);
     node.stub("head/header", header);
@@ -229,7 +229,7 @@ pub(crate) fn octez_node(header: Value, sync_state: &str) -> String {
 }
 
 /// Starts a server that redirects every request to HTTPS, and returns its URL.
-pub(crate) async fn redirect() -> String {
+pub(crate) async fn start_https_redirect() -> String {
     serve(Router::new().fallback(Redirect::permanent("https://127.0.0.1:1/a"))).await
 }
 
@@ -243,16 +243,16 @@ async fn serve(routes: Router) -> String {
 #[tokio::test]
 async fn a_key_without_watermarks_starts_above_the_head() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let key = imported(&world, Curve::Ed25519).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
 
-    let synced = octez_node(header("now"), "synced");
-    let behind = octez_node(header("now"), "unsynced");
-    let old = octez_node(header("2 minutes ago"), "synced");
-    let ahead = octez_node(header("next year"), "synced");
-    let mut oversized = header("now");
+    let synced = start_octez_node(block_header("now"), "synced");
+    let behind = start_octez_node(block_header("now"), "unsynced");
+    let old = start_octez_node(block_header("2 minutes ago"), "synced");
+    let ahead = start_octez_node(block_header("next year"), "synced");
+    let mut oversized = block_header("now");
     oversized["context"] = "0".repeat(1 << 20).into();
-    let oversized = octez_node(oversized, "synced");
+    let oversized = start_octez_node(oversized, "synced");
     let no_node = format!("http://127.0.0.1:{}", world.port(1));
 
     for (head, expected) in [
@@ -263,7 +263,7 @@ async fn a_key_without_watermarks_starts_above_the_head() {
         (format!("{CHAIN}={oversized}"), "length limit exceeded"),
         (format!("{CHAIN}={no_node}"), "unexpected response"),
         ("http://127.0.0.1:1".to_owned(), "cannot reach octez-node"),
-        (redirect().await, "use https://127.0.0.1:1"),
+        (start_https_redirect().await, "use https://127.0.0.1:1"),
     ] {
         let output = run_failing(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
         assert!(output.contains(expected), "{output}");
@@ -288,7 +288,7 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
     for _ in 0..5 {
         let at = world.next_level_round();
         let signature = world
-            .insist(&[1], &key, &attestation(&key, at, 0))
+            .sign_with_retry(&[1], &key, &attestation(&key, at, 0))
             .await
             .signature();
 

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::support::checker::Checker;
 use crate::support::raw;
-use crate::support::world::{CHAIN, Outcome, PATIENCE, World, insist, level_round};
+use crate::support::world::{CHAIN, Outcome, PATIENCE, World, level_round, sign_with_retry};
 
 #[derive(Clone)]
 pub(crate) struct Baker {
@@ -27,7 +27,7 @@ pub(crate) struct Baker {
 
 impl Baker {
     /// Creates and authorizes two bakers, which try the nodes in opposite orders.
-    pub(crate) async fn two(world: &World, curve: Curve) -> [Self; 2] {
+    pub(crate) async fn authorized_pair(world: &World, curve: Curve) -> [Self; 2] {
         let bakers = Self::unauthorized_pair(world, curve);
         Self::authorize(world, &bakers.each_ref()).await;
         bakers
@@ -66,7 +66,7 @@ impl Baker {
         world.quorate(1, &command).await;
     }
 
-    pub(crate) async fn ask(
+    pub(crate) async fn sign(
         &self,
         kind: Kind,
         (level, round): (u32, u32),
@@ -79,7 +79,7 @@ impl Baker {
             level_round(level, round),
             payload,
         );
-        insist(&self.client, &self.checker, &self.key, &message).await
+        sign_with_retry(&self.client, &self.checker, &self.key, &message).await
     }
 
     /// Requests every message of a round, as Octez does, and returns the attestation's outcome.
@@ -88,14 +88,14 @@ impl Baker {
         let (_, round) = at;
         let payload = u64::from(round);
 
-        self.ask(Block, at, block).await;
-        self.ask(Preattestation, at, payload).await;
-        self.ask(Attestation, at, payload).await
+        self.sign(Block, at, block).await;
+        self.sign(Preattestation, at, payload).await;
+        self.sign(Attestation, at, payload).await
     }
 }
 
 /// Waits until the page at `path` on a node's ops port contains `text`, and returns the page.
-pub(crate) async fn shows(world: &World, id: u64, path: &str, text: &str) -> String {
+pub(crate) async fn wait_for_page(world: &World, id: u64, path: &str, text: &str) -> String {
     let poll = || async {
         let body = raw::exchange(world.node(id).ports().ops, &raw::get(path))
             .await
@@ -111,8 +111,8 @@ pub(crate) async fn shows(world: &World, id: u64, path: &str, text: &str) -> Str
 
 async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
     let world = World::with(&[Curve::Bls12_381], signatures, "").await;
-    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
-    let bakers = Baker::two(&world, Curve::Bls12_381).await;
+    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
+    let bakers = Baker::authorized_pair(&world, Curve::Bls12_381).await;
     (world, bakers)
 }
 
@@ -163,7 +163,7 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
         );
         let no_conflicts = "quorate_refusals_total{reason=\"conflict\"} 0";
         for id in 1..=3 {
-            shows(&world, id, "/metrics", no_conflicts).await;
+            wait_for_page(&world, id, "/metrics", no_conflicts).await;
         }
     }
 }
@@ -172,17 +172,17 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
 async fn a_new_leader_knows_who_may_be_locked_r47() {
     let (mut world, [a, b]) = start("recorded").await;
     assert_eq!(
-        a.ask(Attestation, (1, 0), 0).await.signature(),
-        b.ask(Attestation, (1, 0), 0).await.signature()
+        a.sign(Attestation, (1, 0), 0).await.signature(),
+        b.sign(Attestation, (1, 0), 0).await.signature()
     );
-    b.ask(Preattestation, (1, 1), 1).await.conflict();
+    b.sign(Preattestation, (1, 1), 1).await.conflict();
 
     let leader = world.leader().await;
     let follower = world.followers().await[0];
     world.kill(leader);
 
-    a.ask(Preattestation, (1, 1), 1).await.signature();
-    let text = b.ask(Preattestation, (1, 2), 2).await.conflict();
+    a.sign(Preattestation, (1, 1), 1).await.signature();
+    let text = b.sign(Preattestation, (1, 2), 2).await.conflict();
     assert!(
         text.contains(&format!("waits for baker {}", a.authorized_key.hash())),
         "{text}"
@@ -193,7 +193,7 @@ async fn a_new_leader_knows_who_may_be_locked_r47() {
     let mut args: Vec<_> = suggestion.split(' ').skip(1).collect();
     args.push("--yes");
     world.quorate(follower, &args).await;
-    b.ask(Preattestation, (1, 2), 2).await.signature();
+    b.sign(Preattestation, (1, 2), 2).await.signature();
 }
 
 #[tokio::test]
@@ -202,10 +202,10 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
 
     a.clone().bake((1, 0), 0).await.signature();
     b.clone().bake((1, 0), 1).await.signature();
-    let refusal = b.ask(Block, (1, 0), 1).await.conflict();
+    let refusal = b.sign(Block, (1, 0), 1).await.conflict();
     assert!(refusal.ends_with("went to your other baker; no action is needed"));
     for id in 1..=3 {
-        shows(&world, id, "/", "2 of 2 bakers active").await;
+        wait_for_page(&world, id, "/", "2 of 2 bakers active").await;
         let status = world.cluster.status(id).await.unwrap();
         assert!(
             status.unsigned.is_empty() && status.not_baking.is_none(),
@@ -218,18 +218,18 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
         a.clone().bake((level, 0), 0).await.signature();
     }
     for id in 1..=3 {
-        shows(&world, id, "/", "Start it before the next cycle begins").await;
+        wait_for_page(&world, id, "/", "Start it before the next cycle begins").await;
         let gauge = format!(
             "quorate_baker_level{{key=\"{}\",baker=\"{}\"}} 1\n",
             b.key.hash(),
             b.authorized_key.hash()
         );
-        shows(&world, id, "/metrics", &gauge).await;
+        wait_for_page(&world, id, "/metrics", &gauge).await;
         assert_eq!(world.cluster.status(id).await.unwrap().not_baking, None);
     }
 
     // A conflict under the same authorized key is a real alarm: another host is using that key.
-    let refusal = a.ask(Block, (61, 0), 1).await.conflict();
+    let refusal = a.sign(Block, (61, 0), 1).await.conflict();
     assert!(refusal.contains("already signed with different data"));
-    shows(&world, 2, "/baking", "conflicting block").await;
+    wait_for_page(&world, 2, "/baking", "conflicting block").await;
 }

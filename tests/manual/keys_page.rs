@@ -104,7 +104,7 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     let reencrypt = step("### 2. Re-encrypt");
 
     // Without a TPM, nothing changes.
-    machine.refuses(
+    machine.assert_fails(
         &format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{reencrypt})"),
         "/dev/tpmrm0",
     );
@@ -119,11 +119,11 @@ async fn key_files_are_locked_to_the_tpm_r32() {
 
     machine.store_new_key(Curve::Ed25519, "quorate key import");
     machine.assert_keys_sign(2).await;
-    machine.refuses("runuser -u quorate -- quorate key generate p256", "as root");
+    machine.assert_fails("runuser -u quorate -- quorate key generate p256", "as root");
 
     // Once the TPM is cleared, nothing on the disk can decrypt the keys.
     machine.paste("test ! -e /etc/quorate/password && tpm2_clear");
-    machine.refuses("quorate key generate p256", "cannot read the credential");
+    machine.assert_fails("quorate key generate p256", "cannot read the credential");
 }
 
 #[tokio::test]

@@ -6,10 +6,10 @@ use std::path::Path;
 use tezos::Curve;
 use tokio::process::Command;
 
-use crate::keys::migrate::{header, octez_node};
+use crate::keys::migrate::{block_header, start_octez_node};
 use crate::support::manual::shell_blocks;
 use crate::support::new_node::{NewNode, configure};
-use crate::support::world::{World, attestation, insist, level_round, quorate};
+use crate::support::world::{World, attestation, level_round, quorate, sign_with_retry};
 
 const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const RECOVERY: &str = include_str!("../../docs/recovery.md");
@@ -106,7 +106,7 @@ async fn the_commands_of_the_operations_page_work() {
 
     // Lose two of three nodes, and recover.
     let signed = attestation(&key, level_round(7, 0), 0);
-    world.ask(&[1], &key, &signed).await.signature();
+    world.try_sign(&[1], &key, &signed).await.signature();
     world.kill(1);
     world.kill(2);
     drop(replacement);
@@ -115,17 +115,17 @@ async fn the_commands_of_the_operations_page_work() {
     page.run("--data-dir").await;
 
     let new = NewNode::start(5, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+    new.run_with_retry(&["cluster", "bootstrap", "--single", &new.member])
         .await;
     page.set("NEW_TOML", new.process.config().display().to_string());
     let chain = crate::support::world::CHAIN;
-    let head = octez_node(header("now"), "synced");
+    let head = start_octez_node(block_header("now"), "synced");
     page.set("HEAD", format!("{chain}={head}"));
     let recovered = page.run("cluster recover").await;
     assert!(recovered.contains("enrolled: "), "{recovered}");
 
     let next = attestation(&key, level_round(601, 0), 0);
-    insist(&new.client(), &world.checker, &key, &next)
+    sign_with_retry(&new.client(), &world.checker, &key, &next)
         .await
         .signature();
 }

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use crate::support::checker::Checker;
 use crate::support::raw;
 use crate::support::world::{
-    CHAIN, CURVES, Outcome, World, attestation, insist, level_round, more, post, rounds,
+    CHAIN, CURVES, Outcome, World, attestation, level_round, post, rounds, sign_with_retry,
+    wait_for_signatures,
 };
 
 const TASKS: u64 = 100;
@@ -38,7 +39,7 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
             tasks.spawn(async move {
                 let message = attestation(&key, level_round, task);
                 barrier.wait().await;
-                insist(&client, &checker, &key, &message).await
+                sign_with_retry(&client, &checker, &key, &message).await
             });
         }
 
@@ -54,7 +55,7 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
         assert_eq!((signed, refused), (1, 99), "at {level_round}: {outcomes:?}");
     }
 
-    assert_eq!(world.checker.places(), 20);
+    assert_eq!(world.checker.signed_slots(), 20);
 }
 
 /// R3. Each task signs for all levels, in a different order. Some are below the watermark.
@@ -73,7 +74,7 @@ async fn simultaneous_conflicting_messages_get_one_signature_r3() {
                 // Tasks start at different levels, so that all levels are requested at once.
                 let level = (level + u32::try_from(task).unwrap()) % 10 + 1;
                 let message = attestation(&key, level_round(level, 0), task);
-                let outcome = insist(&client, &checker, &key, &message).await;
+                let outcome = sign_with_retry(&client, &checker, &key, &message).await;
                 assert!(
                     matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)),
                     "{outcome:?}"
@@ -84,7 +85,7 @@ async fn simultaneous_conflicting_messages_get_one_signature_r3() {
     tasks.join_all().await;
 
     // At least the highest level and round has a signature.
-    assert!((1..=10).contains(&world.checker.places()));
+    assert!((1..=10).contains(&world.checker.signed_slots()));
 }
 
 /// R1, R5. Kills the leader a little later after each request, so that it dies at every step. Then
@@ -111,7 +112,7 @@ async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
     let start = Instant::now();
     for _ in 0..10 {
         let message = attestation(key, world.next_level_round(), 0);
-        insist(&client, &world.checker, key, &message)
+        sign_with_retry(&client, &world.checker, key, &message)
             .await
             .signature();
     }
@@ -129,12 +130,12 @@ async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
         // This sleep isn't synchronization. It moves the kill to a later point in the request.
         std::thread::sleep(step_length * step);
         world.kill(leader);
-        let early = sent.answer().await.map(|response| response.signature());
+        let early = sent.response().await.map(|response| response.signature());
 
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
         let (first, second) = tokio::join!(
-            world.insist(&others, key, &message),
-            world.insist(&others, key, &conflicting),
+            world.sign_with_retry(&others, key, &message),
+            world.sign_with_retry(&others, key, &conflicting),
         );
         match (first, second, early) {
             (Outcome::Signed(now), Outcome::Refused(409, _), early) => {
@@ -180,7 +181,7 @@ async fn killed_leaders_under_load_never_sign_two_messages() {
     }
 
     for iteration in 0..10_u64 {
-        more(&signed, 7).await;
+        wait_for_signatures(&signed, 7).await;
         let victims = if iteration == 5 {
             vec![1, 2, 3]
         } else {
@@ -197,7 +198,7 @@ async fn killed_leaders_under_load_never_sign_two_messages() {
 
     stop.store(true, Ordering::Relaxed);
     bakers.join_all().await;
-    assert_eq!(world.checker.places(), signed.load(Ordering::Relaxed));
+    assert_eq!(world.checker.signed_slots(), signed.load(Ordering::Relaxed));
 }
 
 async fn race_conflicting_blocks(
@@ -210,8 +211,8 @@ async fn race_conflicting_blocks(
         [0, 1].map(|variant| consensus(key.curve(), Kind::Block, CHAIN, level_round, variant));
 
     let outcomes = tokio::join!(
-        insist(&clients[0], checker, key, &blocks[0]),
-        insist(&clients[1], checker, key, &blocks[1])
+        sign_with_retry(&clients[0], checker, key, &blocks[0]),
+        sign_with_retry(&clients[1], checker, key, &blocks[1])
     );
 
     let exactly_one = matches!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tezos::Kind;
 use tokio::task::JoinSet;
 
-use crate::support::world::{CHAIN, CURVES, World, attestation, insist};
+use crate::support::world::{CHAIN, CURVES, World, attestation, sign_with_retry};
 
 /// R14, R23. For each kind, 30 tasks send the same message to all nodes simultaneously. The checker
 /// compares the signatures.
@@ -25,9 +25,11 @@ async fn thirty_simultaneous_requests_get_one_signature() {
                 let checker = Arc::clone(&world.checker);
                 let key = key.clone();
                 let message = message.clone();
-                tasks.spawn(
-                    async move { insist(&client, &checker, &key, &message).await.signature() },
-                );
+                tasks.spawn(async move {
+                    sign_with_retry(&client, &checker, &key, &message)
+                        .await
+                        .signature()
+                });
             }
 
             let signatures = tasks.join_all().await;
@@ -40,7 +42,7 @@ async fn thirty_simultaneous_requests_get_one_signature() {
         }
     }
 
-    assert_eq!(world.checker.places(), 12);
+    assert_eq!(world.checker.signed_slots(), 12);
 }
 
 /// R14. Every node returns the released signature, even after the node that produced it has died
@@ -53,7 +55,10 @@ async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
     for curve in CURVES {
         let key = world.key(curve);
         let message = attestation(&key, level_round, 0);
-        let signature = world.insist(&[1, 2, 3], &key, &message).await.signature();
+        let signature = world
+            .sign_with_retry(&[1, 2, 3], &key, &message)
+            .await
+            .signature();
         released.push((key, message, signature));
     }
 
@@ -62,7 +67,10 @@ async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     for (key, message, signature) in &released {
         assert_eq!(
-            world.insist(&others, key, message).await.signature(),
+            world
+                .sign_with_retry(&others, key, message)
+                .await
+                .signature(),
             *signature
         );
     }
@@ -77,7 +85,7 @@ async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
     for (key, message, signature) in &released {
         for id in 1..=3 {
             assert_eq!(
-                world.insist(&[id], key, message).await.signature(),
+                world.sign_with_retry(&[id], key, message).await.signature(),
                 *signature
             );
         }

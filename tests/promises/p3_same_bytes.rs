@@ -16,10 +16,16 @@ async fn a_repeated_request_gets_the_same_signature_on_any_node() {
         let key = world.key(curve);
         let level_round = world.next_level_round();
         let message = attestation(&key, level_round, 0);
-        let signature = world.insist(&[1], &key, &message).await.signature();
+        let signature = world
+            .sign_with_retry(&[1], &key, &message)
+            .await
+            .signature();
         for id in 1..=3 {
             assert_eq!(
-                world.insist(&[id], &key, &message).await.signature(),
+                world
+                    .sign_with_retry(&[id], &key, &message)
+                    .await
+                    .signature(),
                 signature
             );
         }
@@ -28,14 +34,20 @@ async fn a_repeated_request_gets_the_same_signature_on_any_node() {
         world.kill(leader);
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
         assert_eq!(
-            world.insist(&others, &key, &message).await.signature(),
+            world
+                .sign_with_retry(&others, &key, &message)
+                .await
+                .signature(),
             signature
         );
 
         world.start(leader);
         world.ready().await;
         assert_eq!(
-            world.insist(&[leader], &key, &message).await.signature(),
+            world
+                .sign_with_retry(&[leader], &key, &message)
+                .await
+                .signature(),
             signature
         );
     }
@@ -49,17 +61,17 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
     let later = world.next_level_round();
 
     world
-        .insist(&[1], &key, &attestation(&key, earlier, 0))
+        .sign_with_retry(&[1], &key, &attestation(&key, earlier, 0))
         .await
         .signature();
     world
-        .insist(&[2], &key, &attestation(&key, later, 0))
+        .sign_with_retry(&[2], &key, &attestation(&key, later, 0))
         .await
         .signature();
 
     for id in 1..=3 {
         let error = world
-            .insist(&[id], &key, &attestation(&key, earlier, 0))
+            .sign_with_retry(&[id], &key, &attestation(&key, earlier, 0))
             .await
             .conflict();
         assert!(error.contains("below high watermark"), "{error}");
@@ -74,7 +86,10 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
     let other = world.key(Curve::P256);
     let level_round = world.next_level_round();
     let message = attestation(&key, level_round, 0);
-    let signature = world.insist(&[1], &key, &message).await.signature();
+    let signature = world
+        .sign_with_retry(&[1], &key, &message)
+        .await
+        .signature();
 
     let next = world.next_level_round();
     world
@@ -84,18 +99,21 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
     for phase in ["before", "after"] {
         for id in 1..=3 {
             let error = world
-                .insist(&[id], &key, &attestation(&key, next, 0))
+                .sign_with_retry(&[id], &key, &attestation(&key, next, 0))
                 .await
                 .conflict();
             assert!(error.contains("disabled"), "{phase} the restart: {error}");
 
             // This signature was released before, so it may be released again.
             assert_eq!(
-                world.insist(&[id], &key, &message).await.signature(),
+                world
+                    .sign_with_retry(&[id], &key, &message)
+                    .await
+                    .signature(),
                 signature
             );
             world
-                .insist(&[id], &other, &attestation(&other, next, 0))
+                .sign_with_retry(&[id], &other, &attestation(&other, next, 0))
                 .await
                 .signature();
         }
@@ -113,7 +131,7 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
         .quorate(2, &["key", "enable", &key.hash().to_string(), "--yes"])
         .await;
     world
-        .insist(&[3], &key, &attestation(&key, next, 0))
+        .sign_with_retry(&[3], &key, &attestation(&key, next, 0))
         .await
         .signature();
 }
@@ -139,13 +157,19 @@ async fn a_request_continues_after_the_baker_disconnects() {
         std::thread::sleep(Duration::from_millis(step * step));
         drop(sent);
 
-        match world.insist(&[id], &key, &conflicting).await {
+        match world.sign_with_retry(&[id], &key, &conflicting).await {
             Outcome::Refused(409, _) => {
                 started += 1;
-                world.insist(&[id], &key, &message).await.signature();
+                world
+                    .sign_with_retry(&[id], &key, &message)
+                    .await
+                    .signature();
             }
             Outcome::Signed(_) => {
-                world.insist(&[id], &key, &message).await.conflict();
+                world
+                    .sign_with_retry(&[id], &key, &message)
+                    .await
+                    .conflict();
             }
             other => panic!("at step {step}: {other:?}"),
         }

@@ -65,7 +65,7 @@ async fn every_kind_of_bad_request_has_its_status_and_text() {
     }
 
     // None of this has raised the watermark.
-    world.insist(&[1], &tz1, &valid).await.signature();
+    world.sign_with_retry(&[1], &tz1, &valid).await.signature();
 }
 
 fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
@@ -279,7 +279,7 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let key = world.key(Curve::Ed25519);
     let hash = key.hash().to_string();
     let signed = attestation(&key, level_round(5_000, 2), 0);
-    world.insist(&[1], &key, &signed).await.signature();
+    world.sign_with_retry(&[1], &key, &signed).await.signature();
 
     for (name, message, expected) in [
         (
@@ -304,7 +304,10 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
         ),
     ] {
         for id in 1..=3 {
-            let error = world.insist(&[id], &key, &message).await.conflict();
+            let error = world
+                .sign_with_retry(&[id], &key, &message)
+                .await
+                .conflict();
             assert!(error.contains(expected), "{name} at node {id}: {error}");
         }
     }
@@ -313,7 +316,7 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let other = ChainId([1, 2, 3, 4]);
     let level_zero = format!("{other}=0");
     let args = ["key", "edit", &hash, "--chain", &level_zero, "--yes"];
-    let (succeeded, error) = world.said(1, &args).await;
+    let (succeeded, error) = world.run_command(1, &args).await;
     let option = format!("--chain {other}=LEVEL");
     assert!(!succeeded, "level 0 was accepted: {error}");
     assert!(error.contains(&option), "{error}");
@@ -324,7 +327,7 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
         .await;
     let next = attestation(&key, level_round(5_001, 0), 0);
     for id in 1..=3 {
-        let Outcome::Refused(403, error) = world.insist(&[id], &key, &next).await else {
+        let Outcome::Refused(403, error) = world.sign_with_retry(&[id], &key, &next).await else {
             panic!("expected 403, because chain {CHAIN} is no longer allowed");
         };
         assert!(error.contains(&CHAIN.to_string()), "{error}");
@@ -356,7 +359,7 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
         baker.public_key().hash()
     );
     for id in 1..=3 {
-        let outcome = world.insist(&[id], &key, &message).await;
+        let outcome = world.sign_with_retry(&[id], &key, &message).await;
         assert!(
             matches!(&outcome, Outcome::Refused(401, error) if error.contains("missing authentication")),
             "{outcome:?}"
@@ -381,7 +384,7 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
 
     // The other key still needs no authentication.
     world
-        .insist(&[1], &open, &attestation(&open, next, 0))
+        .sign_with_retry(&[1], &open, &attestation(&open, next, 0))
         .await
         .signature();
 }
@@ -408,14 +411,14 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
     let key = world.key(Curve::Ed25519);
     let decided = world.next_level_round();
     world
-        .insist(&[1], &key, &attestation(&key, decided, 0))
+        .sign_with_retry(&[1], &key, &attestation(&key, decided, 0))
         .await
         .signature();
 
     let requested = world.next_level_round();
     for survivor in 1..=3 {
         world
-            .marked(survivor, &key, Kind::Attestation, decided)
+            .wait_for_watermark(survivor, &key, Kind::Attestation, decided)
             .await;
         for id in (1..=3).filter(|id| *id != survivor) {
             world.kill(id);
@@ -444,7 +447,7 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
     let mut signed = 0;
     for variant in 0..4 {
         let message = attestation(&key, requested, variant);
-        match world.insist(&[1, 2, 3], &key, &message).await {
+        match world.sign_with_retry(&[1, 2, 3], &key, &message).await {
             Outcome::Signed(_) => signed += 1,
             outcome => {
                 outcome.conflict();

@@ -45,10 +45,12 @@ async fn sign_and_replicate(
 ) -> (LevelRound, Vec<u8>) {
     let level_round = world.next_level_round();
     let message = attestation(key, level_round, 0);
-    world.insist(ids, key, &message).await.signature();
+    world.sign_with_retry(ids, key, &message).await.signature();
 
     for id in ids {
-        world.marked(*id, key, Kind::Attestation, level_round).await;
+        world
+            .wait_for_watermark(*id, key, Kind::Attestation, level_round)
+            .await;
     }
     (level_round, message)
 }
@@ -194,7 +196,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
     world.start(lagging);
     let conflicting = attestation(&key, level_round, 1);
     for id in [lagging, wiped, lagging, wiped] {
-        let outcome = world.ask(&[id], &key, &conflicting).await;
+        let outcome = world.try_sign(&[id], &key, &conflicting).await;
         assert!(
             !matches!(outcome, Outcome::Signed(_)),
             "node {id}: {outcome:?}"
@@ -205,10 +207,13 @@ async fn a_wiped_node_cannot_change_a_decision() {
     world.start(stopped);
     let both = [stopped, lagging];
     assert!(matches!(
-        world.insist(&both, &key, &conflicting).await,
+        world.sign_with_retry(&both, &key, &conflicting).await,
         Outcome::Refused(409, _)
     ));
-    world.insist(&both, &key, &message).await.signature();
+    world
+        .sign_with_retry(&both, &key, &message)
+        .await
+        .signature();
 }
 
 /// R11. A node starts with an older copy of its data directory. Its peers notice that.
@@ -258,7 +263,7 @@ async fn peers_reject_a_restored_data_directory() {
     let next = world.next_level_round();
     for (level_round, variant) in [(level_round, 1), (next, 0)] {
         let outcome = world
-            .ask(&[leader], &key, &attestation(&key, level_round, variant))
+            .try_sign(&[leader], &key, &attestation(&key, level_round, variant))
             .await;
         assert!(
             !matches!(outcome, Outcome::Signed(_)),
@@ -268,7 +273,7 @@ async fn peers_reject_a_restored_data_directory() {
 
     world.start(other);
     world
-        .insist(&[leader, other], &key, &attestation(&key, next, 0))
+        .sign_with_retry(&[leader, other], &key, &attestation(&key, next, 0))
         .await
         .signature();
 }

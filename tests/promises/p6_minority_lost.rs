@@ -10,7 +10,9 @@ use tezos::Curve;
 use tokio::time::Instant;
 
 use crate::support::raw;
-use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, more, post, rounds};
+use crate::support::world::{
+    Outcome, PATIENCE, World, attestation, post, rounds, try_sign, wait_for_signatures,
+};
 
 /// The limit for the median failover time. Failover should take about a second, and the rest is a
 /// margin for busy machines.
@@ -30,7 +32,7 @@ async fn a_request_is_signed_after_the_leader_is_killed() {
         world.kill(leader);
         let killed = Instant::now();
         world
-            .insist(&others, &key, &attestation(&key, level_round, 0))
+            .sign_with_retry(&others, &key, &attestation(&key, level_round, 0))
             .await
             .signature();
         gaps.push(killed.elapsed());
@@ -77,7 +79,7 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
     let killed = Instant::now();
     while killed.elapsed() < alive {
         let message = attestation(&keys[0], world.next_level_round(), 0);
-        let signed = world.insist(&[2, 3], &keys[0], &message).await;
+        let signed = world.sign_with_retry(&[2, 3], &keys[0], &message).await;
         signed.signature();
     }
 }
@@ -96,8 +98,8 @@ async fn a_killed_follower_delays_no_request() {
         for _ in 0..20 {
             // Don't retry, because every request must succeed on its first attempt.
             let message = attestation(&key, world.next_level_round(), 0);
-            world.ask(&[leader], &key, &message).await.signature();
-            world.ask(&[other], &key, &message).await.signature();
+            world.try_sign(&[leader], &key, &message).await.signature();
+            world.try_sign(&[other], &key, &message).await.signature();
         }
 
         world.start(follower);
@@ -125,22 +127,22 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
         world.node(leader).signal(Signal::STOP).unwrap();
         let queued = raw::send(world.port(leader), &post(&key, &conflicting)).await;
 
-        let outcome = world.insist(&others, &key, &conflicting).await;
+        let outcome = world.sign_with_retry(&others, &key, &conflicting).await;
         let next = world.next_level_round();
         world
-            .insist(&others, &key, &attestation(&key, next, 0))
+            .sign_with_retry(&others, &key, &attestation(&key, next, 0))
             .await
             .signature();
         world.node(leader).signal(Signal::CONT).unwrap();
 
-        let late = in_flight.answer().await;
-        let later = queued.answer().await;
+        let late = in_flight.response().await;
+        let later = queued.response().await;
         for (message, response) in [(&message, late), (&conflicting, later)] {
             match response {
                 Some(response) if response.status == 200 => {
                     let text = response.signature();
                     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
-                    world.checker.saw(key.hash(), message, &signature);
+                    world.checker.record(key.hash(), message, &signature);
                 }
                 Some(response) => assert!(matches!(response.status, 409 | 502), "{response:?}"),
                 None => {}
@@ -152,7 +154,10 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
         );
 
         world.ready().await;
-        world.insist(&[leader], &key, &conflicting).await.conflict();
+        world
+            .sign_with_retry(&[leader], &key, &conflicting)
+            .await
+            .conflict();
     }
 }
 
@@ -165,7 +170,7 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
         let decided = world.next_level_round();
         for key in &keys {
             world
-                .insist(&[1, 2, 3], key, &attestation(key, decided, 0))
+                .sign_with_retry(&[1, 2, 3], key, &attestation(key, decided, 0))
                 .await
                 .signature();
         }
@@ -181,11 +186,11 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
         for key in &keys {
             for id in 1..=3 {
                 world
-                    .insist(&[id], key, &attestation(key, decided, 1))
+                    .sign_with_retry(&[id], key, &attestation(key, decided, 1))
                     .await
                     .conflict();
                 world
-                    .insist(&[id], key, &attestation(key, decided, 0))
+                    .sign_with_retry(&[id], key, &attestation(key, decided, 0))
                     .await
                     .signature();
             }
@@ -214,25 +219,27 @@ async fn rolling_restart_loses_no_request() {
                     break;
                 }
                 let message = attestation(&key, level_round, 0);
-                ask(&client, &checker, &key, &message).await.signature();
+                try_sign(&client, &checker, &key, &message)
+                    .await
+                    .signature();
                 signed.fetch_add(1, Ordering::Relaxed);
             }
         }
     });
 
     for id in 1..=3 {
-        more(&signed, 20).await;
+        wait_for_signatures(&signed, 20).await;
 
         let node = world.cluster.node(id).unwrap();
         node.signal(Signal::TERM).unwrap();
-        let exit_status = node.wait_ended(PATIENCE).await.unwrap();
+        let exit_status = node.wait_for_exit(PATIENCE).await.unwrap();
         assert_eq!(
             exit_status.code(),
             Some(0),
             "node {id} did not exit cleanly"
         );
 
-        more(&signed, 20).await;
+        wait_for_signatures(&signed, 20).await;
         world.start(id);
         world.ready().await;
     }

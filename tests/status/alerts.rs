@@ -14,7 +14,7 @@ use tezos::Curve;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
-use crate::keys::two_bakers::{Baker, shows};
+use crate::keys::two_bakers::{Baker, wait_for_page};
 use crate::status::outages;
 use crate::support::world::{PATIENCE, World, attestation, directory, level_round};
 
@@ -113,10 +113,10 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     // Some series only appear after a signature, or once a key has two bakers.
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
-    world.ask(&[1], &key, &message).await.signature();
-    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
-    Baker::two(&world, Curve::Ed25519).await[0]
-        .ask(tezos::Kind::Attestation, (2, 0), 0)
+    world.try_sign(&[1], &key, &message).await.signature();
+    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
+    Baker::authorized_pair(&world, Curve::Ed25519).await[0]
+        .sign(tezos::Kind::Attestation, (2, 0), 0)
         .await
         .signature();
 

@@ -27,7 +27,10 @@ async fn healthy_cluster() -> World {
 
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(7, 0), 0);
-    world.insist(&[1], &key, &message).await.signature();
+    world
+        .sign_with_retry(&[1], &key, &message)
+        .await
+        .signature();
     wait_for_status(&world, "✓").await;
     world
 }

@@ -20,7 +20,7 @@ async fn enroll_new_key(world: &World, first_level: u32) -> (String, String) {
 
 /// Asserts that `key check` prints all of `texts`, and returns whether it succeeded.
 async fn run_key_check(world: &World, id: u64, texts: &[&str]) -> bool {
-    let (passed, output) = world.said(id, &["key", "check"]).await;
+    let (passed, output) = world.run_command(id, &["key", "check"]).await;
     for text in texts {
         assert!(output.contains(text), "{text:?} is missing:\n{output}");
     }
@@ -55,7 +55,7 @@ async fn key_check_reflects_the_latest_committed_change() {
     for id in [2, 3, 2, 3] {
         let disable = ["key", "disable", &hash, "--yes"];
         world.quorate(1, &disable).await;
-        let (_, output) = world.said(id, &["key", "check"]).await;
+        let (_, output) = world.run_command(id, &["key", "check"]).await;
         assert!(!output.contains(&hash), "{output}");
 
         world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
@@ -137,7 +137,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     let follower = world.followers().await[0];
     let message = |baker| attestation(&key, level_round(1, 0), baker);
     world
-        .insist(&[follower], &key, &message(1))
+        .sign_with_retry(&[follower], &key, &message(1))
         .await
         .signature();
     let client = "10.0.0.7 (reported by the load balancer";

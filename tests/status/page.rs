@@ -79,7 +79,7 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let at = world.next_level_round();
     let message = |baker| attestation(&key, at, baker);
 
-    world.ask(&[1], &key, &message(1)).await.signature();
+    world.try_sign(&[1], &key, &message(1)).await.signature();
     wait_for_text(&world, 1, "healthy", "Fault tolerance: 1 ").await;
     let page = wait_for_text(&world, 1, "healthy", "Last attestation: 1, ").await;
     let age = [" seconds ago. ", " 1 second ago. "];
@@ -88,10 +88,10 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     assert!(page.contains(title), "{page}");
     assert!(page.contains("Signed in the last hour: 1."), "{page}");
 
-    world.ask(&[1], &key, &message(2)).await.conflict();
+    world.try_sign(&[1], &key, &message(2)).await.conflict();
     wait_for_text(&world, 1, "conflict", "already signed with different data").await;
 
-    world.pull(1, true);
+    world.set_token_unplugged(1, true);
     let page = wait_for_text(&world, 2, "no-hsm", "cannot sign with 1 of 1 keys").await;
     assert!(page.contains("data-code=\"key_missing\""), "{page}");
 
@@ -101,7 +101,7 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
 
     world.kill(3);
     let next = attestation(&key, world.next_level_round(), 1);
-    world.insist(&[2], &key, &next).await.signature();
+    world.sign_with_retry(&[2], &key, &next).await.signature();
     wait_for_text(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
 
     world.kill(1);

@@ -129,7 +129,11 @@ impl Ceremony {
             if let Some(status) = shell.try_wait().unwrap() {
                 break status;
             }
-            assert!(!deadline.passed(), "the script hung:\n{}", self.output());
+            assert!(
+                !deadline.has_expired(),
+                "the script hung:\n{}",
+                self.output()
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         };
 

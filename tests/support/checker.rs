@@ -26,7 +26,7 @@ impl Checker {
     ///
     /// # Panics
     /// Panics if another message or signature was released for the same level and round.
-    pub(crate) fn saw(&self, key: PublicKeyHash, message: &[u8], signature: &Signature) {
+    pub(crate) fn record(&self, key: PublicKeyHash, message: &[u8], signature: &Signature) {
         let slot = parse_slot(key, message);
         let mut released = self.0.lock().unwrap();
         let (first_message, first_signature) = &*released
@@ -45,7 +45,7 @@ impl Checker {
     }
 
     /// Returns the number of distinct slots that have been signed.
-    pub(crate) fn places(&self) -> usize {
+    pub(crate) fn signed_slots(&self) -> usize {
         self.0.lock().unwrap().len()
     }
 }

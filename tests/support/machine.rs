@@ -159,7 +159,7 @@ impl Machine {
     }
 
     #[track_caller]
-    pub(crate) fn refuses(&self, commands: &str, reason: &str) {
+    pub(crate) fn assert_fails(&self, commands: &str, reason: &str) {
         let output = self.try_paste(commands).unwrap_err();
         assert!(output.contains(reason), "{output}");
     }

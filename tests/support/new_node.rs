@@ -58,7 +58,7 @@ impl NewNode {
 
         process.start().unwrap();
         let node = Self { process, member };
-        node.runs(&["status"]).await;
+        node.run_with_retry(&["status"]).await;
         node
     }
 
@@ -69,7 +69,7 @@ impl NewNode {
     }
 
     /// Runs a command until it succeeds, and returns its output.
-    pub(crate) async fn runs(&self, command: &[&str]) -> String {
+    pub(crate) async fn run_with_retry(&self, command: &[&str]) -> String {
         let run = || async {
             let result = self.process.run(command).await;
             result.map_err(|error| error.to_string())

@@ -11,14 +11,14 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     /// The headers, with names in lower case.
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl Response {
     /// Returns the `msg` of an octez error trace, which must have exactly one error.
     pub(crate) fn message(&self) -> String {
         let trace: serde_json::Value = serde_json::from_str(&self.body).unwrap();
@@ -40,23 +40,23 @@ impl Answer {
 }
 
 /// A connection with a request whose response was not read yet.
-pub(crate) struct Sent(TcpStream);
+pub(crate) struct PendingRequest(TcpStream);
 
 /// Opens a connection and writes these bytes.
-pub(crate) async fn send(port: u16, bytes: &[u8]) -> Sent {
+pub(crate) async fn send(port: u16, bytes: &[u8]) -> PendingRequest {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     stream.write_all(bytes).await.unwrap();
-    Sent(stream)
+    PendingRequest(stream)
 }
 
-impl Sent {
+impl PendingRequest {
     /// Writes more of the request.
     pub(crate) async fn write(&mut self, bytes: &[u8]) {
         self.0.write_all(bytes).await.unwrap();
     }
 
     /// Reads an interim response, which has no headers. Returns its status line.
-    pub(crate) async fn line(&mut self) -> String {
+    pub(crate) async fn interim_status_line(&mut self) -> String {
         let mut bytes = Vec::new();
         while !bytes.ends_with(b"\r\n\r\n") {
             let read = timeout(PATIENCE, self.0.read_u8()).await;
@@ -66,7 +66,7 @@ impl Sent {
     }
 
     /// Reads the response. Returns `None` if the connection breaks first.
-    pub(crate) async fn answer(mut self) -> Option<Answer> {
+    pub(crate) async fn response(mut self) -> Option<Response> {
         let mut bytes = Vec::new();
         loop {
             if let Some(answer) = parse(&bytes) {
@@ -84,9 +84,9 @@ impl Sent {
 }
 
 /// Sends a request and reads the response.
-pub(crate) async fn exchange(port: u16, bytes: &[u8]) -> Answer {
+pub(crate) async fn exchange(port: u16, bytes: &[u8]) -> Response {
     let sent = send(port, bytes).await;
-    sent.answer()
+    sent.response()
         .await
         .expect("the connection closed without a response")
 }
@@ -106,7 +106,7 @@ pub(crate) fn get(path: &str) -> Vec<u8> {
 }
 
 /// Parses a response. Returns `None` if it is not complete yet.
-fn parse(bytes: &[u8]) -> Option<Answer> {
+fn parse(bytes: &[u8]) -> Option<Response> {
     let text = String::from_utf8(bytes.to_vec()).unwrap();
     let (head, body) = text.split_once("\r\n\r\n")?;
 
@@ -124,7 +124,7 @@ fn parse(bytes: &[u8]) -> Option<Answer> {
         .map_or(0, |length| length.parse().unwrap());
     let body = body.get(..length)?.to_owned();
     let status = status_line.split(' ').nth(1)?.parse().unwrap();
-    Some(Answer {
+    Some(Response {
         status,
         headers,
         body,

@@ -108,7 +108,7 @@ impl Shimmed {
 
     /// Adds a rule to the leader's module, and sends a request for a new level to the node that
     /// `through` selects. Tries again if the leader has changed meanwhile.
-    pub(crate) async fn meet(
+    pub(crate) async fn sign_with_fault(
         &mut self,
         name: &str,
         rule: &FaultRule,
@@ -123,7 +123,7 @@ impl Shimmed {
 
             let message = attestation(key, level_round, 0);
             let started = Instant::now();
-            let outcome = self.world.ask(&[through(leader)], key, &message).await;
+            let outcome = self.world.try_sign(&[through(leader)], key, &message).await;
             if faults.used(name) > 0 {
                 return AffectedRequest {
                     leader,

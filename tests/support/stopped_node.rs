@@ -107,8 +107,8 @@ impl StoppedNode {
         let launch = LaunchConfig {
             program: quorate().into(),
             arguments: vec!["pkcs11-module".into()],
-            set: [("SOFTHSM2_CONF".to_owned(), conf)].into(),
-            remove: [].into(),
+            set_env: [("SOFTHSM2_CONF".to_owned(), conf)].into(),
+            remove_env: [].into(),
         };
         let so_pin = Pin::new(b"a-pin-of-the-officer");
         let pin = Pin::new(PIN.as_bytes());

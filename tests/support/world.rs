@@ -168,17 +168,22 @@ impl World {
     }
 
     pub(crate) async fn ready(&mut self) {
-        self.cluster.ready().await.unwrap();
+        self.cluster.wait_until_ready().await.unwrap();
     }
 
     /// Requests a signature from these nodes, without retrying after a failure.
-    pub(crate) async fn ask(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
-        ask(&self.client(ids), &self.checker, key, message).await
+    pub(crate) async fn try_sign(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
+        try_sign(&self.client(ids), &self.checker, key, message).await
     }
 
     /// Retries a request until one of these nodes signs or refuses it.
-    pub(crate) async fn insist(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
-        insist(&self.client(ids), &self.checker, key, message).await
+    pub(crate) async fn sign_with_retry(
+        &self,
+        ids: &[u64],
+        key: &PublicKey,
+        message: &[u8],
+    ) -> Outcome {
+        sign_with_retry(&self.client(ids), &self.checker, key, message).await
     }
 
     /// Runs a `quorate` command that must succeed, and returns its output.
@@ -188,7 +193,7 @@ impl World {
     }
 
     /// Runs a `quorate` command. Returns whether it succeeded, and its stdout followed by its stderr.
-    pub(crate) async fn said(&self, id: u64, args: &[&str]) -> (bool, String) {
+    pub(crate) async fn run_command(&self, id: u64, args: &[&str]) -> (bool, String) {
         let output = tokio::process::Command::new(quorate())
             .args(args)
             .arg("--config")
@@ -202,7 +207,7 @@ impl World {
     }
 
     /// Simulates unplugging a node's SoftHSM token, or plugging it back in.
-    pub(crate) fn pull(&self, id: u64, unplugged: bool) {
+    pub(crate) fn set_token_unplugged(&self, id: u64, unplugged: bool) {
         let tokens = self.node(id).dir.join("tokens");
         let hidden = tokens.with_extension("away");
         if unplugged {
@@ -213,7 +218,7 @@ impl World {
     }
 
     /// Waits until a node reports that it can sign with these keys.
-    pub(crate) async fn can_sign(&self, id: u64, keys: &[PublicKey]) {
+    pub(crate) async fn wait_until_can_sign(&self, id: u64, keys: &[PublicKey]) {
         let poll = || async {
             let status = self.cluster.status(id).await;
             let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
@@ -234,7 +239,7 @@ impl World {
     }
 
     /// Waits until a node's watermark of this key and kind has reached a level and round.
-    pub(crate) async fn marked(
+    pub(crate) async fn wait_for_watermark(
         &self,
         id: u64,
         key: &PublicKey,
@@ -307,7 +312,7 @@ pub(crate) fn quorate() -> &'static str {
 /// Creates a directory in which nodes can run.
 pub(crate) fn directory() -> TempDir {
     let beside_the_build = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    tempfile::tempdir_in(test_kit::place_for_nodes(beside_the_build)).unwrap()
+    tempfile::tempdir_in(test_kit::node_base_dir(beside_the_build)).unwrap()
 }
 
 pub(crate) fn level_round(level: u32, round: u32) -> LevelRound {
@@ -335,7 +340,7 @@ pub(crate) fn quoted(message: &[u8]) -> String {
     format!("\"{}\"", hex::encode(message))
 }
 
-pub(crate) async fn ask(
+pub(crate) async fn try_sign(
     client: &Client,
     checker: &Checker,
     key: &PublicKey,
@@ -343,7 +348,7 @@ pub(crate) async fn ask(
 ) -> Outcome {
     match client.sign(key, message).await {
         Ok(signature) => {
-            checker.saw(key.hash(), message, &signature);
+            checker.record(key.hash(), message, &signature);
             Outcome::Signed(signature)
         }
         Err(ClientError::ErrorResponse {
@@ -355,7 +360,7 @@ pub(crate) async fn ask(
 }
 
 /// Retries after each failure, as Octez does, until a node signs or refuses or the time is up.
-pub(crate) async fn insist(
+pub(crate) async fn sign_with_retry(
     client: &Client,
     checker: &Checker,
     key: &PublicKey,
@@ -363,15 +368,15 @@ pub(crate) async fn insist(
 ) -> Outcome {
     let deadline = Deadline::after(PATIENCE);
     loop {
-        let outcome = ask(client, checker, key, message).await;
-        if !matches!(outcome, Outcome::Failure(_)) || deadline.passed() {
+        let outcome = try_sign(client, checker, key, message).await;
+        if !matches!(outcome, Outcome::Failure(_)) || deadline.has_expired() {
             return outcome;
         }
     }
 }
 
 /// Waits until `signed` has increased by `count`.
-pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
+pub(crate) async fn wait_for_signatures(signed: &AtomicUsize, count: usize) {
     let wanted = signed.load(Ordering::Relaxed) + count;
     let poll = || async {
         let now = signed.load(Ordering::Relaxed);

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use crate::ParseError;
-use crate::typed::trim;
+use crate::user_input::trim;
 
 /// Bounds the input, because decoding takes quadratic time. The longest valid value is a BLS
 /// signature, at 142 characters.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::encoding::{TextAndBinary, exact_array, impl_serde};
-use crate::typed::trim;
+use crate::user_input::trim;
 use crate::{ParseError, base58};
 
 /// The four-byte ID of a Tezos network, written as `Net...`. Parsing also accepts `mainnet`.

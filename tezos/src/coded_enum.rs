@@ -55,7 +55,7 @@ macro_rules! coded_enum {
             type Err = $crate::ParseError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                match $crate::typed::trim(text) {
+                match $crate::user_input::trim(text) {
                     $($name => Ok(Self::$variant),)+
                     _ => Err($crate::ParseError::UnknownName { what: $label, known: $known }),
                 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::ParseError;
-use crate::typed::strip_digit_separators;
+use crate::user_input::strip_digit_separators;
 
 /// Tezos encodes levels and rounds as signed 32-bit integers.
 const VALUE_MAX: u32 = i32::MAX.unsigned_abs();

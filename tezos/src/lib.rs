@@ -19,9 +19,9 @@ mod key;
 mod level_round;
 pub mod message;
 pub mod possession;
-pub mod printed;
+pub mod sanitize;
 mod signature;
-pub mod typed;
+pub mod user_input;
 
 pub use chain::ChainId;
 pub use curve::Curve;

@@ -18,8 +18,8 @@
     reason = "each check looks at only a few event types"
 )]
 
+mod availability;
 mod base58;
-mod figures;
 mod file;
 pub mod history;
 mod invariant;
@@ -33,7 +33,7 @@ mod strict;
 mod test_vectors;
 mod violations;
 
-pub use figures::{FaultImpact, Figures, Gap};
+pub use availability::{AvailabilityStats, FaultImpact, Gap};
 pub use file::{ReadError, read, read_file};
 pub use result::{CheckResult, Invariant, Violation};
 
@@ -74,7 +74,7 @@ pub fn check(lines: &[Line]) -> CheckResult {
 
     CheckResult {
         violations: violations.into_sorted(),
-        figures: Figures::from_history(lines),
+        figures: AvailabilityStats::from_history(lines),
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::figures::Figures;
+use crate::availability::AvailabilityStats;
 
 /// A property that every history must have.
 ///
@@ -109,7 +109,7 @@ impl Invariant {
     ];
 
     /// Returns a one-line summary of the invariant.
-    pub const fn promise(self) -> &'static str {
+    pub const fn summary(self) -> &'static str {
         match self {
             Self::I1 => "at most one message is signed per key, chain, type, level and round",
             Self::I2 => "high watermarks never decrease",
@@ -180,7 +180,7 @@ impl fmt::Display for Violation {
 pub struct CheckResult {
     /// The violations, sorted by line.
     pub violations: Vec<Violation>,
-    pub figures: Figures,
+    pub figures: AvailabilityStats,
 }
 
 impl CheckResult {
@@ -198,7 +198,7 @@ impl CheckResult {
     }
 
     /// Returns the violated invariants in numerical order.
-    pub fn broken(&self) -> Vec<Invariant> {
+    pub fn violated_invariants(&self) -> Vec<Invariant> {
         Invariant::ALL
             .into_iter()
             .filter(|invariant| self.violates(*invariant))

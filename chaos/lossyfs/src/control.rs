@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    fault::{AfterEio, Cut, Slow, Trigger, When},
+    fault::{AfterEio, CutTiming, FsyncDelay, PowerCut, Trigger},
     shared::{Shared, deadline_after},
     stats::Stats,
     survival::{Reboot, Survival},
@@ -34,14 +34,14 @@ impl Control {
     }
 
     /// Cuts the power. Until the reboot, all requests fail with EIO, including fsyncs in progress.
-    pub fn cut(&self) -> Cut {
+    pub fn cut_power(&self) -> PowerCut {
         let cut = self.shared.lock().disk.power_off(Trigger::Command);
         self.shared.notify();
         cut
     }
 
     /// Cuts the power at the `n`-th fsync from now, which fails.
-    pub fn cut_at_fsync(&self, n: u64, when: When) {
+    pub fn cut_at_fsync(&self, n: u64, when: CutTiming) {
         let mut state = self.shared.lock();
         let number = state.disk.stats().fsyncs.saturating_add(n.max(1));
         state.disk.faults.cut_at_fsync = Some((number, when));
@@ -55,12 +55,12 @@ impl Control {
     }
 
     /// Returns the details of the power cut if the power is off.
-    pub fn is_cut(&self) -> Option<Cut> {
+    pub fn power_cut(&self) -> Option<PowerCut> {
         self.shared.lock().disk.cut()
     }
 
     /// Waits for a power cut.
-    pub fn wait_cut(&self, timeout: Duration) -> Result<Cut, TimeoutError> {
+    pub fn wait_for_power_cut(&self, timeout: Duration) -> Result<PowerCut, TimeoutError> {
         self.shared
             .wait_until(timeout, |disk| disk.cut())
             .map_err(|stats| timeout_error("a power cut", timeout, stats))
@@ -116,13 +116,13 @@ impl Control {
     }
 
     /// Removes the limit that [`Control::enospc_after`] set.
-    pub fn space(&self) {
+    pub fn clear_space_limit(&self) {
         self.shared.lock().disk.limit_space(None);
     }
 
     /// Delays all new fsyncs.
-    pub fn slow(&self, slow: Slow) {
-        self.shared.lock().disk.faults.slow = slow;
+    pub fn set_fsync_delay(&self, slow: FsyncDelay) {
+        self.shared.lock().disk.faults.fsync_delay = slow;
     }
 
     /// Blocks all new requests for `duration`. Even `kill -9` can't interrupt a blocked process.
@@ -135,8 +135,8 @@ impl Control {
 
     /// Sets whether fsyncs succeed without persisting anything. The changes stay pending, so a
     /// later honest fsync still persists them.
-    pub fn lie(&self, lying: bool) {
-        self.shared.lock().disk.faults.lying = lying;
+    pub fn set_fsync_ignored(&self, lying: bool) {
+        self.shared.lock().disk.faults.ignores_fsync = lying;
     }
 
     /// Clears all faults except a power cut or a hang.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// When the power is cut, relative to an fsync. The fsync fails in both cases.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum When {
+pub enum CutTiming {
     /// Before the fsync has persisted anything.
     Before,
     /// After the data is durable, but before the program learns that.
@@ -29,7 +29,7 @@ pub enum Trigger {
     Fsync {
         /// Counts the fsyncs since mounting, starting at 1.
         number: u64,
-        when: When,
+        when: CutTiming,
     },
     /// A cut that was scheduled at an operation, which wasn't performed.
     Op {
@@ -40,7 +40,7 @@ pub enum Trigger {
 
 /// When and why the power was cut.
 #[derive(Clone, Copy, Debug)]
-pub struct Cut {
+pub struct PowerCut {
     pub trigger: Trigger,
     pub at: Instant,
     /// The number of operations so far, including any that triggered the cut.
@@ -63,7 +63,7 @@ pub enum AfterEio {
 /// How long each fsync is delayed.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Slow {
+pub enum FsyncDelay {
     /// No delay.
     #[default]
     Not,
@@ -79,7 +79,7 @@ pub enum Slow {
     },
 }
 
-impl Slow {
+impl FsyncDelay {
     fn draw(self, rng: &mut ChaCha8Rng) -> Duration {
         match self {
             Self::Not => Duration::ZERO,
@@ -104,19 +104,19 @@ impl Slow {
 pub(crate) enum SyncOutcome {
     Sync,
     Fail,
-    Cut(When),
+    Cut(CutTiming),
 }
 
 /// The active and scheduled faults. Operations and fsyncs are numbered from the time of mounting.
 #[derive(Debug)]
 pub(crate) struct Faults {
     pub(crate) cut_at_op: Option<u64>,
-    pub(crate) cut_at_fsync: Option<(u64, When)>,
+    pub(crate) cut_at_fsync: Option<(u64, CutTiming)>,
     pub(crate) eio_at_fsync: Option<RangeInclusive<u64>>,
     pub(crate) after_eio: AfterEio,
-    pub(crate) slow: Slow,
+    pub(crate) fsync_delay: FsyncDelay,
     /// Whether fsyncs succeed without persisting anything.
-    pub(crate) lying: bool,
+    pub(crate) ignores_fsync: bool,
     /// A temporary limit on the total number of allocated pages.
     pub(crate) pages_max: Option<u64>,
     rng: ChaCha8Rng,
@@ -129,8 +129,8 @@ impl Faults {
             cut_at_fsync: None,
             eio_at_fsync: None,
             after_eio: AfterEio::default(),
-            slow: Slow::Not,
-            lying: false,
+            fsync_delay: FsyncDelay::Not,
+            ignores_fsync: false,
             pages_max: None,
             rng: ChaCha8Rng::seed_from_u64(seed),
         }
@@ -154,7 +154,7 @@ impl Faults {
 
     /// Draws the delay for the next fsync.
     pub(crate) fn delay(&mut self) -> Duration {
-        self.slow.draw(&mut self.rng)
+        self.fsync_delay.draw(&mut self.rng)
     }
 
     /// Cancels the scheduled faults. Delays, space limits and lying stay in effect.
@@ -167,8 +167,8 @@ impl Faults {
     /// Removes all faults.
     pub(crate) fn heal(&mut self) {
         self.disarm();
-        self.slow = Slow::Not;
-        self.lying = false;
+        self.fsync_delay = FsyncDelay::Not;
+        self.ignores_fsync = false;
         self.pages_max = None;
     }
 }

@@ -43,9 +43,9 @@ mod stats;
 mod survival;
 
 pub use control::{Control, TimeoutError};
-pub use fault::{AfterEio, Cut, Slow, Trigger, When};
+pub use fault::{AfterEio, CutTiming, FsyncDelay, PowerCut, Trigger};
 pub use mount::{Mount, MountError, Unavailable, available};
-pub use options::{Options, Order};
+pub use options::{FsyncOrdering, Options};
 pub use stale_mounts::detach_below;
 pub use stats::Stats;
 pub use survival::{ParseSurvivalError, Reboot, SECTOR, Survival};

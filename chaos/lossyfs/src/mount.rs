@@ -150,7 +150,7 @@ impl Mount {
 
     /// Returns whether another process has unmounted the file system.
     #[must_use]
-    pub fn has_ended(&self) -> bool {
+    pub fn is_unmounted(&self) -> bool {
         self.session.guard.is_finished()
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// What an fsync persists besides the file's own contents.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Order {
+pub enum FsyncOrdering {
     /// All earlier changes to any name, mode or owner, as the journals of ext4 and XFS do.
     #[default]
     Journal,
@@ -16,7 +16,7 @@ pub enum Order {
 /// The settings for [`Mount::start`](crate::Mount::start).
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    pub order: Order,
+    pub order: FsyncOrdering,
     /// The size of the disk. Memory is allocated only as it's used.
     pub capacity_bytes: u64,
     /// The limit on unsynced data, beyond which the oldest becomes durable as in kernel writeback.
@@ -29,7 +29,7 @@ impl Options {
     /// Returns the default options with [`Order::Strict`].
     pub fn strict() -> Self {
         Self {
-            order: Order::Strict,
+            order: FsyncOrdering::Strict,
             ..Self::default()
         }
     }
@@ -39,7 +39,7 @@ impl Default for Options {
     /// Returns options with a journal, 4 GiB of space, and at most 256 MiB of pending data.
     fn default() -> Self {
         Self {
-            order: Order::Journal,
+            order: FsyncOrdering::Journal,
             capacity_bytes: 4 << 30,
             pending_bytes_max: 256 << 20,
             seed: 0,

@@ -8,7 +8,7 @@ use std::{
 use crate::{
     inode::Ino,
     op::{Op, Owner},
-    options::Order,
+    options::FsyncOrdering,
 };
 
 /// The type of an fsync.
@@ -95,17 +95,17 @@ impl Pending {
         ino: Ino,
         scope: SyncScope,
         before: Sequence,
-        order: Order,
+        order: FsyncOrdering,
     ) -> Vec<Op> {
         let mut selected: BTreeSet<Sequence> = BTreeSet::new();
         selected.extend(self.indexed_before(Class::Content, ino, before));
 
         match (order, scope) {
-            (Order::Journal, SyncScope::File | SyncScope::Data | SyncScope::Directory) => {
+            (FsyncOrdering::Journal, SyncScope::File | SyncScope::Data | SyncScope::Directory) => {
                 selected.extend(self.metadata.range(..before));
             }
-            (Order::Strict, SyncScope::Data) => {}
-            (Order::Strict, SyncScope::File | SyncScope::Directory) => {
+            (FsyncOrdering::Strict, SyncScope::Data) => {}
+            (FsyncOrdering::Strict, SyncScope::File | SyncScope::Directory) => {
                 selected.extend(self.indexed_before(Class::Attributes, ino, before));
                 self.select_entry_changes(ino, before, &mut selected);
             }
@@ -116,14 +116,14 @@ impl Pending {
 
     /// Removes and returns the oldest changes, until at most `bytes` are pending. In strict mode,
     /// metadata stays pending because only an fsync can persist it.
-    pub(crate) fn take_oldest(&mut self, bytes: u64, order: Order) -> Vec<Op> {
+    pub(crate) fn take_oldest(&mut self, bytes: u64, order: FsyncOrdering) -> Vec<Op> {
         let mut excess = self.bytes.saturating_sub(bytes);
         let mut selected = Vec::new();
         for (sequence, op) in &self.ops {
             if excess == 0 {
                 break;
             }
-            if order == Order::Journal || !self.metadata.contains(sequence) {
+            if order == FsyncOrdering::Journal || !self.metadata.contains(sequence) {
                 excess = excess.saturating_sub(op.bytes());
                 selected.push(*sequence);
             }

@@ -11,7 +11,7 @@ use crate::{
     image::{Image, InitialInodes},
     inode::Ino,
     op::Op,
-    options::Order,
+    options::FsyncOrdering,
 };
 
 /// The size of a sector. A disk writes it completely or not at all.
@@ -94,7 +94,7 @@ pub(crate) struct CrashState<'a> {
     pub(crate) durable: &'a Image,
     pub(crate) pending: Vec<&'a Op>,
     pub(crate) initial_inodes: &'a InitialInodes,
-    pub(crate) order: Order,
+    pub(crate) order: FsyncOrdering,
 }
 
 impl CrashState<'_> {
@@ -185,12 +185,12 @@ impl CrashState<'_> {
     fn keep_random(&self, rng: &mut ChaCha8Rng, survivors: &mut Survivors<'_>) {
         let metadata_count = self.pending.iter().filter(|op| op.is_metadata()).count();
         let mut journaled_to_keep = match self.order {
-            Order::Journal => rng.random_range(0..=metadata_count),
-            Order::Strict => 0,
+            FsyncOrdering::Journal => rng.random_range(0..=metadata_count),
+            FsyncOrdering::Strict => 0,
         };
 
         for op in &self.pending {
-            let is_journaled = self.order == Order::Journal && op.is_metadata();
+            let is_journaled = self.order == FsyncOrdering::Journal && op.is_metadata();
             if !is_journaled {
                 survivors.keep_sectors(op, || rng.random());
             } else if journaled_to_keep > 0 {

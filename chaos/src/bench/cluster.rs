@@ -103,7 +103,7 @@ impl Build {
         let mut keys = cluster.keys().to_vec();
         if keystore == SHARE {
             let password = fs::read_to_string(disks.path().join("password"))?;
-            let key = TestKey::shared("consensus", password.trim())?;
+            let key = TestKey::threshold("consensus", password.trim())?;
             keys.push(add_key(&cluster, key).await?);
         } else {
             prefill(&cluster, args).await?;

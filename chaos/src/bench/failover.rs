@@ -123,7 +123,7 @@ async fn signal_leader(
     cluster.node(leader)?.signal(signal)?;
     loop {
         // Check this first, so that the last signature is requested after the leader has exited.
-        let has_ended = cluster.node(leader)?.ended()?.is_some();
+        let has_ended = cluster.node(leader)?.try_wait()?.is_some();
         sign(&mut connection).await?;
         longest = longest.max(elapsed_ms(last));
         last = Instant::now();

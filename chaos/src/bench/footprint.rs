@@ -54,7 +54,7 @@ struct Sample {
 /// Measures one build after another. Call this last, because it leaves the thread in a private
 /// network.
 pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>, Error> {
-    match network::namespace() {
+    match network::create_namespace() {
         Ok(namespace) => enter_network(&namespace)?,
         Err(_) => screen::note(
             "cannot create a network namespace, so traffic includes other programs on loopback",
@@ -163,7 +163,7 @@ async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Er
 /// Enrolls a new key. It gets the build's default signature mode, not the test key's.
 async fn add_tz4_key(cluster: &Cluster, disks: &Disks) -> Result<PublicKeyHash, Error> {
     let password = fs::read_to_string(disks.path().join("password"))?;
-    let key = TestKey::whole(Curve::Bls12_381, SignatureMode::Auto, password.trim())?;
+    let key = TestKey::full(Curve::Bls12_381, SignatureMode::Auto, password.trim())?;
     Ok(add_key(cluster, key).await?.hash())
 }
 

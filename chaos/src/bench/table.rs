@@ -8,7 +8,7 @@ use super::failover::Failover;
 use super::footprint::Footprint;
 use super::percentile;
 use super::signing::{OTHER, Row};
-use crate::real::distance::Times;
+use crate::real::distance::LatencyResults;
 use crate::screen;
 
 const HEADER: &str = "\
@@ -25,7 +25,7 @@ Times in milliseconds: median / longest.
 |---|---|---|---|---|---|---|---|";
 
 /// Returns the row for one round trip. `other` names another build.
-pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
+pub(super) fn distance(round_trip: u64, times: &LatencyResults, other: &str) -> String {
     let spread = |times: &Vec<Duration>| {
         let times: Vec<_> = times
             .iter()
@@ -42,7 +42,7 @@ pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
     let signatures = times.signatures.each_ref().map(spread).join(" | ");
     let failed = times.failed;
     let elections = times.elections;
-    let pauses = spread(&times.pauses);
+    let pauses = spread(&times.failovers);
     format!("| {round_trip} | {signatures} | {failed} | {elections} | {pauses} | {other}")
 }
 

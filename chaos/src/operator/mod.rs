@@ -158,7 +158,7 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     }
 
     let dir = path::absolute(results_dir())?;
-    let place = test_kit::place_for_nodes(&dir);
+    let place = test_kit::node_base_dir(&dir);
     stale::sweep(place);
     let scratch = Scratch::of_this_process(place);
     let runner = Runner::new(programs, scratch.path(), &dir, args.keep_logs);

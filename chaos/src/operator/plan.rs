@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::step::{MACHINES_MAX, Step, Steps, Verb};
-use crate::sim::dice::{Dice, RngStream};
+use crate::sim::rng::{RngStream, SimRng};
 
 const WEIGHTS: [(u64, Verb); 23] = [
     (4, Verb::Script),
@@ -40,7 +40,7 @@ type Machines = BTreeSet<u8>;
 
 /// The steps so far, and a rough model of the machines that helps to pick steps with an effect.
 struct Plan {
-    dice: Dice,
+    dice: SimRng,
     steps: Vec<Step>,
     has_threshold_key: bool,
     all: Machines,
@@ -54,7 +54,7 @@ struct Plan {
 /// Returns a seed's steps. Without an earlier release, the `earlier` and `upgrade` steps are
 /// omitted and the rest stay the same.
 pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
-    let mut dice = Dice::new(seed, RngStream::Plan, 0);
+    let mut dice = SimRng::new(seed, RngStream::Plan, 0);
     let has_threshold_key = dice.chance(200);
     let begins_earlier = dice.chance(250);
 
@@ -64,7 +64,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     } else {
         [3, 4, 5]
     };
-    let all: Machines = (1..=dice.one_of(&counts).copied().unwrap_or(3)).collect();
+    let all: Machines = (1..=dice.choose(&counts).copied().unwrap_or(3)).collect();
     let mut plan = Plan {
         dice,
         steps: Vec::new(),
@@ -101,7 +101,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     }
 
     // A separate random stream and label 0 keep the seed's other steps independent of this one.
-    let wants_devices = Dice::new(seed, RngStream::Plan, 1).chance(300);
+    let wants_devices = SimRng::new(seed, RngStream::Plan, 1).chance(300);
     if wants_devices && !has_threshold_key && !begins_earlier {
         plan.steps.insert(
             0,
@@ -126,7 +126,7 @@ impl Plan {
 
     /// Draws one of the counts, and then that many machines.
     fn pick_machines(&mut self, among: &Machines, counts: &[usize]) -> Vec<u8> {
-        let count = self.dice.one_of(counts).copied().unwrap_or(1);
+        let count = self.dice.choose(counts).copied().unwrap_or(1);
         let mut machines: Vec<u8> = among.iter().copied().collect();
         machines.sort_by_cached_key(|_| self.dice.between(0, u64::MAX));
         machines.truncate(count);
@@ -134,7 +134,11 @@ impl Plan {
     }
 
     fn draw(&mut self) {
-        let verb = self.dice.weighted(&WEIGHTS).copied().unwrap_or(Verb::Wait);
+        let verb = self
+            .dice
+            .choose_weighted(&WEIGHTS)
+            .copied()
+            .unwrap_or(Verb::Wait);
         let is_new_cluster = matches!(verb, Verb::Script | Verb::SetupBackup);
 
         // Operators usually create a new cluster because of an outage.

@@ -16,14 +16,14 @@ use super::lab::Lab;
 use super::machine::{Machine, Programs};
 use super::step::{Steps, Verb};
 use super::{balancer, command};
-use crate::real::scenario::Need;
+use crate::real::scenario::Requirement;
 
-const NEEDS: [Need; 5] = [
-    Need::Root,
-    Need::File("/usr/bin/unshare", "util-linux"),
-    Need::File("/usr/bin/script", "bsdutils"),
-    Need::File("/usr/sbin/ip", "iproute2"),
-    Need::File(balancer::PROGRAM, "haproxy"),
+const NEEDS: [Requirement; 5] = [
+    Requirement::Root,
+    Requirement::File("/usr/bin/unshare", "util-linux"),
+    Requirement::File("/usr/bin/script", "bsdutils"),
+    Requirement::File("/usr/sbin/ip", "iproute2"),
+    Requirement::File(balancer::PROGRAM, "haproxy"),
 ];
 
 /// The arguments of `setpriv`. The namespaces are destroyed when the spawning thread exits.
@@ -50,7 +50,7 @@ fn unshare(script: &str) -> Command {
 
 /// Returns why this machine can't run the test, if it can't.
 pub(super) fn missing_prerequisite() -> Option<String> {
-    if let Some(reason) = NEEDS.into_iter().find_map(Need::missing) {
+    if let Some(reason) = NEEDS.into_iter().find_map(Requirement::missing) {
         return Some(reason);
     }
 

@@ -9,7 +9,7 @@ use super::actions::Operator;
 use super::chain::HOST;
 use super::machine::{Machine, machines_named_in};
 use super::view::{list, text};
-use crate::real::test_keys::BAKER;
+use crate::real::test_keys::BAKER_PUBLIC_KEY;
 
 impl Operator<'_> {
     /// Creates a cluster with the key. Given a backup, erases the machines and recovers from it.
@@ -130,13 +130,13 @@ impl Operator<'_> {
 /// Adds the baker's authorized key to `node.toml` and restarts the node, unless it's there already.
 fn authorize_baker(machine: &Machine) -> io::Result<()> {
     let config = fs::read_to_string(machine.config())?;
-    if config.contains(BAKER) {
+    if config.contains(BAKER_PUBLIC_KEY) {
         return Ok(());
     }
 
     let config = config.replace(
         "\n[signer]\n",
-        &format!("\n[signer]\nbakers = [\"{BAKER}\"]\n"),
+        &format!("\n[signer]\nbakers = [\"{BAKER_PUBLIC_KEY}\"]\n"),
     );
     disk::write_atomically(&machine.config(), &[config.as_bytes()])?;
     machine.restart(machine.state().is_earlier)

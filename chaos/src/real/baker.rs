@@ -74,7 +74,7 @@ impl Baker {
 
         for (attempts, (node, client)) in (1_usize..).zip(clients) {
             match self.request(*node, client, key, message).await {
-                Decision::Undecided if deadline.passed() => break,
+                Decision::Undecided if deadline.has_expired() => break,
                 Decision::Undecided => {}
                 decision @ (Decision::Signed | Decision::Refused) => return decision,
             }

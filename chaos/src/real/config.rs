@@ -4,7 +4,7 @@ use cli::dev::process::NodeProcess;
 
 use super::error::ScenarioError;
 use super::machine::AUDIT_FILE;
-use super::test_keys::BAKER;
+use super::test_keys::BAKER_PUBLIC_KEY;
 
 /// Settings that a scenario adds to every `node.toml`.
 #[derive(Clone, Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct Settings {
 /// Writes the configuration of a node that only accepts requests from the test bakers.
 pub(crate) fn write(node: &NodeProcess, settings: &Settings) -> Result<(), ScenarioError> {
     let mut lines = settings.lines.clone();
-    lines.push(format!("signer.bakers = [\"{BAKER}\"]"));
+    lines.push(format!("signer.bakers = [\"{BAKER_PUBLIC_KEY}\"]"));
     if !settings.without_audit {
         lines.push(format!("audit_file = \"{AUDIT_FILE}\""));
     }

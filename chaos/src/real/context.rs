@@ -21,8 +21,8 @@ use super::machine::DiskKind;
 use super::measure;
 use super::network::{Network, Routing};
 use super::test_keys::{TestKey, TestKeys};
-use super::world::{NODES, PATIENCE, World, WorldConfig};
-use crate::results::Measured;
+use super::world::{NODES, STEP_TIMEOUT, World, WorldConfig};
+use crate::results::Measurement;
 
 /// How long the cluster may take to sign a new level with every key after healing. On separate
 /// machines it takes about a second. Here, three nodes and their bakers share two cores.
@@ -38,7 +38,7 @@ const LOG_TAIL_LINES: usize = 15;
 pub(crate) struct ScenarioContext {
     pub(crate) random: ChaCha8Rng,
     pub(crate) journal: Arc<Journal>,
-    pub(crate) measured: Vec<Measured>,
+    pub(crate) measured: Vec<Measurement>,
     /// Nodes that a fault has stopped permanently, and that aren't expected to recover.
     pub(crate) lost: BTreeSet<u64>,
     /// The network, if the nodes are not on loopback.
@@ -79,7 +79,7 @@ impl ScenarioContext {
     }
 
     /// Creates a running cluster with all test keys and two bakers.
-    pub(crate) async fn cluster(&mut self, disk_kind: DiskKind) -> Result<(), ScenarioError> {
+    pub(crate) async fn start_cluster(&mut self, disk_kind: DiskKind) -> Result<(), ScenarioError> {
         self.start_cluster_with(disk_kind, &Settings::default())
             .await
     }
@@ -137,7 +137,7 @@ impl ScenarioContext {
         let keys = self.test_keys.keys.clone();
         let world = self.world_mut()?;
         world.enroll(1, &keys).await?;
-        world.ready(&NODES).await?;
+        world.wait_until_ready(&NODES).await?;
 
         self.record_run_start(&keys);
         self.start_bakers(&keys)?;
@@ -202,7 +202,7 @@ impl ScenarioContext {
 
     /// Waits until `count` more levels and rounds are signed with every key.
     pub(crate) async fn wait_for_signatures(&self, count: usize) -> Result<(), ScenarioError> {
-        self.load()?.wait_for_each_key(count, PATIENCE).await
+        self.load()?.wait_for_each_key(count, STEP_TIMEOUT).await
     }
 
     pub(crate) fn pick_node(&mut self, nodes: &[u64]) -> Result<u64, ScenarioError> {
@@ -268,7 +268,7 @@ impl ScenarioContext {
     }
 
     /// Records a fault that began at `at_us`, and the proof of its effect. Returns its number.
-    pub(crate) fn fault(&self, at_us: u64, name: &str, nodes: &[u64], proof: &str) -> u64 {
+    pub(crate) fn record_fault(&self, at_us: u64, name: &str, nodes: &[u64], proof: &str) -> u64 {
         let fault = self.journal.next_number();
         self.journal.record_at(
             at_us,
@@ -282,7 +282,7 @@ impl ScenarioContext {
         fault
     }
 
-    pub(crate) fn fault_ended(&self, fault: u64) {
+    pub(crate) fn record_fault_end(&self, fault: u64) {
         self.journal.record(Event::FaultEnded { fault });
     }
 
@@ -297,7 +297,7 @@ impl ScenarioContext {
 
         // Stop the bakers even if a wait fails, so that their last requests are in the history.
         let signed = self.load()?.wait_for_each_key(2, HEAL_TIMEOUT).await;
-        let ready = self.world_mut()?.ready(&nodes).await;
+        let ready = self.world_mut()?.wait_until_ready(&nodes).await;
         if let Some(load) = &mut self.load {
             load.stop().await?;
         }

@@ -140,7 +140,7 @@ impl ClonedNode {
     /// Starts the node and waits until it exits.
     pub(crate) async fn run(&mut self, limit: Duration) -> Result<ExitStatus, ScenarioError> {
         self.process.start()?;
-        Ok(self.process.wait_ended(limit).await?)
+        Ok(self.process.wait_for_exit(limit).await?)
     }
 
     pub(crate) fn last_log_line(&self) -> String {

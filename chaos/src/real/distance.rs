@@ -20,7 +20,7 @@ use super::error::ScenarioError;
 use super::machine::DiskKind;
 use super::network::{NEEDS, Routing};
 use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
-use super::world::{NODES, PATIENCE};
+use super::world::{NODES, STEP_TIMEOUT};
 
 /// Log entries to write before measuring, because a new leader needs more round trips when the log
 /// is long.
@@ -33,12 +33,12 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The results for one round-trip time.
 #[derive(Debug, Default)]
-pub(crate) struct Times {
+pub(crate) struct LatencyResults {
     /// Signing latency at the leader for a `deterministic`, a `recorded` and a threshold key, then
     /// at a follower for the `deterministic` key.
     pub(crate) signatures: [Vec<Duration>; 4],
     /// The time from isolating the leader to the next signature. Empty if any failover failed.
-    pub(crate) pauses: Vec<Duration>,
+    pub(crate) failovers: Vec<Duration>,
     /// Requests that failed while signing latency was being measured.
     pub(crate) failed: usize,
     /// Elections during the same period.
@@ -57,7 +57,7 @@ pub(crate) async fn measure(
     directory: &Path,
     round_trip_ms: u64,
     loss_percent: f64,
-) -> Result<Times, Box<dyn std::error::Error>> {
+) -> Result<LatencyResults, Box<dyn std::error::Error>> {
     if let Some(missing) = NEEDS.iter().find_map(|need| need.missing()) {
         return Err(format!("--round-trip needs network namespaces: {missing}").into());
     }
@@ -90,7 +90,7 @@ pub(crate) async fn measure(
     world.start(&NODES)?;
     world.bootstrap().await?;
     world.enroll(1, &keys).await?;
-    world.ready(&NODES).await?;
+    world.wait_until_ready(&NODES).await?;
 
     let baker = Baker::new(1, context.world()?, Arc::clone(&context.journal))?;
     let mut benchmark = Benchmark {
@@ -109,7 +109,7 @@ impl Benchmark {
         keys: &[TestKey],
         round_trip_ms: u64,
         loss_percent: f64,
-    ) -> Result<Times, ScenarioError> {
+    ) -> Result<LatencyResults, ScenarioError> {
         let first = keys
             .first()
             .ok_or_else(|| ScenarioError::step("there is no key"))?;
@@ -126,7 +126,7 @@ impl Benchmark {
         let mut cases: Vec<_> = keys.iter().map(|key| (leader, key)).collect();
         cases.push((follower, first));
 
-        let mut times = Times::default();
+        let mut times = LatencyResults::default();
         for _ in 0..SIGNATURE_SAMPLES {
             for (&(node, key), samples) in cases.iter().zip(&mut times.signatures) {
                 match self.time_signature(node, key).await {
@@ -142,10 +142,10 @@ impl Benchmark {
 
         for _ in 0..FAILOVER_SAMPLES {
             let Ok(downtime) = self.time_failover(first).await else {
-                times.pauses.clear();
+                times.failovers.clear();
                 break;
             };
-            times.pauses.push(downtime);
+            times.failovers.push(downtime);
         }
         Ok(times)
     }
@@ -189,7 +189,7 @@ impl Benchmark {
                 }
                 Ok(())
             };
-            wait_for("a fault tolerance of one node", PATIENCE, is_healthy).await?;
+            wait_for("a fault tolerance of one node", STEP_TIMEOUT, is_healthy).await?;
         }
         sleep(Duration::from_secs(3)).await;
 

@@ -130,7 +130,7 @@ impl Conditions {
     fn is_powered_off(&self, host: u64) -> bool {
         self.disks
             .get(&host)
-            .is_some_and(|disk| disk.is_cut().is_some())
+            .is_some_and(|disk| disk.power_cut().is_some())
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::error::ScenarioError;
-use crate::results::Measured;
+use crate::results::Measurement;
 
 const SAMPLES: usize = 200;
 
@@ -14,7 +14,7 @@ const SAMPLES: usize = 200;
 const WRITE_BYTES: usize = 512;
 
 /// Measures fdatasync on a file that is preallocated, like the write-ahead log.
-pub(crate) fn fdatasync(directory: &Path) -> Result<Measured, ScenarioError> {
+pub(crate) fn fdatasync(directory: &Path) -> Result<Measurement, ScenarioError> {
     let file = directory.join("fdatasync.probe");
     let samples = sample_fdatasync(&file).map_err(ScenarioError::file(&file))?;
     Ok(summarize("fdatasync of 512 bytes", samples))
@@ -40,7 +40,7 @@ fn sample_fdatasync(file: &Path) -> io::Result<Vec<Duration>> {
 
 /// Measures an HTTP request over an open connection. This is a lower bound for a Raft message,
 /// which also needs TLS and processing.
-pub(crate) async fn round_trip(ops_url: &str) -> Result<Measured, ScenarioError> {
+pub(crate) async fn round_trip(ops_url: &str) -> Result<Measurement, ScenarioError> {
     let url = format!("{ops_url}/livez");
     let http = super::world::http()?;
 
@@ -54,7 +54,7 @@ pub(crate) async fn round_trip(ops_url: &str) -> Result<Measured, ScenarioError>
     Ok(summarize("HTTP round trip to a node", samples))
 }
 
-fn summarize(what: &str, mut samples: Vec<Duration>) -> Measured {
+fn summarize(what: &str, mut samples: Vec<Duration>) -> Measurement {
     samples.sort_unstable();
     let percentile = |percent: usize| {
         let rank = samples.len().saturating_mul(percent).div_ceil(100);
@@ -62,7 +62,7 @@ fn summarize(what: &str, mut samples: Vec<Duration>) -> Measured {
         u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
     };
 
-    Measured {
+    Measurement {
         what: what.to_owned(),
         p50_us: percentile(50),
         p99_us: percentile(99),
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn summary_uses_nearest_rank_percentiles() {
         let samples = (1..=200).rev().map(Duration::from_micros).collect();
-        let Measured { p50_us, p99_us, .. } = summarize("", samples);
+        let Measurement { p50_us, p99_us, .. } = summarize("", samples);
         assert_eq!((p50_us, p99_us), (100, 198));
         assert_eq!(summarize("", Vec::new()).p99_us, 0);
     }

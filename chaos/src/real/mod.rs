@@ -118,7 +118,7 @@ fn start(
     chosen: &[Scenario],
 ) -> Result<ExitCode, ScenarioError> {
     let dir = results_dir();
-    let scratch_root = test_kit::place_for_nodes(&dir);
+    let scratch_root = test_kit::node_base_dir(&dir);
     stale::sweep(scratch_root);
     let scratch = Scratch::of_this_process(scratch_root);
     let runner = create_runner(&dir, &scratch)?;

@@ -23,21 +23,21 @@ use tun_tap::{Iface, Mode};
 use super::error::ScenarioError;
 use super::links::{Conditions, Links};
 use super::machine::Machine;
-use super::scenario::Need;
+use super::scenario::Requirement;
 use super::world::{NODES, World};
 
 /// The host requirements for a virtual network with lossy disks.
-pub(crate) const NEEDS_WITH_FUSE: &[Need] = &[
-    Need::Fuse,
-    Need::Root,
-    Need::File("/dev/net/tun", "a kernel with TUN devices"),
-    Need::File("/usr/bin/nsenter", "util-linux"),
-    Need::File("/usr/sbin/ip", "iproute2"),
-    Need::File("/usr/sbin/haproxy", "haproxy"),
+pub(crate) const NEEDS_WITH_FUSE: &[Requirement] = &[
+    Requirement::Fuse,
+    Requirement::Root,
+    Requirement::File("/dev/net/tun", "a kernel with TUN devices"),
+    Requirement::File("/usr/bin/nsenter", "util-linux"),
+    Requirement::File("/usr/sbin/ip", "iproute2"),
+    Requirement::File("/usr/sbin/haproxy", "haproxy"),
 ];
 
 /// The same without FUSE, for plain disks.
-pub(crate) const NEEDS: &[Need] = NEEDS_WITH_FUSE.split_at(1).1;
+pub(crate) const NEEDS: &[Requirement] = NEEDS_WITH_FUSE.split_at(1).1;
 
 /// How HAProxy routes requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -77,7 +77,7 @@ impl Network {
         let mut namespaces = BTreeMap::new();
         let mut devices = BTreeMap::new();
         for host in NODES.into_iter().chain([LOAD_BALANCER]) {
-            let namespace = namespace()?;
+            let namespace = create_namespace()?;
             let device = create_tun_device(&namespace)
                 .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")))?;
             devices.insert(host, Arc::new(device));
@@ -305,7 +305,7 @@ fn create_tun_device(namespace: &File) -> io::Result<Iface> {
 
 /// Creates a network namespace. It has a name only until it is open, so that nothing remains of an
 /// interrupted run.
-pub(crate) fn namespace() -> Result<File, ScenarioError> {
+pub(crate) fn create_namespace() -> Result<File, ScenarioError> {
     let name = format!("quorate-{}", std::process::id());
     let ip = |action| {
         let output = Command::new("ip")

@@ -56,7 +56,7 @@ impl ScenarioContext {
     ) -> Result<PowerCut, ScenarioError> {
         let at_us = monotonic_us();
         for id in nodes {
-            self.disk(*id)?.cut();
+            self.disk(*id)?.cut_power();
         }
         let cut = self.kill_after_cut(name, nodes, at_us)?;
 
@@ -146,8 +146,8 @@ impl ScenarioContext {
             ));
         }
 
-        let fault = self.fault(at_us, &name, &nodes, &proof.join("; "));
-        self.fault_ended(fault);
+        let fault = self.record_fault(at_us, &name, &nodes, &proof.join("; "));
+        self.record_fault_end(fault);
         Ok(())
     }
 
@@ -170,13 +170,13 @@ impl ScenarioContext {
         survival: Survival,
     ) -> Result<(), ScenarioError> {
         for id in nodes {
-            let ready = self.world_mut()?.ready(&[*id]).await;
+            let ready = self.world_mut()?.wait_until_ready(&[*id]).await;
             let Err(ScenarioError::Node(error)) = &ready else {
                 ready?;
                 continue;
             };
 
-            let message = &error.what;
+            let message = &error.message;
             let found_corruption = message.contains(DATA_ERROR_STATUS)
                 && CORRUPTION_MARKERS
                     .iter()
@@ -205,7 +205,7 @@ impl ScenarioContext {
 /// Schedules a power cut at `fsync`.
 pub(crate) fn arm_power_cut(disk: &lossyfs::Control, fsync: Fsync) {
     match fsync {
-        Fsync::Before(n) => disk.cut_at_fsync(n, lossyfs::When::Before),
-        Fsync::After(n) => disk.cut_at_fsync(n, lossyfs::When::After),
+        Fsync::Before(n) => disk.cut_at_fsync(n, lossyfs::CutTiming::Before),
+        Fsync::After(n) => disk.cut_at_fsync(n, lossyfs::CutTiming::After),
     }
 }

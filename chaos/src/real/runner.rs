@@ -13,21 +13,21 @@ use super::error::ScenarioError;
 use super::scenario::Scenario;
 use super::test_keys::TestKeys;
 use super::world::NODES;
-use crate::results::{Broken, Figures, Measured, ScenarioOutcome, ScenarioResult};
+use crate::results::{Figures, Measurement, ScenarioOutcome, ScenarioResult, ViolationRecord};
 
 #[derive(Debug)]
 pub(crate) struct ScenarioRun {
     /// Its row in the results.
     pub(crate) row: ScenarioResult,
-    pub(crate) measured: Vec<Measured>,
+    pub(crate) measured: Vec<Measurement>,
 }
 
 /// A scenario's history, and what the checker found in it.
 struct CheckedHistory {
     outcome: ScenarioOutcome,
-    violations: Vec<Broken>,
+    violations: Vec<ViolationRecord>,
     lines: Vec<Line>,
-    measured: Vec<Measured>,
+    measured: Vec<Measurement>,
 }
 
 #[derive(Clone, Debug)]
@@ -171,10 +171,10 @@ async fn run_and_heal(
     result.unwrap_or(Err(ScenarioError::TimedOut(scenario.limit)))
 }
 
-fn violations(lines: &[Line]) -> Vec<Broken> {
+fn violations(lines: &[Line]) -> Vec<ViolationRecord> {
     let first = lines.first().map_or(0, |line| line.at_us);
     let violations = checker::check(lines).violations.into_iter();
-    let violations = violations.map(|violation| Broken {
+    let violations = violations.map(|violation| ViolationRecord {
         invariant: violation.invariant.to_string(),
         at_ms: violation.at_us.saturating_sub(first) / 1_000,
         text: violation.text,
@@ -185,7 +185,7 @@ fn violations(lines: &[Line]) -> Vec<Broken> {
 fn outcome(
     scenario: &Scenario,
     result: Result<(), ScenarioError>,
-    violations: &[Broken],
+    violations: &[ViolationRecord],
     lines: &[Line],
     logs: &str,
 ) -> ScenarioOutcome {
@@ -213,7 +213,7 @@ fn outcome(
 }
 
 /// Checks that a history without violations proves something.
-fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
+fn check_evidence(violations: &[ViolationRecord], lines: &[Line]) -> ScenarioOutcome {
     if let Some(evidence) = violations.first() {
         return ScenarioOutcome::Failed(format!("the history proves nothing: {}", evidence.text));
     }
@@ -254,7 +254,7 @@ fn find_unexpected_response(lines: &[Line]) -> Option<String> {
     })
 }
 
-fn invariant_names(violations: &[Broken]) -> String {
+fn invariant_names(violations: &[ViolationRecord]) -> String {
     let names = violations
         .iter()
         .map(|violation| violation.invariant.as_str());

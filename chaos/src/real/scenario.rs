@@ -16,7 +16,7 @@ pub(crate) struct Scenario {
     /// Must not be a substring of another scenario's name, so that `--only` can select it.
     pub(crate) name: &'static str,
     pub(crate) text: &'static str,
-    pub(crate) needs: &'static [Need],
+    pub(crate) needs: &'static [Requirement],
     /// Whether the faults exceed what Quorate tolerates, so that the checker must find a violation.
     pub(crate) expects_violation: bool,
     /// Only meant to catch hangs, so it's several times the normal duration on a busy machine.
@@ -27,7 +27,7 @@ pub(crate) struct Scenario {
 
 /// A host requirement. Scenarios are skipped if one isn't met.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Need {
+pub(crate) enum Requirement {
     /// `/dev/fuse`, and permission to mount.
     Fuse,
     /// User ID 0, for control groups.
@@ -38,7 +38,7 @@ pub(crate) enum Need {
 
 pub(crate) const SCENARIO_TIMEOUT: Duration = Duration::from_secs(480);
 
-impl Need {
+impl Requirement {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Fuse => "FUSE",
@@ -65,8 +65,11 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_named_with_its_package() {
-        assert_eq!(Need::File("/proc/self/stat", "linux").missing(), None);
-        let missing = Need::File("/no/such/library", "faketime").missing();
+        assert_eq!(
+            Requirement::File("/proc/self/stat", "linux").missing(),
+            None
+        );
+        let missing = Requirement::File("/no/such/library", "faketime").missing();
         assert_eq!(missing.unwrap(), "no /no/such/library (package faketime)");
     }
 }

@@ -22,7 +22,7 @@ pub(crate) const FIRST_LEVEL: u32 = 1;
 
 /// The authorized key that the bakers sign their requests with, from the Octez sandbox.
 pub(crate) const BAKER_SECRET: &str = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
-pub(crate) const BAKER: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
+pub(crate) const BAKER_PUBLIC_KEY: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
 
 #[derive(Clone, Debug)]
 pub(crate) struct TestKey {
@@ -55,14 +55,14 @@ impl TestKeys {
     pub(crate) fn generate() -> Result<Self, ScenarioError> {
         let password = format!("chaos {}", node::run::audit::monotonic_us());
         let threshold_keys =
-            ["consensus", "companion"].map(|role| TestKey::shared(role, &password));
+            ["consensus", "companion"].map(|role| TestKey::threshold(role, &password));
         let full_keys = [
             (Curve::Ed25519, state::SignatureMode::Deterministic),
             (Curve::Secp256k1, state::SignatureMode::Deterministic),
             (Curve::P256, state::SignatureMode::Recorded),
             (Curve::Bls12_381, state::SignatureMode::Deterministic),
         ]
-        .map(|(curve, mode)| TestKey::whole(curve, mode, &password));
+        .map(|(curve, mode)| TestKey::full(curve, mode, &password));
 
         let keys = threshold_keys
             .into_iter()
@@ -117,7 +117,7 @@ impl TestKeys {
 
 impl TestKey {
     /// Creates a key that every node stores in a file.
-    pub(crate) fn whole(
+    pub(crate) fn full(
         curve: Curve,
         signature_mode: state::SignatureMode,
         password: &str,
@@ -132,7 +132,7 @@ impl TestKey {
     }
 
     /// Creates a key that is split for three nodes.
-    pub(crate) fn shared(role: &'static str, password: &str) -> Result<Self, SharingError> {
+    pub(crate) fn threshold(role: &'static str, password: &str) -> Result<Self, SharingError> {
         let full_key = SecretKey::generate(Curve::Bls12_381)?;
         let public_key = full_key.public_key().clone();
         let (sharing, secrets) = Sharing::split(&full_key, 2, &NODES.into())?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use checker::history::{Event, Line};
 use cli::dev::cluster::Cluster;
 use cli::dev::ports::Ports;
-use cli::dev::process::{NodeProcess, Waited};
+use cli::dev::process::{NodeProcess, WaitOutcome};
 use lossyfs::Mount;
 use node::admin::KeyReport;
 use raft_store::disk;
@@ -25,11 +25,11 @@ use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
 pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 
 /// The timeout for each step. It's generous, because it's only meant to catch hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns a client for the health ports.
 pub(super) fn http() -> Result<reqwest::Client, ScenarioError> {
-    let http = node::http_client::builder().timeout(PATIENCE).build();
+    let http = node::http_client::builder().timeout(STEP_TIMEOUT).build();
     http.map_err(|error| ScenarioError::step(error.to_string()))
 }
 
@@ -157,12 +157,12 @@ impl World {
     }
 
     /// Waits until a node exits. Returns its exit code.
-    pub(crate) async fn ended(
+    pub(crate) async fn wait_for_exit(
         &mut self,
         id: u64,
         limit: Duration,
     ) -> Result<Option<i32>, ScenarioError> {
-        let status = self.cluster.node(id)?.wait_ended(limit).await?;
+        let status = self.cluster.node(id)?.wait_for_exit(limit).await?;
         let code = status.code();
         self.journal.record(Event::Ended { node: id, code });
         Ok(code)
@@ -173,7 +173,7 @@ impl World {
         &mut self,
         id: u64,
         accept: fn(&Status) -> bool,
-    ) -> Result<Waited<()>, ScenarioError> {
+    ) -> Result<WaitOutcome<()>, ScenarioError> {
         let node = self.cluster.node(id)?;
         let admin = node.admin()?;
         let check = || async {
@@ -185,9 +185,13 @@ impl World {
         };
 
         let waited = node
-            .wait_for_or_exit(&format!("node {id} to come up or exit"), PATIENCE, check)
+            .wait_for_or_exit(
+                &format!("node {id} to come up or exit"),
+                STEP_TIMEOUT,
+                check,
+            )
             .await?;
-        if let Waited::Exited(status) = waited {
+        if let WaitOutcome::Exited(status) = waited {
             self.journal.record(Event::Ended {
                 node: id,
                 code: status.code(),
@@ -236,7 +240,7 @@ impl World {
 
     /// Waits for the first status of a new process.
     pub(crate) async fn first_status(&mut self, id: u64) -> Result<Status, ScenarioError> {
-        Ok(self.cluster.first_status(id).await?)
+        Ok(self.cluster.wait_for_status(id).await?)
     }
 
     pub(crate) async fn status(&self, id: u64) -> Result<Status, ScenarioError> {
@@ -270,8 +274,8 @@ impl World {
     }
 
     /// Waits until these nodes are ready to sign.
-    pub(crate) async fn ready(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
-        Ok(self.cluster.nodes_ready(ids).await?)
+    pub(crate) async fn wait_until_ready(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
+        Ok(self.cluster.wait_until_nodes_ready(ids).await?)
     }
 
     /// Returns whether a node passes a health check.

@@ -39,7 +39,7 @@ pub struct Results {
     pub scenarios: Vec<ScenarioResult>,
     /// Measurements of the machine.
     #[serde(default)]
-    pub measured: Vec<Measured>,
+    pub measured: Vec<Measurement>,
 }
 
 /// A range of simulated seeds.
@@ -67,7 +67,7 @@ pub struct Simulation {
 #[serde(deny_unknown_fields)]
 pub struct FailingSeed {
     pub seed: u64,
-    pub violations: Vec<Broken>,
+    pub violations: Vec<ViolationRecord>,
     /// The command that runs the seed again.
     pub reproduce: String,
 }
@@ -75,7 +75,7 @@ pub struct FailingSeed {
 /// A violation of an invariant.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Broken {
+pub struct ViolationRecord {
     /// The invariant: `I1` to `I14`, or `evidence`.
     pub invariant: String,
     /// Milliseconds since the start of the history.
@@ -128,7 +128,7 @@ pub struct ScenarioResult {
     pub seed: u64,
     #[serde(flatten)]
     pub outcome: ScenarioOutcome,
-    pub violations: Vec<Broken>,
+    pub violations: Vec<ViolationRecord>,
     pub figures: Figures,
     /// How long it took, in milliseconds.
     pub wall_ms: u64,
@@ -181,7 +181,7 @@ pub struct GapAfter {
 /// A measurement of the machine, in microseconds.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Measured {
+pub struct Measurement {
     pub what: String,
     pub p50_us: u64,
     pub p99_us: u64,

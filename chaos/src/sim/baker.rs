@@ -10,11 +10,11 @@ use cli::dev::message::consensus;
 use tezos::{ChainId, Curve, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::dice::{Dice, RngStream};
 use super::key_plan::{ImportedLevel, KeyPlan};
 use super::network::Machine;
 use super::plan::{MAINNET, OTHER_CHAIN, level_round};
-use super::request::{Answer, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, SigningResponse, send};
+use super::rng::{RngStream, SimRng};
 use super::shares;
 use super::world::World;
 
@@ -34,13 +34,13 @@ pub struct Baker {
     home: Machine,
     /// How long after the start of a level this baker acts.
     lag: Duration,
-    dice: Dice,
+    dice: SimRng,
     plan: KeyPlan,
 }
 
 impl Baker {
     pub fn new(world: &Arc<World>, client: u64, plan: &KeyPlan, key: PublicKeyHash) -> Self {
-        let mut dice = Dice::new(world.plan.seed, RngStream::Baker, client);
+        let mut dice = SimRng::new(world.plan.seed, RngStream::Baker, client);
         let home = world.draw_machine(&mut dice);
         Self {
             world: Arc::clone(world),
@@ -210,7 +210,7 @@ impl Baker {
         true
     }
 
-    async fn send(&mut self, machine: Machine, bytes: Vec<u8>) -> Answer {
+    async fn send(&mut self, machine: Machine, bytes: Vec<u8>) -> SigningResponse {
         while self.world.are_bakers_paused() {
             sleep(Duration::from_millis(10)).await;
         }
@@ -247,6 +247,6 @@ impl Baker {
 
     fn another_machine(&mut self, machine: Machine) -> Machine {
         let others = self.world.others(machine);
-        *self.dice.one_of(&others).unwrap_or(&machine)
+        *self.dice.choose(&others).unwrap_or(&machine)
     }
 }

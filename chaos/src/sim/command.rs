@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use super::history::json_lines;
-use super::range::{Range, Report, reproduce};
+use super::range::{Report, SeedRange, reproduce_command};
 use super::saved_seed;
 use super::saved_seed::SavedSeed;
 use super::schedule::Outcome;
@@ -75,10 +75,10 @@ fn silence_openraft_panics() {
 
 /// Returns whether every seed passed.
 fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
-    let range = Range {
+    let range = SeedRange {
         first: args.seed,
         count: args.count,
-        span: Duration::from_secs(args.seconds),
+        fault_duration: Duration::from_secs(args.seconds),
         theme: args.theme,
         threads: args.threads,
     };
@@ -139,7 +139,7 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
         out,
         "seeds {} to {last}: trace {}, {} schedules per minute",
         args.seed,
-        report.trace,
+        report.history_hash,
         report.per_minute()
     )?;
     writeln!(out, "{tally}")?;
@@ -170,15 +170,19 @@ fn print_outcome(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Re
         }
 
         let span = Duration::from_secs(args.seconds);
-        let command = reproduce(seed, 1, span, args.theme);
-        writeln!(out, "  trace {}; run it again: {command}", outcome.trace)?;
+        let command = reproduce_command(seed, 1, span, args.theme);
+        writeln!(
+            out,
+            "  trace {}; run it again: {command}",
+            outcome.history_hash
+        )?;
     } else if args.count <= VERBOSE_SEEDS_MAX {
         let lines = outcome.lines.len();
         writeln!(
             out,
             "seed {seed} ({}): {lines} lines, trace {}",
             outcome.theme.name(),
-            outcome.trace
+            outcome.history_hash
         )?;
     } else if done.is_multiple_of(PROGRESS_INTERVAL) {
         writeln!(out, "{done} of {} schedules", args.count)?;
@@ -201,7 +205,7 @@ fn save_first_failure(args: &Args, report: &Report) -> Result<(), Box<dyn std::e
         seconds: args.seconds,
         theme: args.theme,
         schedule: saved_seed::VERSION,
-        found: format!("{:?}", result.broken()),
+        found: format!("{:?}", result.violated_invariants()),
         description,
     };
 

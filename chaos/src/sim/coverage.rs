@@ -42,7 +42,7 @@ impl Counts {
 
     /// Returns how often a situation occurred.
     #[must_use]
-    pub fn of(&self, name: &str) -> u64 {
+    pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or_default()
     }
 
@@ -51,7 +51,7 @@ impl Counts {
         REQUIRED
             .iter()
             .copied()
-            .filter(|name| self.of(name) == 0)
+            .filter(|name| self.get(name) == 0)
             .collect()
     }
 }
@@ -165,6 +165,6 @@ mod tests {
 
         let mut sum = coverage.counts();
         sum.add(&coverage.counts());
-        assert_eq!(sum.of(REQUIRED[1]), 2);
+        assert_eq!(sum.get(REQUIRED[1]), 2);
     }
 }

@@ -11,13 +11,13 @@ use tezos::Kind;
 use tokio::time::{Instant, sleep};
 
 use super::device::DeviceFault;
-use super::dice::{Dice, RngStream};
 use super::faults::start_fault;
 use super::host::{Crash, Host};
 use super::key_plan::DEVICE_DRILL_LEVELS;
 use super::network::{LinkConditions, Machine};
 use super::plan::{MAINNET, level_round};
 use super::request::{NO_RESPONSE, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::rng::{RngStream, SimRng};
 use super::script::{ScriptResult, ensure};
 use super::time::ms;
 use super::world::World;
@@ -53,7 +53,7 @@ impl Failure {
 
 /// Injects one failure at a time, and then leaves the devices fast and healthy for random faults.
 pub(super) async fn run(world: &Arc<World>) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 4);
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Operator, 4);
     let mut level = world.plan.start_level().saturating_sub(DEVICE_DRILL_LEVELS);
 
     // A lost message would be a second fault.
@@ -71,7 +71,7 @@ pub(super) async fn run(world: &Arc<World>) {
             Some(leader) if dice.chance(500) => leader,
             _ => Machine(dice.between(1, 2)),
         };
-        let (Some(host), Some(&failure)) = (world.host(machine), dice.one_of(&Failure::ALL)) else {
+        let (Some(host), Some(&failure)) = (world.host(machine), dice.choose(&Failure::ALL)) else {
             break;
         };
 
@@ -98,7 +98,7 @@ async fn bake_through_failure(
     host: &Host,
     failure: Failure,
     level: &mut u32,
-    dice: &mut Dice,
+    dice: &mut SimRng,
 ) -> ScriptResult {
     // An idle device is checked every 30 seconds, so only a long failure is sure to be detected.
     let is_long = failure.fails_device_checks() && dice.chance(300);
@@ -127,7 +127,7 @@ async fn bake_through_failure(
 
         host.signers.device.lock().fault = None;
         world.start_later(host.machine, Duration::ZERO);
-        world.history.fault_ended(fault);
+        world.history.record_fault_end(fault);
         ensure(
             is_status_correct || !is_long,
             "a dead device still counts toward fault tolerance after 35 s",

@@ -13,11 +13,11 @@ use raft_store::memory::{Driver, MemoryDisk, Synced};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::dice::{Dice, RngStream};
 use super::environment::Environment;
-use super::fault_point::{FaultPoint, ProcessRun};
+use super::fault_point::{FaultPoint, SimProcess};
 use super::network::Machine;
 use super::recorder::{durable, entry};
+use super::rng::{RngStream, SimRng};
 
 /// Runs the fsyncs of one disk.
 pub struct SimDisk {
@@ -35,8 +35,8 @@ type OnFailure = Box<dyn Fn(&str) + Send + Sync>;
 #[derive(Debug)]
 struct State {
     /// The process that uses the disk.
-    process: Option<Arc<ProcessRun>>,
-    dice: Dice,
+    process: Option<Arc<SimProcess>>,
+    dice: SimRng,
     fsync_us: (u64, u64),
     fail_next: bool,
     is_syncing: bool,
@@ -61,7 +61,7 @@ impl SimDisk {
             hangs: watch::Sender::default(),
             state: Mutex::new(State {
                 process: None,
-                dice: Dice::new(plan.seed, RngStream::Disk, machine.0),
+                dice: SimRng::new(plan.seed, RngStream::Disk, machine.0),
                 fsync_us: plan.fsync_us,
                 fail_next: false,
                 is_syncing: false,
@@ -74,7 +74,7 @@ impl SimDisk {
     }
 
     /// Locks the disk for a process. Returns `false` if another process is using it.
-    pub fn attach(&self, process: &Arc<ProcessRun>) -> bool {
+    pub fn attach(&self, process: &Arc<SimProcess>) -> bool {
         let mut state = self.state.lock();
         if state.process.is_some() {
             return false;
@@ -85,12 +85,12 @@ impl SimDisk {
     }
 
     /// Releases the disk, and returns the process that was using it.
-    pub fn detach(&self) -> Option<Arc<ProcessRun>> {
+    pub fn detach(&self) -> Option<Arc<SimProcess>> {
         self.state.lock().process.take()
     }
 
     /// Returns the process that is using the disk.
-    pub fn process(&self) -> Option<Arc<ProcessRun>> {
+    pub fn process(&self) -> Option<Arc<SimProcess>> {
         self.state.lock().process.clone()
     }
 
@@ -133,7 +133,7 @@ impl SimDisk {
             let process = self.process();
             if let Some(process) = &process {
                 // If a fault ends the process here, the disk still completes its fsync.
-                process.pass(FaultPoint::BeforeFsync).ok();
+                process.reach(FaultPoint::BeforeFsync).ok();
             }
 
             let sync = self.disk.begin_sync();
@@ -146,7 +146,7 @@ impl SimDisk {
             } else {
                 let is_synced = self.disk.finish_sync(sync);
                 if is_synced && let Some(process) = &process {
-                    process.pass(FaultPoint::AfterFsync).ok();
+                    process.reach(FaultPoint::AfterFsync).ok();
                 }
             }
 

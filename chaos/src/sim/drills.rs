@@ -9,7 +9,6 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::dice::{Dice, RngStream};
 use super::fault_tolerance::ToleranceCheck;
 use super::faults::disks::restore_with_memory;
 use super::faults::partial_failure::PartialFailure;
@@ -18,6 +17,7 @@ use super::keys::pair;
 use super::network::{Filter, LinkConditions, Machine};
 use super::operator::Operator;
 use super::probe::attest;
+use super::rng::{RngStream, SimRng};
 use super::script::{ScriptResult, ensure};
 pub use super::theme::{DRILL_COUNT as COUNT, KEYSTORE_CHANGES};
 use super::time::ms;
@@ -126,7 +126,7 @@ impl Drill {
     /// Sets the latency between all nodes, and gives them time to measure it.
     async fn set_latency(&self, round_trip_ms: u64) {
         for machine in self.world.machines() {
-            self.world.network.set_distance(machine, round_trip_ms);
+            self.world.network.set_rtt(machine, round_trip_ms);
         }
         sleep(ms(3_000)).await;
     }
@@ -191,7 +191,7 @@ impl Drill {
     async fn follower_is_restored(&self) -> ScriptResult {
         let [restored, _] = &self.followers;
         let initial_term = term(&self.leader);
-        let mut dice = Dice::new(self.world.plan.seed, RngStream::Nemesis, 0);
+        let mut dice = SimRng::new(self.world.plan.seed, RngStream::Nemesis, 0);
         restore_with_memory(&self.world, restored, &mut dice).await;
 
         ensure(
@@ -313,7 +313,7 @@ impl Drill {
         )?;
 
         failure.end(&self.world);
-        self.world.history.fault_ended(fault);
+        self.world.history.record_fault_end(fault);
         ensure(
             self.sign_next_level(first, 2_000).await,
             "the new leader did not sign within 2 s after its link recovered",
@@ -354,7 +354,7 @@ impl Drill {
             self.sign_next_level(first, 500).await;
             sleep(ms(1_400)).await;
             failure.end(&self.world);
-            self.world.history.fault_ended(fault);
+            self.world.history.record_fault_end(fault);
 
             for _ in 0..3 {
                 self.sign_next_level(first, 500).await;
@@ -417,7 +417,7 @@ impl Drill {
             )?;
             self.ensure_stable(950).await?;
             failure.end(&self.world);
-            self.world.history.fault_ended(fault);
+            self.world.history.record_fault_end(fault);
             self.ensure_stable(1_500).await?;
         }
         Ok(())

@@ -11,7 +11,7 @@ use raft_store::hello::Boot;
 use tokio::time::Instant;
 
 use super::coverage::Coverage;
-use super::fault_point::ProcessRun;
+use super::fault_point::SimProcess;
 use super::history::History;
 use super::mempool::SimMempool;
 use super::network::{Machine, Network};
@@ -26,9 +26,9 @@ pub struct Environment {
     pub mempool: SimMempool,
     pub boots: Boots,
     /// Every authenticated request for a threshold key. A Byzantine node can replay any of them.
-    pub overheard: Mutex<Vec<SignRequest>>,
+    pub intercepted_requests: Mutex<Vec<SignRequest>>,
     /// The machines whose next process looks like an old version.
-    pub old_machines: Mutex<BTreeSet<Machine>>,
+    pub old_version_machines: Mutex<BTreeSet<Machine>>,
     /// The node ID of each machine that has joined a cluster.
     nodes: Mutex<BTreeMap<Machine, u64>>,
     /// The distinct signatures that were made for each hex-encoded message.
@@ -51,8 +51,8 @@ impl Environment {
             network: Network::new(plan.seed, plan.conditions),
             mempool: SimMempool::default(),
             boots: Boots::default(),
-            overheard: Mutex::default(),
-            old_machines: Mutex::new(
+            intercepted_requests: Mutex::default(),
+            old_version_machines: Mutex::new(
                 plan.upgrade
                     .iter()
                     .flat_map(|upgrade| upgrade.machines.clone())
@@ -110,7 +110,7 @@ impl Environment {
 
     /// Returns how many different signatures of a message were made.
     #[must_use]
-    pub fn signatures(&self, bytes: &str) -> usize {
+    pub fn distinct_signature_count(&self, bytes: &str) -> usize {
         self.signed.lock().get(bytes).map_or(0, BTreeSet::len)
     }
 
@@ -127,10 +127,10 @@ impl Environment {
 
 /// Maps each boot nonce to the process that drew it.
 #[derive(Debug, Default)]
-pub struct Boots(Mutex<BTreeMap<[u8; 16], Weak<ProcessRun>>>);
+pub struct Boots(Mutex<BTreeMap<[u8; 16], Weak<SimProcess>>>);
 
 impl Boots {
-    pub fn add(&self, boot: Boot, process: &Arc<ProcessRun>) {
+    pub fn add(&self, boot: Boot, process: &Arc<SimProcess>) {
         self.0.lock().insert(boot.nonce, Arc::downgrade(process));
     }
 

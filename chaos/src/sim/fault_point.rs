@@ -36,7 +36,7 @@ pub enum FaultPoint {
 pub struct ProcessEnded;
 
 /// A node's process, from its start until it exits or crashes.
-pub struct ProcessRun {
+pub struct SimProcess {
     is_alive: AtomicBool,
     tasks: Process,
     ended: Notify,
@@ -50,7 +50,7 @@ struct ArmedFault {
     fault: Box<dyn FnOnce() + Send>,
 }
 
-impl ProcessRun {
+impl SimProcess {
     pub fn new() -> Self {
         Self {
             is_alive: AtomicBool::new(true),
@@ -71,9 +71,9 @@ impl ProcessRun {
     }
 
     /// Ends the process immediately, like SIGKILL. Returns whether it was alive.
-    pub fn end(&self) -> bool {
+    pub fn kill(&self) -> bool {
         let was_alive = self.is_alive.swap(false, Ordering::Relaxed);
-        self.tasks.end();
+        self.tasks.kill();
         self.disarm();
         self.ended.notify_waiters();
         was_alive
@@ -122,7 +122,7 @@ impl ProcessRun {
 
     /// Reports that the process has reached a fault point, and triggers the armed fault if it's
     /// due.
-    pub fn pass(&self, fault_point: FaultPoint) -> Result<(), ProcessEnded> {
+    pub fn reach(&self, fault_point: FaultPoint) -> Result<(), ProcessEnded> {
         if !self.is_alive() {
             return Err(ProcessEnded);
         }
@@ -139,7 +139,7 @@ impl ProcessRun {
 
     /// Like [`Self::pass`], from inside the process. Never returns if the process has ended.
     pub async fn enter(&self, fault_point: FaultPoint) {
-        if self.pass(fault_point) == Err(ProcessEnded) {
+        if self.reach(fault_point) == Err(ProcessEnded) {
             pending::<()>().await;
         }
     }
@@ -159,13 +159,13 @@ impl ProcessRun {
     }
 }
 
-impl Default for ProcessRun {
+impl Default for SimProcess {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl fmt::Debug for ProcessRun {
+impl fmt::Debug for SimProcess {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("ProcessRun")
             .field("alive", &self.is_alive())
@@ -212,22 +212,25 @@ mod tests {
 
     #[test]
     fn an_ended_process_passes_no_fault_point() {
-        let process = ProcessRun::new();
-        assert_eq!(process.pass(FaultPoint::ReplyingToBaker), Ok(()));
-        assert!(process.end());
-        assert!(!process.end());
-        assert_eq!(process.pass(FaultPoint::ReplyingToBaker), Err(ProcessEnded));
+        let process = SimProcess::new();
+        assert_eq!(process.reach(FaultPoint::ReplyingToBaker), Ok(()));
+        assert!(process.kill());
+        assert!(!process.kill());
+        assert_eq!(
+            process.reach(FaultPoint::ReplyingToBaker),
+            Err(ProcessEnded)
+        );
     }
 
     #[test]
     fn an_armed_fault_hits_once_at_the_chosen_pass() {
-        let process = Arc::new(ProcessRun::new());
+        let process = Arc::new(SimProcess::new());
         let hit = Arc::clone(&process);
         process.arm(FaultPoint::AfterSigning, 2, move || {
-            hit.end();
+            hit.kill();
         });
-        assert_eq!(process.pass(FaultPoint::AfterSigning), Ok(()));
-        assert_eq!(process.pass(FaultPoint::BeforeSigning), Ok(()));
-        assert_eq!(process.pass(FaultPoint::AfterSigning), Err(ProcessEnded));
+        assert_eq!(process.reach(FaultPoint::AfterSigning), Ok(()));
+        assert_eq!(process.reach(FaultPoint::BeforeSigning), Ok(()));
+        assert_eq!(process.reach(FaultPoint::AfterSigning), Err(ProcessEnded));
     }
 }

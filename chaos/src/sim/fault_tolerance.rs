@@ -14,13 +14,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::dice::{Dice, RngStream};
 use super::faults::partial_failure::PartialFailure;
 use super::faults::start_fault;
 use super::host::Crash;
 use super::network::{Filter, Machine};
 use super::probe::{SIGNING_DEADLINE, attest, sign_level};
 use super::request::SERVER_TIMEOUT;
+use super::rng::{RngStream, SimRng};
 use super::world::World;
 
 /// How long a node must report fault tolerance before the claim is tested.
@@ -48,9 +48,9 @@ impl ToleranceCheck {
 
     /// Draws a random victim and, in half of the runs, a partial failure.
     pub(super) fn draw(world: &World, machines: &[Machine]) -> Self {
-        let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 3);
-        let impaired = *dice.one_of(machines).unwrap_or(&Machine(1));
-        let victim = *dice.one_of(machines).unwrap_or(&Machine(1));
+        let mut dice = SimRng::new(world.plan.seed, RngStream::Operator, 3);
+        let impaired = *dice.choose(machines).unwrap_or(&Machine(1));
+        let victim = *dice.choose(machines).unwrap_or(&Machine(1));
         let partial_failure = if dice.chance(500) {
             Some(PartialFailure::draw(world, impaired, &mut dice))
         } else {
@@ -110,7 +110,7 @@ impl ToleranceCheck {
         }
 
         clear(world, &mut active);
-        world.history.fault_ended(fault);
+        world.history.record_fault_end(fault);
     }
 }
 
@@ -134,7 +134,7 @@ impl ActiveFailure {
 fn clear(world: &World, active: &mut Option<ActiveFailure>) {
     if let Some(ActiveFailure { failure, fault }) = active.take() {
         failure.end(world);
-        world.history.fault_ended(fault);
+        world.history.record_fault_end(fault);
     }
 }
 
@@ -227,7 +227,7 @@ fn report_missing_tolerance(world: &World) {
     let views: Vec<_> = nodes
         .iter()
         .map(|node| node.view().borrow().clone())
-        .map(|view| (view.me, view.leader, view.stuck, view.unreachable))
+        .map(|view| (view.own_id, view.leader, view.stuck, view.unreachable))
         .collect();
     world.add_unexplained(format!(
         "no node consistently reported fault tolerance; (node, leader, stuck, unreachable): \

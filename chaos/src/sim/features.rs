@@ -2,7 +2,7 @@
 
 use rules::state::SignatureMode;
 
-use super::dice::Dice;
+use super::rng::SimRng;
 use super::theme::Theme;
 
 /// Where the nodes keep their keys.
@@ -70,7 +70,7 @@ impl Features {
 
     /// Draws each feature independently. If leadership rotates, it does so at one of the intervals
     /// in `turns_ms`.
-    pub(super) fn draw(dice: &mut Dice, turns_ms: &[u64]) -> Self {
+    pub(super) fn draw(dice: &mut SimRng, turns_ms: &[u64]) -> Self {
         // Threshold keys are rare because BLS takes a lot of CPU time.
         let keystores = [
             (27, Keystore::Files),
@@ -79,7 +79,7 @@ impl Features {
             (15, Keystore::ThreeDevices),
             (8, Keystore::Threshold),
         ];
-        let defaults = Self::with(*dice.weighted(&keystores).unwrap_or(&Keystore::Files));
+        let defaults = Self::with(*dice.choose_weighted(&keystores).unwrap_or(&Keystore::Files));
 
         let is_deterministic =
             dice.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
@@ -88,7 +88,7 @@ impl Features {
         } else {
             SignatureMode::Recorded
         };
-        let turn_ms = match dice.one_of(turns_ms) {
+        let turn_ms = match dice.choose(turns_ms) {
             Some(&turn_ms) if dice.chance(300) => Some(turn_ms),
             _ => None,
         };

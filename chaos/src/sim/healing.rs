@@ -33,7 +33,10 @@ pub async fn heal(world: &Arc<World>) {
     let healed = surviving_voters(world).await;
 
     // Skip well past any level that the bakers or the operator can have reached.
-    let mut steps = world.plan.levels_in(world.plan.span).saturating_add(100);
+    let mut steps = world
+        .plan
+        .levels_in(world.plan.fault_duration)
+        .saturating_add(100);
     let start_level = world.plan.start_level();
     must_sign(world, &healed, start_level.saturating_add(steps)).await;
 

@@ -65,7 +65,7 @@ impl History {
     }
 
     /// Records the start of a fault, and returns its ID. `proof` describes the fault's effect.
-    pub fn fault(&self, name: &str, nodes: Vec<u64>, proof: String) -> u64 {
+    pub fn record_fault_start(&self, name: &str, nodes: Vec<u64>, proof: String) -> u64 {
         let fault = next(&mut self.state.lock().faults);
         let name = name.to_owned();
         self.write(Event::Fault {
@@ -77,7 +77,7 @@ impl History {
         fault
     }
 
-    pub fn fault_ended(&self, fault: u64) {
+    pub fn record_fault_end(&self, fault: u64) {
         self.write(Event::FaultEnded { fault });
     }
 
@@ -115,6 +115,6 @@ pub fn json_lines(lines: &[Line]) -> Result<Vec<u8>, serde_json::Error> {
 
 /// Hashes an encoded history, so that two runs can be compared.
 #[must_use]
-pub fn trace(json_lines: &[u8]) -> String {
+pub fn history_hash(json_lines: &[u8]) -> String {
     hex::encode(Digest::of(json_lines).as_bytes())
 }

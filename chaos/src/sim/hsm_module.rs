@@ -47,7 +47,7 @@ impl HsmModule {
             self.is_open.send_replace(false);
         }
         Err(SignError {
-            what: "the module did not respond".to_owned(),
+            message: "the module did not respond".to_owned(),
             restarting: true,
         })
     }

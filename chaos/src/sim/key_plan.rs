@@ -3,9 +3,9 @@
 use rules::state::SignatureMode;
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
-use super::dice::Dice;
 use super::features::{Features, Keystore};
 use super::keys::{authorized_key, pair};
+use super::rng::SimRng;
 use super::shares;
 use super::theme::Theme;
 
@@ -97,7 +97,7 @@ impl KeyPlan {
         }
     }
 
-    fn draw_in_file(dice: &mut Dice, set: usize) -> Self {
+    fn draw_in_file(dice: &mut SimRng, set: usize) -> Self {
         let curve = if dice.chance(60) {
             Curve::Bls12_381
         } else {
@@ -111,7 +111,7 @@ impl KeyPlan {
     }
 
     /// Draws an ECDSA key, which yields a different signature each time.
-    fn draw_in_hsm(dice: &mut Dice, set: usize) -> Self {
+    fn draw_in_hsm(dice: &mut SimRng, set: usize) -> Self {
         let curve = if dice.chance(200) {
             Curve::P256
         } else {
@@ -127,7 +127,7 @@ impl KeyPlan {
 
     /// Draws a threshold key. A single baker requests one message per round, as Octez does, whereas
     /// two bakers request conflicting ones.
-    fn draw_threshold(dice: &mut Dice, set: usize, bakers: u64) -> Self {
+    fn draw_threshold(dice: &mut SimRng, set: usize, bakers: u64) -> Self {
         let start_level = dice.between_u32(50, 5_000);
         let signatures = if set > 0 && dice.chance(200) {
             SignatureMode::Recorded
@@ -145,7 +145,7 @@ impl KeyPlan {
     }
 
     /// Draws a key that starts in a key file, and that the operator can move to an HSM.
-    pub(super) fn draw_movable(dice: &mut Dice, set: usize) -> Self {
+    pub(super) fn draw_movable(dice: &mut SimRng, set: usize) -> Self {
         let start_level = dice.between_u32(50, 5_000);
         Self {
             first_level: start_level.saturating_sub(2),
@@ -155,7 +155,7 @@ impl KeyPlan {
     }
 
     /// Draws a key that is migrated from another signer during the run.
-    fn draw_imported(dice: &mut Dice, set: usize) -> Self {
+    fn draw_imported(dice: &mut SimRng, set: usize) -> Self {
         let level = dice.between_u32(50, 5_000);
         let round = if dice.chance(600) {
             Some(dice.between_u32(0, 2))
@@ -184,7 +184,7 @@ impl KeyPlan {
     }
 
     /// Redundant bakers send many requests, so most of their keys use the fastest curve.
-    fn draw_with_redundant_bakers(dice: &mut Dice, set: usize) -> Self {
+    fn draw_with_redundant_bakers(dice: &mut SimRng, set: usize) -> Self {
         let key = Self::draw_in_hsm(dice, set);
         let (curve, signatures) = match dice.between(0, 9) {
             0 => (key.curve, key.signatures),
@@ -201,7 +201,7 @@ impl KeyPlan {
     }
 }
 
-pub(super) fn draw_keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
+pub(super) fn draw_keys(dice: &mut SimRng, theme: Theme, features: Features) -> Vec<KeyPlan> {
     // Some themes don't use this key, but their seeds still depend on the draws.
     let file_key = KeyPlan::draw_in_file(dice, 0);
 
@@ -261,7 +261,7 @@ pub(super) fn draw_keys(dice: &mut Dice, theme: Theme, features: Features) -> Ve
 
 /// Draws two keys that suit the features. The operator's commands and any redundant bakers use the
 /// second one.
-fn draw_combined_keys(dice: &mut Dice, features: Features) -> Vec<KeyPlan> {
+fn draw_combined_keys(dice: &mut SimRng, features: Features) -> Vec<KeyPlan> {
     let mut first = KeyPlan {
         bakers: 2,
         conflicting: true,

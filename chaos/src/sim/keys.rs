@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use k256::ecdsa::signature::hazmat::RandomizedPrehashSigner as _;
 use tezos::{Curve, Digest, PublicKey, SecretKey, Signature};
 
-use super::dice::Dice;
+use super::rng::SimRng;
 
 /// A key that can sign either like a key file or like an HSM.
 pub struct KeyPair {
@@ -44,7 +44,7 @@ impl KeyPair {
 
     /// Signs as an HSM does: with a random nonce, if the curve has one.
     #[must_use]
-    pub fn sign_in_hsm(&self, message: &[u8], dice: &mut Dice) -> Signature {
+    pub fn sign_in_hsm(&self, message: &[u8], dice: &mut SimRng) -> Signature {
         self.randomized
             .as_ref()
             .and_then(|key| key.sign(message, dice))
@@ -53,7 +53,7 @@ impl KeyPair {
 }
 
 impl RandomizedKey {
-    fn sign(&self, message: &[u8], dice: &mut Dice) -> Option<Signature> {
+    fn sign(&self, message: &[u8], dice: &mut SimRng) -> Option<Signature> {
         let digest = Digest::of(message);
         match self {
             Self::Secp256k1(key) => {
@@ -138,11 +138,11 @@ const ENCODED_KEYS: [&str; 12] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::dice::RngStream;
+    use crate::sim::rng::RngStream;
 
     #[test]
     fn every_curve_has_three_keys_that_sign_in_an_hsm() {
-        let mut dice = Dice::new(1, RngStream::Signer, 0);
+        let mut dice = SimRng::new(1, RngStream::Signer, 0);
         for curve in [
             Curve::Ed25519,
             Curve::Secp256k1,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::octez_node::mempool::Pending;
+use node::octez_node::mempool::MempoolPreattestation;
 use node::witness::Mempool;
 use parking_lot::Mutex;
 use tezos::message::SignableMessage;
@@ -26,7 +26,7 @@ const RETAINED_PER_KEY: usize = 4;
 
 /// The last preattestations of each key. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct SimMempool(Arc<Mutex<BTreeMap<PublicKeyHash, VecDeque<Pending>>>>);
+pub struct SimMempool(Arc<Mutex<BTreeMap<PublicKeyHash, VecDeque<MempoolPreattestation>>>>);
 
 impl SimMempool {
     /// Adds a released message, if it is a preattestation of the watched chain.
@@ -37,7 +37,7 @@ impl SimMempool {
         {
             let mut by_key = self.0.lock();
             let pending = by_key.entry(key).or_default();
-            pending.push_front(Pending {
+            pending.push_front(MempoolPreattestation {
                 message,
                 signature: signature.clone(),
             });
@@ -60,7 +60,10 @@ impl Mempool for SimMempool {
         Ok((Level::ZERO, Duration::ZERO))
     }
 
-    async fn preattestations(&self, key: PublicKeyHash) -> Result<Vec<Pending>, String> {
+    async fn preattestations(
+        &self,
+        key: PublicKeyHash,
+    ) -> Result<Vec<MempoolPreattestation>, String> {
         sleep(RESPONSE_TIME).await;
         let pending = self.0.lock().get(&key).cloned();
         Ok(pending.unwrap_or_default().into())

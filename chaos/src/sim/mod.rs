@@ -18,11 +18,11 @@
 //! so the [saved seeds](saved_seed) may no longer reach the bugs that they once found.
 
 pub mod baker;
+mod byzantine;
 pub mod command;
 pub mod coverage;
 mod device;
 mod device_drill;
-pub mod dice;
 pub mod disk;
 pub mod drills;
 pub mod environment;
@@ -50,6 +50,7 @@ pub mod recorder;
 mod recovery;
 pub mod request;
 pub mod rivals;
+pub mod rng;
 pub mod saved_seed;
 pub mod schedule;
 mod script;
@@ -60,7 +61,6 @@ mod slow;
 mod tenderbake;
 mod theme;
 mod time;
-mod traitor;
 pub mod transport;
 pub mod trust;
 pub mod upgrade;

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
-use super::dice::{Dice, RngStream};
 use super::fault_point::FaultPoint;
 use super::faults::{crashes, disks, elections, network, partial_failure, restarts, signers};
 use super::host::Crash;
 use super::network::Machine;
 use super::operator::{MembershipChanger, Operator};
+use super::rng::{RngStream, SimRng};
 use super::theme::Theme;
 use super::world::World;
-use super::{traitor, upgrade};
+use super::{byzantine, upgrade};
 
 /// A fault or an operator command. [`Nemesis::start`] leads to the description of each.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -50,10 +50,10 @@ enum Fault {
 
 /// Injects faults for the plan's span.
 pub async fn run(world: Arc<World>, operator: Operator) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Nemesis, 0);
     let weights = weights(world.plan.theme);
     let now = Instant::now();
-    let end = now.checked_add(world.plan.span).unwrap_or(now);
+    let end = now.checked_add(world.plan.fault_duration).unwrap_or(now);
 
     if world.plan.theme == Theme::Operators {
         tokio::spawn(run_operator(Operator::second(&world)));
@@ -65,7 +65,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         tokio::spawn(upgrade::run(Arc::clone(&world), plan));
     }
     if world.plan.theme == Theme::Traitor {
-        tokio::spawn(traitor::run(Arc::clone(&world)));
+        tokio::spawn(byzantine::run(Arc::clone(&world)));
     }
 
     let mut nemesis = Nemesis {
@@ -75,7 +75,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
     };
     let mut count = 0_u64;
     loop {
-        let (min, max) = world.plan.gap_ms;
+        let (min, max) = world.plan.fault_interval_ms;
         let gap = dice.millis(min, max);
         let next = Instant::now().checked_add(gap);
         if next.is_none_or(|next| next >= end) {
@@ -84,11 +84,11 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         sleep(gap).await;
 
         count = count.saturating_add(1);
-        let Some(fault) = dice.weighted(weights).copied() else {
+        let Some(fault) = dice.choose_weighted(weights).copied() else {
             break;
         };
         let machine = draw_machine(&world, &mut dice);
-        let fault_dice = Dice::new(world.plan.seed, RngStream::Nemesis, count);
+        let fault_dice = SimRng::new(world.plan.seed, RngStream::Nemesis, count);
         nemesis.start(fault, machine, fault_dice).await;
     }
 
@@ -97,14 +97,14 @@ pub async fn run(world: Arc<World>, operator: Operator) {
 
 /// Sends commands concurrently with the first operator until healing starts.
 async fn run_operator(mut operator: Operator) {
-    while !operator.is_over() {
-        operator.act().await;
-        operator.rest().await;
+    while !operator.is_healing() {
+        operator.send_random_command().await;
+        operator.sleep_between_commands().await;
     }
 }
 
 /// Draws the machine for a fault. Half of the faults hit the leader.
-fn draw_machine(world: &World, dice: &mut Dice) -> Machine {
+fn draw_machine(world: &World, dice: &mut SimRng) -> Machine {
     let drawn = world.draw_machine(dice);
     if !dice.chance(500) {
         return drawn;
@@ -124,7 +124,7 @@ struct Nemesis {
 
 impl Nemesis {
     /// Starts a fault. Most faults end later on their own.
-    async fn start(&mut self, fault: Fault, machine: Machine, mut dice: Dice) {
+    async fn start(&mut self, fault: Fault, machine: Machine, mut dice: SimRng) {
         let world = &self.world;
         match fault {
             Fault::Kill => crashes::crash_one(world, machine, Crash::Kill, &mut dice),
@@ -137,7 +137,7 @@ impl Nemesis {
             Fault::RestartOnPageCache => restarts::restart_on_page_cache(world, dice).await,
             Fault::AtFaultPoint => {
                 let point = *dice
-                    .one_of(&FaultPoint::ALL)
+                    .choose(&FaultPoint::ALL)
                     .unwrap_or(&FaultPoint::AfterFsync);
                 restarts::at_fault_point(world, machine, point, dice);
             }
@@ -162,7 +162,7 @@ impl Nemesis {
             }
             Fault::Signers => signers::misbehave(world, machine, &mut dice),
             Fault::ClockJump => signers::clock_jump(world, &mut dice),
-            Fault::OperatorCommand => self.operator.act().await,
+            Fault::OperatorCommand => self.operator.send_random_command().await,
         }
     }
 }

@@ -12,8 +12,8 @@ use node::peers::transport::{PACKET_MAX, PeerService, RequestKind};
 use parking_lot::Mutex;
 use rules::member::Fingerprint;
 
-use super::dice::{Dice, RngStream};
-use super::fault_point::ProcessRun;
+use super::fault_point::SimProcess;
+use super::rng::{RngStream, SimRng};
 
 /// Identifies a machine. Unlike a node ID, it distinguishes a clone from the original.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -90,7 +90,7 @@ pub struct Delivery {
 #[derive(Clone, Debug)]
 pub struct ListeningProcess {
     pub key: Fingerprint,
-    pub process: Arc<ProcessRun>,
+    pub process: Arc<SimProcess>,
     /// The keys that it accepts.
     pub pins: PinSet,
     pub service: Arc<dyn PeerService>,
@@ -114,7 +114,7 @@ struct State {
     powered_off: BTreeSet<Machine>,
     /// The one-way latency between each machine and the center of the network.
     distances_us: BTreeMap<Machine, u64>,
-    dice: BTreeMap<(Machine, Machine), Dice>,
+    dice: BTreeMap<(Machine, Machine), SimRng>,
     addresses: BTreeMap<Machine, String>,
     /// The listener at each address, with the ticket that identifies it.
     listeners: BTreeMap<String, (u64, ListeningProcess)>,
@@ -195,7 +195,7 @@ impl Network {
 
     /// Sets a machine's latency. Between two machines with the same setting, a round trip takes
     /// `round_trip_ms`, give or take 10%.
-    pub fn set_distance(&self, machine: Machine, round_trip_ms: u64) {
+    pub fn set_rtt(&self, machine: Machine, round_trip_ms: u64) {
         let quarter_us = round_trip_ms.saturating_mul(250);
         self.0.lock().distances_us.insert(machine, quarter_us);
     }
@@ -322,11 +322,11 @@ impl State {
             || self.powered_off.contains(&to)
     }
 
-    fn link_dice(&mut self, from: Machine, to: Machine) -> &mut Dice {
+    fn link_dice(&mut self, from: Machine, to: Machine) -> &mut SimRng {
         let index = from.0.saturating_mul(1000).saturating_add(to.0);
         self.dice
             .entry((from, to))
-            .or_insert_with(|| Dice::new(self.seed, RngStream::Network, index))
+            .or_insert_with(|| SimRng::new(self.seed, RngStream::Network, index))
     }
 
     /// Returns all other machines, except those with a copied disk.

@@ -70,13 +70,13 @@ impl Transport for OldTransport {
         .boxed()
     }
 
-    fn call_stranger<'a>(
+    fn call_unpinned<'a>(
         &'a self,
         address: &'a str,
         request: PeerRequest,
         time: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, CallResult)>> {
-        self.inner.call_stranger(address, request, time)
+        self.inner.call_unpinned(address, request, time)
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
@@ -103,12 +103,12 @@ impl PeerService for OldService {
         .boxed()
     }
 
-    fn meet(
+    fn handle_discovery(
         &self,
         stranger: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, CallResult> {
-        self.inner.meet(stranger, request)
+        self.inner.handle_discovery(stranger, request)
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::network::Machine;
 use super::plan::{MAINNET, level_round};
-use super::request::{Answer, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, SigningResponse, send};
 use super::world::World;
 
 /// How soon after the last fault the cluster must sign a new level. This allows for an exchange of
@@ -39,7 +39,7 @@ pub(super) async fn request_until_decided(
     world: &Arc<World>,
     machines: &[Machine],
     request: &SigningRequest,
-) -> Option<Answer> {
+) -> Option<SigningResponse> {
     let end_us = world.history.at_us_after(SIGNING_DEADLINE);
     let timing = RequestTiming {
         one_way: Duration::from_millis(1),

@@ -11,11 +11,11 @@ use super::theme::Theme;
 use crate::results;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Range {
+pub struct SeedRange {
     pub first: u64,
     pub count: u64,
     /// How long faults occur in each schedule.
-    pub span: Duration,
+    pub fault_duration: Duration,
     /// The theme; `None` if each seed draws its own.
     pub theme: Option<Theme>,
     /// How many schedules run at the same time.
@@ -24,17 +24,17 @@ pub struct Range {
 
 #[derive(Clone, Debug)]
 pub struct Report {
-    pub range: Range,
+    pub range: SeedRange,
     /// The wall-clock time.
     pub duration: Duration,
     /// The hash of all history hashes.
-    pub trace: String,
+    pub history_hash: String,
     pub counts: Counts,
     /// The seeds that failed.
     pub failing: Vec<(u64, Outcome)>,
 }
 
-impl Range {
+impl SeedRange {
     /// Runs all seeds. Calls `report` for each of them, in order.
     #[must_use]
     pub fn run(&self, mut report: impl FnMut(u64, &Outcome)) -> Report {
@@ -50,7 +50,7 @@ impl Range {
             for (seed, outcome) in (next..batch_end).zip(self.run_parallel(next, batch_end)) {
                 report(seed, &outcome);
                 counts.add(&outcome.counts);
-                traces.extend(outcome.trace.as_bytes());
+                traces.extend(outcome.history_hash.as_bytes());
                 if !outcome.is_ok() {
                     failing.push((seed, outcome));
                 }
@@ -61,7 +61,7 @@ impl Range {
         Report {
             range: *self,
             duration: began.elapsed(),
-            trace: hex::encode(Digest::of(&traces).as_bytes()),
+            history_hash: hex::encode(Digest::of(&traces).as_bytes()),
             counts,
             failing,
         }
@@ -71,7 +71,7 @@ impl Range {
     fn run_parallel(&self, first: u64, batch_end: u64) -> Vec<Outcome> {
         let schedule = |seed| Schedule {
             seed,
-            span: self.span,
+            fault_duration: self.fault_duration,
             theme: self.theme,
         };
         if batch_end.saturating_sub(first) == 1 {
@@ -106,8 +106,11 @@ impl Report {
 
     /// Returns the result for the results file.
     pub fn result(&self) -> results::Simulation {
-        let Range {
-            first, count, span, ..
+        let SeedRange {
+            first,
+            count,
+            fault_duration: span,
+            ..
         } = self.range;
         let failing = self
             .failing
@@ -115,7 +118,7 @@ impl Report {
             .map(|(seed, outcome)| results::FailingSeed {
                 seed: *seed,
                 violations: violations(outcome),
-                reproduce: reproduce(*seed, 1, span, self.range.theme),
+                reproduce: reproduce_command(*seed, 1, span, self.range.theme),
             });
 
         results::Simulation {
@@ -124,36 +127,39 @@ impl Report {
             virtual_ms: millis(span),
             wall_ms: millis(self.duration),
             schedules_per_minute: self.per_minute(),
-            trace_hash: self.trace.clone(),
+            trace_hash: self.history_hash.clone(),
             failing: failing.collect(),
             coverage: self.counts.0.clone(),
-            reproduce: reproduce(first, count, span, self.range.theme),
+            reproduce: reproduce_command(first, count, span, self.range.theme),
         }
     }
 }
 
 /// Lists the checker's violations, followed by the simulator's own.
-fn violations(outcome: &Outcome) -> Vec<results::Broken> {
+fn violations(outcome: &Outcome) -> Vec<results::ViolationRecord> {
     let checked = outcome
         .result
         .violations
         .iter()
-        .map(|violation| results::Broken {
+        .map(|violation| results::ViolationRecord {
             invariant: format!("{:?}", violation.invariant),
             at_ms: violation.at_us / 1000,
             text: violation.text.clone(),
         });
-    let unexplained = outcome.unexplained.iter().map(|text| results::Broken {
-        invariant: "unexplained".to_owned(),
-        at_ms: 0,
-        text: text.clone(),
-    });
+    let unexplained = outcome
+        .unexplained
+        .iter()
+        .map(|text| results::ViolationRecord {
+            invariant: "unexplained".to_owned(),
+            at_ms: 0,
+            text: text.clone(),
+        });
     checked.chain(unexplained).collect()
 }
 
 /// Returns the command that runs these seeds again.
 #[must_use]
-pub fn reproduce(first: u64, count: u64, span: Duration, theme: Option<Theme>) -> String {
+pub fn reproduce_command(first: u64, count: u64, span: Duration, theme: Option<Theme>) -> String {
     let theme = match theme {
         Some(theme) => format!(" --theme {}", theme.name()),
         None => String::new(),

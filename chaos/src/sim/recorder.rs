@@ -13,7 +13,7 @@ use rules::NodeId;
 use tezos::{ChainId, PublicKeyHash};
 
 use super::environment::Environment;
-use super::fault_point::{FaultPoint, ProcessRun};
+use super::fault_point::{FaultPoint, SimProcess};
 use super::network::Machine;
 use crate::convert::kind;
 
@@ -21,14 +21,14 @@ use crate::convert::kind;
 pub struct HistoryRecorder {
     environment: Weak<Environment>,
     machine: Machine,
-    process: Arc<ProcessRun>,
+    process: Arc<SimProcess>,
 }
 
 impl HistoryRecorder {
     pub fn new(
         environment: &Arc<Environment>,
         machine: Machine,
-        process: &Arc<ProcessRun>,
+        process: &Arc<SimProcess>,
     ) -> Arc<Self> {
         Arc::new(Self {
             environment: Arc::downgrade(environment),
@@ -68,7 +68,7 @@ impl AuditSink for HistoryRecorder {
                 };
                 history.write(vote);
                 if candidate != node {
-                    self.process.pass(FaultPoint::SendingVote).ok();
+                    self.process.reach(FaultPoint::SendingVote).ok();
                 }
             }
             AuditEvent::BecameLeader { term } => {
@@ -103,7 +103,7 @@ impl AuditSink for HistoryRecorder {
                 environment.mempool.add(key, bytes, signature);
                 let bytes = hex::encode(bytes);
                 // Several nodes may have signed. Only the recorded signature is released.
-                if !replayed && environment.signatures(&bytes) > 1 {
+                if !replayed && environment.distinct_signature_count(&bytes) > 1 {
                     coverage.count("answer: record lost the race");
                 }
                 history.write(Event::Released {
@@ -116,7 +116,7 @@ impl AuditSink for HistoryRecorder {
                 if replayed {
                     coverage.count("answer: replayed");
                 }
-                self.process.pass(FaultPoint::ReleasingSignature).ok();
+                self.process.reach(FaultPoint::ReleasingSignature).ok();
             }
             AuditEvent::Membership {
                 entry: id,

@@ -19,13 +19,13 @@ use rules::names::Address;
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
 
-use super::dice::{Dice, RngStream};
 use super::healing::must_sign;
 use super::host::Membership;
 use super::network::Machine;
 use super::operator::{Operator, enrolled_key};
 use super::plan::{MAINNET, level_round};
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::rng::{RngStream, SimRng};
 use super::setup::{ELECTION_LIMIT, NODES};
 use super::world::World;
 
@@ -37,7 +37,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// Runs the recovery in 40% of the schedules.
 pub(super) async fn run(world: &Arc<World>) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 2);
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Operator, 2);
     if !dice.chance(400) {
         return;
     }
@@ -47,12 +47,15 @@ pub(super) async fn run(world: &Arc<World>) {
     }
 }
 
-async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn recover(
+    world: &Arc<World>,
+    dice: &mut SimRng,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     let old = world.machines();
     let backup = old
         .iter()
         .filter_map(|machine| world.running(*machine))
-        .filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false))
+        .filter_map(|running| WatermarkExport::from_cluster(&running.cluster, false))
         .max_by_key(|backup| backup.applied)
         .ok_or("no node is running")?;
 
@@ -182,16 +185,16 @@ async fn create_new_cluster(
 /// Powers off the old cluster. Half of the time, one disk survives and its export is returned.
 fn lose_cluster(
     world: &Arc<World>,
-    dice: &mut Dice,
+    dice: &mut SimRng,
     old: &[Machine],
 ) -> Result<Option<WatermarkExport>, Box<dyn Error + Send + Sync>> {
     for host in world.hosts() {
-        host.set_off(true);
+        host.set_powered_off(true);
         host.set_membership(Membership::Lost);
         world.forget_node(host.machine);
     }
 
-    let Some(survivor) = dice.one_of(old).and_then(|machine| world.host(*machine)) else {
+    let Some(survivor) = dice.choose(old).and_then(|machine| world.host(*machine)) else {
         return Ok(None);
     };
     if !dice.chance(500) {
@@ -222,7 +225,7 @@ async fn restart_old_cluster(
         .collect();
     for host in &hosts {
         sleep(pause).await;
-        host.set_off(false);
+        host.set_powered_off(false);
         host.start();
     }
 

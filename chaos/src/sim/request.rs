@@ -14,7 +14,7 @@ use tezos::PublicKeyHash;
 use tokio::time::{sleep, timeout};
 
 use super::fault_point::FaultPoint;
-use super::host::Running;
+use super::host::RunningNode;
 use super::keys::authorized_key;
 use super::network::Machine;
 use super::recorder::key_text;
@@ -31,7 +31,7 @@ pub struct SigningRequest {
 
 /// What the baker receives.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Answer {
+pub struct SigningResponse {
     /// The HTTP status, or [`NO_RESPONSE`].
     pub status: u16,
     pub signature: Option<String>,
@@ -39,7 +39,7 @@ pub struct Answer {
     pub text: String,
 }
 
-impl Answer {
+impl SigningResponse {
     /// Returns whether the node signed or refused, so that there is no point in retrying.
     pub const fn is_decision(&self) -> bool {
         !matches!(self.status, NO_RESPONSE | 500 | 502 | 503)
@@ -66,7 +66,7 @@ pub async fn send(
     machine: Machine,
     signing: &SigningRequest,
     timing: RequestTiming,
-) -> Answer {
+) -> SigningResponse {
     let request = world.history.next_request();
     world.history.write(Event::Asked {
         request,
@@ -120,12 +120,12 @@ fn authenticate(world: &World, signing: &SigningRequest) -> Option<String> {
         signing.key,
         signing.bytes.clone(),
     );
-    world.overheard.lock().push(signed.clone());
+    world.intercepted_requests.lock().push(signed.clone());
     signed.authentication
 }
 
 /// Runs the handler in the node's process. Dropping the future cancels it, like a disconnect.
-async fn post(running: &Running, request: Request) -> Answer {
+async fn post(running: &RunningNode, request: Request) -> SigningResponse {
     let is_stopping = *running.drain.stop_signing().borrow();
     let signer = match running.signer.get() {
         Some(signer) if !is_stopping => signer,
@@ -142,7 +142,7 @@ async fn post(running: &Running, request: Request) -> Answer {
         return no_response("connection reset");
     };
 
-    if running.process.pass(FaultPoint::ReplyingToBaker).is_err() {
+    if running.process.reach(FaultPoint::ReplyingToBaker).is_err() {
         return no_response("connection reset");
     }
     read(response).await
@@ -163,7 +163,7 @@ fn http_request(signing: &SigningRequest, authentication: Option<String>) -> Req
     request
 }
 
-async fn read<B>(response: Response<B>) -> Answer
+async fn read<B>(response: Response<B>) -> SigningResponse
 where
     B: axum::body::HttpBody<Data = bytes::Bytes>,
 {
@@ -175,15 +175,15 @@ where
     let body = body.to_bytes();
     let json: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
     let string = |value: &Value| value.as_str().map(str::to_owned);
-    Answer {
+    SigningResponse {
         status,
         signature: json.get("signature").and_then(string),
         text: json.pointer("/0/msg").and_then(string).unwrap_or_default(),
     }
 }
 
-fn no_response(reason: &str) -> Answer {
-    Answer {
+fn no_response(reason: &str) -> SigningResponse {
+    SigningResponse {
         status: NO_RESPONSE,
         signature: None,
         text: reason.to_owned(),

@@ -44,7 +44,7 @@ impl SavedSeed {
     pub const fn schedule(&self) -> Schedule {
         Schedule {
             seed: self.seed,
-            span: Duration::from_secs(self.seconds),
+            fault_duration: Duration::from_secs(self.seconds),
             theme: self.theme,
         }
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::baker::Baker;
 use super::coverage::Counts;
-use super::history::{json_lines, trace};
+use super::history::{history_hash, json_lines};
 use super::operator::Operator;
 use super::plan::Plan;
 use super::probe::sign_level;
@@ -26,7 +26,7 @@ pub struct Schedule {
     /// The seed. The same seed gives the same history, byte for byte.
     pub seed: u64,
     /// How long faults occur, in virtual time.
-    pub span: Duration,
+    pub fault_duration: Duration,
     /// The theme; `None` for the one that the seed draws.
     pub theme: Option<Theme>,
 }
@@ -39,7 +39,7 @@ pub struct Outcome {
     /// Failures that the simulator detected itself, such as a node that exited without a cause.
     pub unexplained: Vec<String>,
     /// The hash of the history.
-    pub trace: String,
+    pub history_hash: String,
     /// The history.
     pub lines: Vec<Line>,
     pub counts: Counts,
@@ -62,7 +62,7 @@ impl Schedule {
         let plan = if self.theme == Some(Theme::Slow) {
             slow::plan(self.seed)
         } else {
-            Plan::draw(self.seed, self.span, self.theme)
+            Plan::draw(self.seed, self.fault_duration, self.theme)
         };
         let theme = plan.theme;
         let Recording {
@@ -80,14 +80,14 @@ impl Schedule {
         }
 
         let trace = match json_lines(&lines) {
-            Ok(encoded) => trace(&encoded),
+            Ok(encoded) => history_hash(&encoded),
             Err(error) => error.to_string(),
         };
         Outcome {
             theme,
             result,
             unexplained,
-            trace,
+            history_hash: trace,
             lines,
             counts,
         }
@@ -113,7 +113,7 @@ async fn simulate(plan: Plan) -> Recording {
         }
     }
 
-    world.end();
+    world.shutdown();
     Recording {
         lines: world.history.take(),
         counts: world.coverage.counts(),

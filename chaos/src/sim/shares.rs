@@ -29,7 +29,7 @@ static SPLITS: LazyLock<Vec<Split>> = LazyLock::new(|| {
 });
 
 /// Splits a key again for three nodes. The other threshold key serves as the new coefficient.
-pub(super) fn split_again(set: usize, holders: &BTreeSet<u64>) -> Option<Split> {
+pub(super) fn resplit(set: usize, holders: &BTreeSet<u64>) -> Option<Split> {
     split(set, set ^ 1, holders)
 }
 

@@ -12,14 +12,14 @@ use tezos::{PublicKeyHash, Signature};
 use tokio::time::sleep;
 
 use super::device::Device;
-use super::dice::{Dice, RngStream};
 use super::environment::Environment;
-use super::fault_point::{FaultPoint, ProcessRun};
+use super::fault_point::{FaultPoint, SimProcess};
 use super::features::Keystore;
 use super::hsm_module::HsmModule;
 use super::keys::KeyPair;
 use super::network::Machine;
 use super::recorder::key_text;
+use super::rng::{RngStream, SimRng};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SignerBehavior {
@@ -56,7 +56,7 @@ pub struct Signers {
 
 #[derive(Debug)]
 struct State {
-    dice: Dice,
+    dice: SimRng,
     behavior: SignerBehavior,
     keys: BTreeMap<PublicKeyHash, StoredKey>,
     /// The shares that have replaced those of the first split, by key set.
@@ -73,7 +73,7 @@ impl Signers {
             device: Mutex::new(Device::new(environment.plan.device_latency)),
             module: (features.keystore == Keystore::Hsm).then(|| Arc::new(HsmModule::new())),
             state: Mutex::new(State {
-                dice: Dice::new(environment.plan.seed, RngStream::Signer, machine.0),
+                dice: SimRng::new(environment.plan.seed, RngStream::Signer, machine.0),
                 behavior: SignerBehavior::Healthy,
                 keys: BTreeMap::new(),
                 imported_shares: BTreeMap::new(),
@@ -132,7 +132,7 @@ impl Signers {
     /// Signs a message, and records the signature in the history even if it is never released.
     pub(super) async fn sign(
         &self,
-        process: &ProcessRun,
+        process: &SimProcess,
         key: &StoredKey,
         message: &[u8],
     ) -> Result<Signature, SignError> {

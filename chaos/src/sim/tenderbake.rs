@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
-use rules::command::BAKERS_FORMAT;
+use rules::command::REDUNDANT_BAKERS_FORMAT;
 use tezos::{Kind, LevelRound, PublicKeyHash};
 use tokio::time::sleep;
 
-use super::dice::{Dice, RngStream};
 use super::key_plan::KeyPlan;
 use super::network::Machine;
 use super::operator::Operator;
@@ -23,13 +22,14 @@ use super::plan::{MAINNET, level_round};
 use super::probe::request_until_decided;
 use super::recorder::key_text;
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::rng::{RngStream, SimRng};
 use super::world::World;
 
 /// The consensus state of the current level.
 struct Chain {
     world: Arc<World>,
     key: PublicKeyHash,
-    dice: Dice,
+    dice: SimRng,
     preattestations_lost_per_mille: u64,
     /// The baker whose octez-node is slow at this level.
     slow_baker: Option<u64>,
@@ -49,7 +49,7 @@ struct Lock {
 /// Plays rounds until healing starts.
 pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
     world.history.write(Event::Bakers { key: key_text(key) });
-    let mut dice = Dice::new(world.plan.seed, RngStream::Baker, 0);
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Baker, 0);
     let preattestations_lost_per_mille = if dice.chance(500) { 400 } else { 0 };
     let format = world.plan.common_format();
     let mut chain = Chain {
@@ -126,7 +126,7 @@ impl Chain {
     /// I25 and I26 aren't guaranteed for a level that starts on an older log format. Such a level
     /// has only one round and one proposer, so that the checker needs no exception for it.
     fn tells_bakers_apart(&self) -> bool {
-        self.format >= BAKERS_FORMAT
+        self.format >= REDUNDANT_BAKERS_FORMAT
     }
 
     fn start_level(&mut self) {
@@ -227,7 +227,7 @@ impl Chain {
     fn spawn_requests(&mut self, client: u64, messages: Vec<Vec<u8>>) {
         let world = Arc::clone(&self.world);
         let key = self.key;
-        let mut dice = Dice::new(self.dice.between(0, u64::MAX), RngStream::Baker, client);
+        let mut dice = SimRng::new(self.dice.between(0, u64::MAX), RngStream::Baker, client);
         let lag_if_slow = dice.millis(300, 600);
         let lag = if self.slow_baker == Some(client) {
             lag_if_slow

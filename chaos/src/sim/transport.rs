@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::environment::Environment;
-use super::fault_point::{FaultPoint, ProcessRun};
+use super::fault_point::{FaultPoint, SimProcess};
 use super::network::{Delivery, ListeningProcess, Machine, Network, Packet};
 use super::theme::Theme;
 use super::time::deadline_after;
@@ -33,7 +33,7 @@ pub struct SimTransport {
     /// The address that the process listens on.
     pub address: Address,
     pub key: Fingerprint,
-    pub process: Arc<ProcessRun>,
+    pub process: Arc<SimProcess>,
 }
 
 impl std::fmt::Debug for SimTransport {
@@ -101,7 +101,7 @@ impl Transport for SimTransport {
         .boxed()
     }
 
-    fn call_stranger<'a>(
+    fn call_unpinned<'a>(
         &'a self,
         address: &'a str,
         request: PeerRequest,
@@ -176,7 +176,7 @@ impl Drop for ListenGuard {
 /// The sender and the receiver of a message.
 struct Route {
     from: Machine,
-    process: Arc<ProcessRun>,
+    process: Arc<SimProcess>,
     key: Fingerprint,
     member: Member,
     /// How long the request and its answer may take.
@@ -392,9 +392,9 @@ async fn deliver(
     request: PeerRequest,
     closed: impl Future<Output = ()>,
 ) -> Option<CallResult> {
-    listener.process.pass(FaultPoint::ReceivingMessage).ok()?;
+    listener.process.reach(FaultPoint::ReceivingMessage).ok()?;
     let handling = match peer.id {
-        STRANGER => listener.service.meet((peer.key, None), request),
+        STRANGER => listener.service.handle_discovery((peer.key, None), request),
         _ => listener.service.handle(*peer, request),
     };
 
@@ -409,6 +409,6 @@ async fn deliver(
         }
     };
 
-    listener.process.pass(FaultPoint::SendingResponse).ok()?;
+    listener.process.reach(FaultPoint::SendingResponse).ok()?;
     Some(answer)
 }

@@ -48,7 +48,7 @@ pub(super) async fn check(cluster: Cluster, environment: Arc<Environment>) {
             {
                 environment.add_unexplained(format!(
                     "node {} trusts boot {} of node {id} while boot {} is still running",
-                    view.me.unwrap_or_default(),
+                    view.own_id.unwrap_or_default(),
                     hello.boot.counter,
                     previous.boot.counter
                 ));

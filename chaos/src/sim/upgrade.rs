@@ -9,23 +9,23 @@ use std::time::Duration;
 use rules::command::{FORMAT, OperatorCommand};
 use tokio::time::sleep;
 
-use super::dice::{Dice, RngStream};
 use super::faults::crashes::crash_and_restart;
 use super::host::Crash;
 use super::operator::Operator;
 use super::plan::Upgrade;
+use super::rng::{RngStream, SimRng};
 use super::world::World;
 
 /// Restarts each old node on the current version, and then switches to the newest log format.
 pub(super) async fn run(world: Arc<World>, upgrade: Upgrade) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Upgrade, 1);
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Upgrade, 1);
     for &machine in &upgrade.machines {
         if upgrade.is_abandoned && upgrade.machines.last() == Some(&machine) {
             return world.coverage.count("upgrade: abandoned");
         }
 
         sleep(draw_pause(&world, &mut dice)).await;
-        world.old_machines.lock().remove(&machine);
+        world.old_version_machines.lock().remove(&machine);
         crash_and_restart(&world, machine, Crash::Kill, dice.millis(1, 300));
         world.coverage.count("upgrade: node upgraded");
     }
@@ -40,7 +40,7 @@ pub(super) async fn run(world: Arc<World>, upgrade: Upgrade) {
 }
 
 /// Draws a pause that is short enough for every step to start before healing does.
-fn draw_pause(world: &World, dice: &mut Dice) -> Duration {
-    let span_ms = u64::try_from(world.plan.span.as_millis()).unwrap_or(u64::MAX);
+fn draw_pause(world: &World, dice: &mut SimRng) -> Duration {
+    let span_ms = u64::try_from(world.plan.fault_duration.as_millis()).unwrap_or(u64::MAX);
     dice.millis(span_ms / 10, span_ms / 5)
 }

@@ -15,14 +15,14 @@ use rules::NodeId;
 use rules::state::SignatureMode;
 use tokio::time::sleep;
 
-use super::dice::{Dice, RngStream};
 use super::environment::Environment;
-use super::fault_point::ProcessRun;
+use super::fault_point::SimProcess;
 use super::features::Keystore;
-use super::host::{Host, Running};
+use super::host::{Host, RunningNode};
 use super::keys::pair;
 use super::network::Machine;
 use super::plan::Plan;
+use super::rng::{RngStream, SimRng};
 
 /// All machines of a run. Dereferences to the [`Environment`] that they share.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl World {
         let last = self.hosts().iter().map(|host| host.machine.0).max();
         let machine = Machine(last.unwrap_or_default().saturating_add(1));
         let key =
-            NodeKey::from_seed(&Dice::new(self.plan.seed, RngStream::Product, machine.0).bytes())
+            NodeKey::from_seed(&SimRng::new(self.plan.seed, RngStream::Product, machine.0).bytes())
                 .map_err(std::io::Error::other)?;
         let disk = MemoryDisk::new();
         disk.create_node(key.clone(), cluster)?;
@@ -74,7 +74,7 @@ impl World {
     pub fn add(&self, host: Arc<Host>) {
         self.network.add_machine(host.machine, &host.address());
         self.network
-            .set_distance(host.machine, self.plan.round_trip_ms(host.machine));
+            .set_rtt(host.machine, self.plan.round_trip_ms(host.machine));
         self.hosts.lock().insert(host.machine, host);
     }
 
@@ -90,12 +90,12 @@ impl World {
 
     /// Returns the process that runs on a machine.
     #[must_use]
-    pub fn process(&self, machine: Machine) -> Option<Arc<ProcessRun>> {
+    pub fn process(&self, machine: Machine) -> Option<Arc<SimProcess>> {
         self.host(machine)?.process()
     }
 
     /// See [`Host::running`].
-    pub fn running(&self, machine: Machine) -> Option<Running> {
+    pub fn running(&self, machine: Machine) -> Option<RunningNode> {
         self.host(machine)?.running()
     }
 
@@ -122,8 +122,8 @@ impl World {
     }
 
     /// Draws a machine of the cluster.
-    pub fn draw_machine(&self, dice: &mut Dice) -> Machine {
-        *dice.one_of(&self.machines()).unwrap_or(&Machine(1))
+    pub fn draw_machine(&self, dice: &mut SimRng) -> Machine {
+        *dice.choose(&self.machines()).unwrap_or(&Machine(1))
     }
 
     /// Returns a machine whose node considers itself the leader. During a partition there can be
@@ -197,10 +197,10 @@ impl World {
     }
 
     /// Ends all processes and removes all machines.
-    pub fn end(&self) {
+    pub fn shutdown(&self) {
         let hosts = std::mem::take(&mut *self.hosts.lock());
         for host in hosts.values() {
-            host.end();
+            host.shutdown();
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use lossyfs::{Options, Survival, When};
+use lossyfs::{CutTiming, Options, Survival};
 use openraft::storage::RaftLogStorage as _;
 use raft_store::audit::Auditor;
 use raft_store::codec;
@@ -67,10 +67,10 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
             let path = machine.path();
             DataDir::create(&path).unwrap();
 
-            machine.control.cut_at_fsync(number, When::Before);
+            machine.control.cut_at_fsync(number, CutTiming::Before);
             let (status, acknowledged) = StoreProcess::start(&path, "start-and-stop").wait();
             let case = format!("fsync {number}, {survival}, {acknowledged:?}");
-            if machine.control.is_cut().is_none() {
+            if machine.control.power_cut().is_none() {
                 assert!(
                     status.success() && acknowledged.vote == LAST_TERM,
                     "{case}: {status}"

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use lossyfs::{Options, Survival, When};
+use lossyfs::{CutTiming, Options, Survival};
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
 
@@ -17,16 +17,16 @@ async fn an_interrupted_init_is_refused_or_completed_r9() {
     let _serial = SERIAL.lock().await;
 
     for (when, survival) in [
-        (When::Before, Survival::Drop),
-        (When::After, Survival::Random),
-        (When::Before, Survival::Keep),
+        (CutTiming::Before, Survival::Drop),
+        (CutTiming::After, Survival::Random),
+        (CutTiming::Before, Survival::Keep),
     ] {
         for number in 1.. {
             let machine = Machine::start(Options::strict());
             machine.control.cut_at_fsync(number, when);
 
             let (status, acknowledged) = StoreProcess::start(&machine.path(), "create").wait();
-            if machine.control.is_cut().is_none() {
+            if machine.control.power_cut().is_none() {
                 assert!(status.success() && acknowledged.created, "{status}");
                 assert!(
                     number > 5,
@@ -81,9 +81,9 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
     let expected = state(&converted);
 
     for (when, survival) in [
-        (When::Before, Survival::Drop),
-        (When::After, Survival::Random),
-        (When::Before, Survival::Keep),
+        (CutTiming::Before, Survival::Drop),
+        (CutTiming::After, Survival::Random),
+        (CutTiming::Before, Survival::Keep),
     ] {
         for number in (1..).step_by(6) {
             let machine = Machine::start(Options::strict());
@@ -91,7 +91,7 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
             machine.control.cut_at_fsync(number, when);
 
             let (status, _) = StoreProcess::start(&machine.path(), "open").wait();
-            if machine.control.is_cut().is_none() {
+            if machine.control.power_cut().is_none() {
                 assert!(status.success() && number > 30, "{number}: {status}");
                 break;
             }

@@ -26,7 +26,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 use std::{env, thread};
 
-use lossyfs::{Control, Mount, Options, Order, Survival, When};
+use lossyfs::{Control, CutTiming, FsyncOrdering, Mount, Options, Survival};
 use openraft::RaftLogReader as _;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
@@ -245,7 +245,7 @@ async fn reopen(path: &Path) -> Result<RecoveredState, DataDirError> {
     Ok(RecoveredState {
         vote: vote.map_or(0, |vote| vote.leader_id.term),
         last: last.map(|last| last.index),
-        torn: log.torn().is_some(),
+        torn: log.torn_tail().is_some(),
     })
 }
 
@@ -258,15 +258,15 @@ fn run_until_cut(
     match random.random_range(0..3) {
         0 => machine
             .control
-            .cut_at_fsync(random.random_range(1..150), When::Before),
+            .cut_at_fsync(random.random_range(1..150), CutTiming::Before),
         1 => machine
             .control
-            .cut_at_fsync(random.random_range(1..150), When::After),
+            .cut_at_fsync(random.random_range(1..150), CutTiming::After),
         _ => machine.control.cut_at_op(random.random_range(1..600)),
     }
 
     let running = StoreProcess::start(&machine.path(), "use");
-    machine.control.wait_cut(TIMEOUT).unwrap();
+    machine.control.wait_for_power_cut(TIMEOUT).unwrap();
     let acknowledged = running.kill();
 
     let survival = survivals[random.random_range(0..survivals.len())];
@@ -307,7 +307,9 @@ async fn assert_survives_power_cuts(options: Options, survivals: &[Survival]) {
 
             let found = match reopen(&machine.path()).await {
                 Ok(found) => found,
-                Err(error) if options.order == Order::Strict && is_manifest_missing(&error) => {
+                Err(error)
+                    if options.order == FsyncOrdering::Strict && is_manifest_missing(&error) =>
+                {
                     assert_eq!(survival, Survival::Random, "{error}");
                     missing_manifests += 1;
                     break;
@@ -385,11 +387,11 @@ async fn harness_detects_a_disk_that_ignores_fsync() {
     let _serial = SERIAL.lock().await;
     let machine = Machine::start(Options::strict());
     DataDir::create(&machine.path()).unwrap();
-    machine.control.lie(true);
-    machine.control.cut_at_fsync(60, When::After);
+    machine.control.set_fsync_ignored(true);
+    machine.control.cut_at_fsync(60, CutTiming::After);
 
     let running = StoreProcess::start(&machine.path(), "use");
-    machine.control.wait_cut(TIMEOUT).unwrap();
+    machine.control.wait_for_power_cut(TIMEOUT).unwrap();
     let acknowledged = running.kill();
     assert!(machine.control.stats().lies > 50);
     assert!(acknowledged.entry > Some(10), "{acknowledged:?}");

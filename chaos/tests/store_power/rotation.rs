@@ -90,7 +90,7 @@ async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
 
             let (status, acknowledged) = running.wait();
             let case = format!("operation {operation}, {survival}, {acknowledged:?}");
-            if machine.control.is_cut().is_none() {
+            if machine.control.power_cut().is_none() {
                 assert!(status.success() && operation > 30, "{case}: {status}");
                 break;
             }

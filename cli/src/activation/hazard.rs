@@ -4,7 +4,7 @@ use std::fmt;
 
 use rules::names::Address;
 use status::Rival;
-use status::words::duration;
+use status::phrasing::duration;
 
 /// A reason why activating a key could lead to double signing.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -111,7 +111,7 @@ impl fmt::Display for Hazard {
                 f,
                 "the node at {} reports that your cluster still works, and has removed this node. \
                  Run `quorate check` here",
-                reporter.short()
+                reporter.without_default_port()
             ),
             Self::RecentSignature { age_s } => {
                 write!(

@@ -181,8 +181,11 @@ impl Preflight {
     async fn signer_hazards(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Vec<Hazard> {
         let _progress = Progress::start("Checking for other signers");
         let scan = old_signer::scan(&self.named_signers, keys, node).await;
-        let doubts = scan.doubts.into_iter().map(Hazard::UnknownListener);
-        scan.dangers
+        let doubts = scan
+            .unidentified_listeners
+            .into_iter()
+            .map(Hazard::UnknownListener);
+        scan.conflicting_signers
             .into_iter()
             .map(Hazard::OldSigner)
             .chain(doubts)
@@ -267,7 +270,7 @@ impl Preflight {
         } else {
             format!("no key was enrolled, because {hazard}.")
         };
-        Prompt::in_person().require(
+        Prompt::interactive_only().require(
             "Running two signers with the same key can get you slashed. Continue anyway?",
             &declined,
         )
@@ -326,14 +329,14 @@ mod tests {
 
         let without_clearance = node.propose(enable(cleared)).await.unwrap_err();
         assert!(
-            without_clearance.what.contains("preflight"),
+            without_clearance.message.contains("preflight"),
             "{without_clearance}"
         );
 
         let wrong_key = clearance.propose(&node, enable(other)).await.unwrap_err();
-        assert!(wrong_key.what.contains("preflight"), "{wrong_key}");
+        assert!(wrong_key.message.contains("preflight"), "{wrong_key}");
 
         let sent = clearance.propose(&node, enable(cleared)).await.unwrap_err();
-        assert!(sent.what.contains("the node is not running"), "{sent}");
+        assert!(sent.message.contains("the node is not running"), "{sent}");
     }
 }

@@ -2,12 +2,12 @@
 //! them.
 
 use futures_util::future::join_all;
-use node::cluster::card_at;
+use node::cluster::fetch_announcement;
 use node::octez_node::OctezNode;
 use rules::NodeId;
 use rules::lost_cluster::LostCluster;
 use rules::member::Member;
-use status::{LEVEL_S, Status};
+use status::{BLOCK_TIME_S, Status};
 use tezos::PublicKeyHash;
 
 use super::Hazard;
@@ -32,7 +32,7 @@ pub(super) fn announcements(status: &Status, keys: &[PublicKeyHash]) -> Vec<Haza
 
 /// Contacts the last known address of every node in the cluster being recovered.
 pub(super) async fn old_nodes(old: &OldCluster, status: &Status) -> Vec<Hazard> {
-    let nodes = old.lost.values().flat_map(LostCluster::missing);
+    let nodes = old.lost.values().flat_map(LostCluster::unfenced_nodes);
     let probes = nodes.map(|(id, member)| old_node(id, member, old, status));
     join_all(probes).await.into_iter().flatten().collect()
 }
@@ -44,7 +44,7 @@ async fn old_node(
     status: &Status,
 ) -> Option<Hazard> {
     let address = &member.address;
-    let (fingerprint, announcement) = card_at(address).await?;
+    let (fingerprint, announcement) = fetch_announcement(address).await?;
     let announcement = announcement.unwrap_or_default();
 
     // The new cluster may reuse old addresses. A surviving node also runs this check before it
@@ -103,6 +103,6 @@ pub(super) async fn chain(octez_node: &OctezNode, keys: &[PublicKeyHash]) -> Opt
     // The head contains the attestations for the level before it.
     let levels_ago = head.get().saturating_sub(attested.get()).saturating_sub(1);
     Some(Hazard::RecentSignature {
-        age_s: u64::from(levels_ago).saturating_mul(LEVEL_S),
+        age_s: u64::from(levels_ago).saturating_mul(BLOCK_TIME_S),
     })
 }

@@ -12,7 +12,7 @@ use tezos::{ChainId, PublicKeyHash};
 
 /// What is known about a cluster. Empty sets mean "unknown".
 #[derive(Clone, Default)]
-pub(crate) struct Profile {
+pub(crate) struct ClusterProfile {
     pub(crate) id: Option<String>,
     pub(crate) addresses: BTreeSet<Address>,
     pub(crate) keys: BTreeSet<PublicKeyHash>,
@@ -21,7 +21,7 @@ pub(crate) struct Profile {
 
 /// An existing load balancer.
 pub(crate) struct Candidate {
-    pub(crate) cluster: Profile,
+    pub(crate) cluster: ClusterProfile,
     pub(crate) listen: SocketAddr,
     /// Whether its cluster can still sign, on nodes other than the new cluster's.
     pub(crate) is_running: bool,
@@ -41,7 +41,7 @@ pub(crate) enum Choice {
 /// `listen` is the value of `--listen`.
 pub(crate) fn choose(
     candidates: &[Candidate],
-    new: &Profile,
+    new: &ClusterProfile,
     listen: Option<SocketAddr>,
 ) -> Choice {
     let ranked = candidates
@@ -74,7 +74,7 @@ enum Affinity {
 }
 
 impl Candidate {
-    fn affinity(&self, new: &Profile, listen: Option<SocketAddr>) -> Option<Affinity> {
+    fn affinity(&self, new: &ClusterProfile, listen: Option<SocketAddr>) -> Option<Affinity> {
         let old = &self.cluster;
         if old.id.is_some() && old.id == new.id {
             return Some(Affinity::SameCluster);
@@ -105,8 +105,8 @@ impl Candidate {
     }
 }
 
-impl Profile {
-    pub(crate) fn of(roster: &Roster) -> Self {
+impl ClusterProfile {
+    pub(crate) fn from_roster(roster: &Roster) -> Self {
         // If one key can sign on any chain, the cluster has no fixed set of chains.
         let chains: Option<Vec<_>> = roster.keys.iter().map(|key| key.chains.clone()).collect();
         Self {
@@ -140,8 +140,8 @@ mod tests {
     const MAINNET: &str = "NetXdQprcVkpaWU";
     const TESTNET: &str = "NetXvNVUNbWHxGt";
 
-    fn cluster(id: &str, hosts: &[u8], key: &str, chain: &str) -> Profile {
-        Profile {
+    fn cluster(id: &str, hosts: &[u8], key: &str, chain: &str) -> ClusterProfile {
+        ClusterProfile {
             id: Some(id.to_owned()),
             addresses: hosts
                 .iter()

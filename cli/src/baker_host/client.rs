@@ -7,43 +7,43 @@ use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
 use raft_store::disk;
-use status::BakerKey;
-use status::words::and;
+use status::DelegateKey;
+use status::phrasing::join_with_and;
 use tezos::{ChainId, PublicKeyHash};
 
 use super::connection::Connection;
 use super::frontend::Frontend;
 use crate::Result;
 use crate::local::http::get;
-use crate::local::line::{Line, account};
 use crate::local::octez::{Container, Program, is_held_by, owner};
 use crate::local::process::Process;
-use crate::local::wallets::{Alias, COPY, REQUESTS, Signs, Wallet};
+use crate::local::shell_command::{ShellCommand, account};
+use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet};
 
 const OCTEZ_CLIENT: &str = "octez-client";
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:8732";
 
 /// Builds commands for one wallet. They run as its owner, so root never writes to the wallet.
-pub(crate) struct Client<'a> {
+pub(crate) struct WalletClient<'a> {
     pub(crate) wallet: Wallet,
     pub(crate) aliases: Vec<Alias>,
     pub(crate) user: Uid,
     /// Running bakers come first, then enabled ones.
     pub(crate) bakers: Vec<&'a Program>,
     /// The active and pending keys of its delegates that the cluster holds.
-    pub(crate) needed: Vec<BakerKey>,
+    pub(crate) needed_keys: Vec<DelegateKey>,
     /// Why this host can't run octez-client for it. Its commands are then written for the operator
     /// to run elsewhere.
-    pub(crate) obstacle: Option<&'static str>,
+    pub(crate) unrunnable_reason: Option<&'static str>,
     /// The URL of its octez-node.
     pub(super) endpoint: String,
     /// The octez-client executable.
     program: String,
 }
 
-impl<'a> Client<'a> {
+impl<'a> WalletClient<'a> {
     /// Opens the wallet that `--base-dir` names.
-    pub(crate) fn named(programs: &'a [Program], dir: &Path) -> Result<Self> {
+    pub(crate) fn from_base_dir(programs: &'a [Program], dir: &Path) -> Result<Self> {
         let wallet = dir
             .canonicalize()
             .ok()
@@ -83,7 +83,7 @@ impl<'a> Client<'a> {
         let own_bakers = bakers.iter().copied().chain(all_bakers());
         let program = own_bakers
             .filter(|baker| baker.user == user && baker.container.is_none())
-            .find_map(Program::client);
+            .find_map(Program::octez_client_path);
 
         let obstacle = if bakers.iter().any(|baker| baker.container.is_some()) {
             Some("its baker runs in a container")
@@ -101,11 +101,11 @@ impl<'a> Client<'a> {
             aliases: wallet.aliases()?,
             endpoint: endpoint(bakers.first().copied(), &wallet),
             program: program.unwrap_or_else(|| OCTEZ_CLIENT.to_owned()),
-            needed: Vec::new(),
+            needed_keys: Vec::new(),
             wallet,
             user,
             bakers,
-            obstacle,
+            unrunnable_reason: obstacle,
         })
     }
 
@@ -124,7 +124,7 @@ impl<'a> Client<'a> {
             [] => "no baker or Octez wallet was found on this host".to_owned(),
             several => format!(
                 "this host has several wallets: {}",
-                and(several.iter().map(|client| client.wallet.0.display()))
+                join_with_and(several.iter().map(|client| client.wallet.0.display()))
             ),
         };
         Err(ExitError::new(
@@ -134,9 +134,9 @@ impl<'a> Client<'a> {
     }
 
     /// Returns an octez-client command for this wallet.
-    pub(crate) fn command<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> Line {
+    pub(crate) fn command<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> ShellCommand {
         let dir = self.dir_in_commands().to_string_lossy();
-        let mut command = if self.obstacle.is_some() {
+        let mut command = if self.unrunnable_reason.is_some() {
             vec![OCTEZ_CLIENT, "--base-dir", &dir]
         } else {
             vec![
@@ -155,7 +155,7 @@ impl<'a> Client<'a> {
 
     /// Returns a harmless command that shows whether octez-client works. If the wallet's directory
     /// is missing, which octez-client rejects, the command creates it instead.
-    pub(crate) fn prepare(&self) -> Line {
+    pub(crate) fn probe_command(&self) -> ShellCommand {
         if self.wallet.0.exists() {
             self.command(["list", "known", "addresses"])
         } else {
@@ -164,20 +164,24 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the command that creates its authorized key, unless it has one.
-    pub(crate) async fn create_authorized_key(&self) -> Option<Line> {
-        if self.aliases.iter().any(|alias| alias.name == REQUESTS) {
+    pub(crate) async fn create_authorized_key(&self) -> Option<ShellCommand> {
+        if self
+            .aliases
+            .iter()
+            .any(|alias| alias.name == AUTHORIZED_KEY_ALIAS)
+        {
             return None;
         }
 
         // Octez encrypts a new key, and accepts `--unencrypted`, only while it reaches a Mainnet
         // node.
-        if self.obstacle.is_some() {
+        if self.unrunnable_reason.is_some() {
             return Some(self.command([
                 "--endpoint",
                 "http://127.0.0.1:1",
                 "gen",
                 "keys",
-                REQUESTS,
+                AUTHORIZED_KEY_ALIAS,
             ]));
         }
         let is_mainnet = self
@@ -185,7 +189,7 @@ impl<'a> Client<'a> {
             .await
             .is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
 
-        let mut words = vec!["gen", "keys", REQUESTS];
+        let mut words = vec!["gen", "keys", AUTHORIZED_KEY_ALIAS];
         if is_mainnet {
             words.push("--unencrypted");
         }
@@ -193,7 +197,7 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the command that backs up its keys, if it has any, and the backup's location.
-    pub(crate) fn backup(&self) -> Option<(Line, String)> {
+    pub(crate) fn backup_command(&self) -> Option<(ShellCommand, String)> {
         let dir = self.dir_in_commands();
         let files: Vec<_> = ["secret_keys", "public_keys", "public_key_hashs"]
             .into_iter()
@@ -204,7 +208,7 @@ impl<'a> Client<'a> {
             return None;
         }
 
-        let on_host = disk::free_path(&self.wallet.0.join(COPY));
+        let on_host = disk::first_unused_path(&self.wallet.0.join(BACKUP_PREFIX));
         let destination = dir.join(on_host.file_name()?).display().to_string();
         let mut words = vec!["install", "-D", "-m", "600", "-t", &destination];
         words.extend(files.iter().map(String::as_str));
@@ -213,21 +217,21 @@ impl<'a> Client<'a> {
 
     /// Says where the operator must run this wallet's commands.
     pub(crate) fn where_to_run(&self) -> &'static str {
-        match (self.container(), self.obstacle) {
+        match (self.container(), self.unrunnable_reason) {
             (Some(_), _) => "in the container, as the baker's user",
             (None, Some(_)) => "as the baker's user, with the wallet's path as the baker sees it",
             (None, None) => "here",
         }
     }
 
-    fn as_owner(&self, words: &[&str]) -> Line {
+    fn as_owner(&self, words: &[&str]) -> ShellCommand {
         // A command that the operator runs elsewhere must not switch to a user of this host.
-        let user = if self.obstacle.is_some() {
+        let user = if self.unrunnable_reason.is_some() {
             Uid::effective()
         } else {
             self.user
         };
-        Line::of(user, words.iter().copied())
+        ShellCommand::for_user(user, words.iter().copied())
     }
 
     fn dir_in_commands(&self) -> &Path {
@@ -301,7 +305,7 @@ impl<'a> Client<'a> {
 
     /// Returns the keys on a baker's command line. Without any, it uses the whole wallet.
     pub(crate) fn keys_named_by(&self, baker: &Program) -> Vec<PublicKeyHash> {
-        let arguments = || baker.words.iter().skip_while(|word| *word != "run");
+        let arguments = || baker.argv.iter().skip_while(|word| *word != "run");
         let is_named = |alias: &&Alias| {
             arguments().any(|word| *word == alias.name || *word == alias.key.to_string())
         };
@@ -355,7 +359,7 @@ impl<'a> Client<'a> {
     pub(crate) fn signing_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
         self.aliases
             .iter()
-            .filter(|alias| alias.signs != Signs::Never)
+            .filter(|alias| alias.signing_method != SigningMethod::WatchOnly)
             .map(|alias| alias.key)
     }
 
@@ -364,8 +368,8 @@ impl<'a> Client<'a> {
     }
 
     /// Returns whether it has this key, or needs it.
-    pub(crate) fn wants(&self, key: PublicKeyHash) -> bool {
-        self.can_sign_with(key) || self.needed.iter().any(|needed| needed.hash == key)
+    pub(crate) fn has_or_needs_key(&self, key: PublicKeyHash) -> bool {
+        self.can_sign_with(key) || self.needed_keys.iter().any(|needed| needed.hash == key)
     }
 
     /// Returns the alias under which to import a key.

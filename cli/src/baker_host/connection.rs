@@ -10,19 +10,19 @@ use node::exit::{Exit, ExitError};
 use node::facts::Roster;
 use raft_store::disk;
 
-use super::choice::Profile;
+use super::choice::ClusterProfile;
 use super::frontend::Frontend;
 use super::haproxy_config::HaproxyConfig;
-use super::record::{Node, Record};
+use super::record::{ConnectionRecord, Node};
 use super::services;
-use super::slot::{Slot, directory, write};
+use super::slot::{ConnectionSlot, directory, write};
 use crate::Result;
 use crate::local::machine::Machine;
 
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct Connection {
-    pub(crate) slot: Slot,
-    pub(crate) record: Record,
+    pub(crate) slot: ConnectionSlot,
+    pub(crate) record: ConnectionRecord,
     /// `None` if the file has been deleted.
     pub(crate) config: Option<HaproxyConfig>,
 }
@@ -34,14 +34,14 @@ pub(crate) struct WriteLock {
 
 impl Connection {
     pub(crate) fn all(machine: &Machine) -> Vec<Result<Self>> {
-        Slot::used(machine)
+        ConnectionSlot::used(machine)
             .iter()
             .filter_map(|slot| Self::load(slot).transpose())
             .collect()
     }
 
     /// Reads a slot. A configuration without a record, as version 0.7.0 left it, is adopted.
-    pub(crate) fn load(slot: &Slot) -> Result<Option<Self>> {
+    pub(crate) fn load(slot: &ConnectionSlot) -> Result<Option<Self>> {
         let record = read_record(&slot.record_file())?;
         let path = slot.haproxy_file("cfg");
         let Some(text) = read(&path)? else {
@@ -67,8 +67,9 @@ impl Connection {
             ));
         };
 
-        let mut record =
-            record.unwrap_or_else(|| Record::new(listen, config.servers().into_iter().collect()));
+        let mut record = record.unwrap_or_else(|| {
+            ConnectionRecord::new(listen, config.servers().into_iter().collect())
+        });
         record.listen = listen;
         Ok(Some(Self {
             slot: slot.clone(),
@@ -94,8 +95,8 @@ impl Connection {
             .unwrap_or_default()
     }
 
-    pub(crate) fn profile(&self) -> Profile {
-        Profile {
+    pub(crate) fn profile(&self) -> ClusterProfile {
+        ClusterProfile {
             id: self.record.cluster_id.clone(),
             addresses: self
                 .record
@@ -165,7 +166,7 @@ impl Connection {
 
 impl WriteLock {
     pub(crate) fn acquire(machine: &Machine) -> Result<Self> {
-        let path = machine.beside("connect.lock");
+        let path = machine.path_in_config_dir("connect.lock");
         let locked = || -> std::io::Result<File> {
             DirBuilder::new()
                 .recursive(true)
@@ -182,16 +183,16 @@ impl WriteLock {
         };
         locked()
             .map(|file| Self { _file: file })
-            .map_err(|error| ExitError::io(disk::at(&path, error)))
+            .map_err(|error| ExitError::io(disk::with_path_context(&path, error)))
     }
 }
 
-fn read_record(path: &Path) -> Result<Option<Record>> {
+fn read_record(path: &Path) -> Result<Option<ConnectionRecord>> {
     let Some(text) = read(path)? else {
         return Ok(None);
     };
 
-    Record::decode(&text).map(Some).map_err(|reason| {
+    ConnectionRecord::decode(&text).map(Some).map_err(|reason| {
         let message = format!(
             "{} {reason}.\n\
              The load balancer keeps its current nodes. To start over, move this file away and \
@@ -206,6 +207,6 @@ fn read(path: &Path) -> Result<Option<String>> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ExitError::io(disk::at(path, error))),
+        Err(error) => Err(ExitError::io(disk::with_path_context(path, error))),
     }
 }

@@ -6,7 +6,7 @@ use rules::names::Address;
 use tezos::PublicKeyHash;
 
 use crate::local::network::{is_own, private_addresses};
-use crate::local::wallets::{Alias, Signs};
+use crate::local::wallets::{Alias, SigningMethod};
 
 /// The default address, which is also octez-signer's.
 pub(crate) const DEFAULT_ADDRESS: SocketAddr =
@@ -57,7 +57,7 @@ impl Frontend {
                 .any(|host| url.contains(host))
         };
         self.binds.iter().all(|bind| bind.ip().is_loopback())
-            || matches!(&alias.signs, Signs::At(url) if is_loopback(url))
+            || matches!(&alias.signing_method, SigningMethod::Remote(url) if is_loopback(url))
     }
 
     /// Returns a URL that also works in a container with its own network.
@@ -75,7 +75,7 @@ impl Frontend {
     }
 
     pub(crate) fn key_requested_by(&self, alias: &Alias) -> Option<PublicKeyHash> {
-        let Signs::At(locator) = &alias.signs else {
+        let SigningMethod::Remote(locator) = &alias.signing_method else {
             return None;
         };
         let (base, key) = locator.rsplit_once('/')?;

@@ -18,7 +18,7 @@ pub(crate) struct HaproxyConfig(String);
 
 impl HaproxyConfig {
     pub(super) fn new(roster: &Roster, listen: SocketAddr) -> Self {
-        Self(load_balancers::haproxy(TITLE, roster)).with_listen(listen)
+        Self(load_balancers::haproxy_config(TITLE, roster)).with_listen(listen)
     }
 
     /// Returns `None` for a file that `quorate connect` didn't write.

@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use node::facts::Roster;
-use node::input::foreign;
-use status::words::duration;
-use status::{Headline, LEVEL_S, Outlook, Overview};
+use node::input::parse_untrusted_json;
+use status::phrasing::duration;
+use status::{BLOCK_TIME_S, Headline, Outlook, Overview};
 use tokio::time::timeout;
 
 use super::nodes;
-use super::record::{Node, Record};
+use super::record::{ConnectionRecord, Node};
 use crate::local::http::get;
 
 /// How long the other nodes get once one has given a full view. Without this wait, `--watch` would
@@ -41,12 +41,12 @@ pub(crate) struct LegacyView {
 
 impl Health {
     /// Returns `None` if no node of the cluster responds.
-    pub(crate) async fn fetch(record: &Record) -> Option<Self> {
+    pub(crate) async fn fetch(record: &ConnectionRecord) -> Option<Self> {
         Self::fetch_within(record, Duration::MAX).await
     }
 
     /// Ignores the nodes that take longer than `limit` to respond.
-    pub(crate) async fn fetch_within(record: &Record, limit: Duration) -> Option<Self> {
+    pub(crate) async fn fetch_within(record: &ConnectionRecord, limit: Duration) -> Option<Self> {
         let mut pending: FuturesUnordered<_> = record
             .nodes
             .iter()
@@ -76,16 +76,16 @@ impl Health {
         })
     }
 
-    async fn fetch_from(node: &Node, record: &Record) -> Option<Self> {
+    async fn fetch_from(node: &Node, record: &ConnectionRecord) -> Option<Self> {
         // The address may belong to another cluster by now, whose health says nothing about ours.
-        let ops = node.ops();
+        let ops = node.ops_address();
         let roster = nodes::roster(&ops).await.ok()?;
         if nodes::is_other_cluster(record, &roster) {
             return None;
         }
 
         let response = get(&format!("http://{ops}/overview"), None).await.ok()?;
-        let view = match foreign::<Overview>(response.body.as_bytes()) {
+        let view = match parse_untrusted_json::<Overview>(response.body.as_bytes()) {
             Ok(overview) => View::Overview(Box::new(overview.for_baker_host(node.page_url()))),
             // This also covers a future version whose overview we can't decode.
             Err(_) => {
@@ -141,7 +141,7 @@ impl LegacyView {
                 Outlook::Bad,
                 "the cluster reports an urgent problem".to_owned(),
             ),
-            Some(age_s) if age_s < 3 * LEVEL_S => (
+            Some(age_s) if age_s < 3 * BLOCK_TIME_S => (
                 Outlook::Warning,
                 format!("last attestation signed {} ago", duration(age_s)),
             ),
@@ -173,13 +173,13 @@ pub(crate) fn unreachable_headline() -> Headline {
 mod tests {
     use axum::{Json, Router, routing};
     use serde_json::json;
-    use status::{Code, Cost, Problem};
+    use status::{Code, Problem, Severity};
     use tokio::net::TcpListener;
 
     use super::*;
 
     /// Starts a mock node that has a quorum and reports one urgent problem.
-    async fn node_reporting(name: &str, code: Code, cost: Cost) -> Node {
+    async fn node_reporting(name: &str, code: Code, cost: Severity) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ops_port = listener.local_addr().unwrap().port();
         let signer = "127.0.0.1:6732";
@@ -208,9 +208,9 @@ mod tests {
 
     #[tokio::test]
     async fn missed_attestations_do_not_hide_a_slashing_risk_on_another_node() {
-        let berlin = node_reporting("berlin", Code::BakerSilent, Cost::Now).await;
-        let paris = node_reporting("paris", Code::Rival, Cost::Stake).await;
-        let record = Record::new(
+        let berlin = node_reporting("berlin", Code::BakerSilent, Severity::Now).await;
+        let paris = node_reporting("paris", Code::Rival, Severity::Stake).await;
+        let record = ConnectionRecord::new(
             "127.0.0.1:6732".parse().unwrap(),
             [berlin, paris.clone()].into(),
         );

@@ -5,23 +5,23 @@ use std::time::Duration;
 use node::facts::RosterKey;
 use tezos::PublicKeyHash;
 
-use super::client::Client;
+use super::client::WalletClient;
 use super::frontend::Frontend;
 use crate::local::octez::Program;
 use crate::local::process::Process;
 
 /// One running baker. Several can use the same wallet.
-pub(crate) struct Instance<'a> {
-    pub(crate) client: &'a Client<'a>,
+pub(crate) struct BakerInstance<'a> {
+    pub(crate) client: &'a WalletClient<'a>,
     pub(crate) program: &'a Program,
     pub(crate) age: Duration,
     /// The keys that it should request from the cluster.
     pub(crate) keys: Vec<&'a RosterKey>,
 }
 
-impl<'a> Instance<'a> {
+impl<'a> BakerInstance<'a> {
     pub(crate) fn all(
-        clients: &'a [Client<'a>],
+        clients: &'a [WalletClient<'a>],
         frontend: &Frontend,
         cluster_keys: &[&'a RosterKey],
     ) -> Vec<Self> {
@@ -49,17 +49,17 @@ impl<'a> Instance<'a> {
 
     /// Returns whether another baker requests this key with the same credentials, so that a
     /// signature could have been for either.
-    pub(crate) fn is_mistakable_for(&self, other: &Self, key: &RosterKey) -> bool {
+    pub(crate) fn shares_credentials_with(&self, other: &Self, key: &RosterKey) -> bool {
         self.program.pid != other.program.pid
             && other.keys.iter().any(|theirs| theirs.key == key.key)
             && self.authorized_key(key) == other.authorized_key(key)
     }
 
     /// Returns whether another baker keeps a signature from showing that this one is connected.
-    pub(crate) fn is_twin_of(&self, other: &Self, key: &RosterKey) -> bool {
+    pub(crate) fn is_indistinguishable_from(&self, other: &Self, key: &RosterKey) -> bool {
         let loaded_same_wallet = self.client.wallet == other.client.wallet
             && self.has_stale_keys() == other.has_stale_keys();
-        self.is_mistakable_for(other, key)
+        self.shares_credentials_with(other, key)
             && !act_as_one(self.program, other.program, loaded_same_wallet)
     }
 
@@ -93,14 +93,14 @@ fn act_as_one(baker: &Program, other: &Program, loaded_same_wallet: bool) -> boo
 }
 
 /// Leaves out a baker's forks and launchers, which repeat its command line.
-fn baking_processes<'a>(client: &Client<'a>) -> Vec<(&'a Program, Process)> {
+fn baking_processes<'a>(client: &WalletClient<'a>) -> Vec<(&'a Program, Process)> {
     let mut bakers: Vec<_> = client
         .running_bakers()
         .filter_map(|baker| Some((baker, Process(baker.pid?))))
         .filter(|(baker, process)| {
             process
                 .parent()
-                .is_some_and(|parent| parent.words() != baker.words)
+                .is_some_and(|parent| parent.argv() != baker.argv)
         })
         .collect();
 
@@ -166,7 +166,7 @@ mod tests {
             pid: None,
             is_enabled: false,
             started_by: BTreeSet::new(),
-            words: command.split(' ').map(str::to_owned).collect(),
+            argv: command.split(' ').map(str::to_owned).collect(),
         }
     }
 }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use node::facts::Roster;
 use node::octez_node::OctezNode;
-use status::{Baker, BakerKey};
+use status::{Delegate, DelegateKey};
 use tezos::PublicKeyHash;
 
-use super::client::{Client, is_other_chain};
+use super::client::{WalletClient, is_other_chain};
 use super::connection::Connection;
 
 /// Limits the requests to octez-node for a wallet with a large address book.
@@ -16,7 +16,7 @@ const DELEGATE_LOOKUPS_MAX: usize = 16;
 
 /// Fills in [`Client::needed`] for the wallets that a baker may use.
 pub(crate) async fn find_needed_keys(
-    clients: &mut [Client<'_>],
+    clients: &mut [WalletClient<'_>],
     connection: &Connection,
     roster: &Roster,
 ) {
@@ -27,20 +27,20 @@ pub(crate) async fn find_needed_keys(
             .any(|client| client.has_baker() && client.can_sign_with(*key))
     });
 
-    let has_baker = clients.iter().any(Client::has_baker);
+    let has_baker = clients.iter().any(WalletClient::has_baker);
     let lookups = clients
         .iter_mut()
         .filter(|client| client.has_baker() || !has_baker || client.is_recorded_in(connection))
-        .map(async |client| client.needed = needed_by(client, roster, &in_use).await);
+        .map(async |client| client.needed_keys = needed_by(client, roster, &in_use).await);
     join_all(lookups).await;
 }
 
 /// `in_use` are the keys in the wallets of this host's bakers.
 async fn needed_by(
-    client: &Client<'_>,
+    client: &WalletClient<'_>,
     roster: &Roster,
     in_use: &BTreeSet<PublicKeyHash>,
-) -> Vec<BakerKey> {
+) -> Vec<DelegateKey> {
     let chain = client.chain().await;
     let own_keys: Vec<_> = roster
         .keys
@@ -60,7 +60,7 @@ async fn needed_by(
             .take(DELEGATE_LOOKUPS_MAX)
             .collect();
         for address in addresses {
-            if let Ok(keys) = octez_node.keys_of(address).await {
+            if let Ok(keys) = octez_node.delegate_keys(address).await {
                 delegates.insert(address, keys);
             }
         }
@@ -94,8 +94,10 @@ async fn needed_by(
 
 /// Returns the keys of each delegate. The cluster refreshes each key's report separately, so some
 /// can be outdated.
-fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash, Vec<BakerKey>> {
-    let mut delegates: BTreeMap<_, Vec<BakerKey>> = BTreeMap::new();
+fn merge<'a>(
+    reports: impl Iterator<Item = &'a Delegate>,
+) -> BTreeMap<PublicKeyHash, Vec<DelegateKey>> {
+    let mut delegates: BTreeMap<_, Vec<DelegateKey>> = BTreeMap::new();
     for report in reports {
         let keys = delegates.entry(report.address).or_default();
         keys.extend(&report.keys);
@@ -113,7 +115,7 @@ mod tests {
 
     #[test]
     fn an_outdated_report_does_not_hide_a_pending_key() {
-        let key = |hash: &str, pending| BakerKey {
+        let key = |hash: &str, pending| DelegateKey {
             hash: hash.parse().unwrap(),
             role: KeyRole::Consensus,
             pending,
@@ -121,7 +123,7 @@ mod tests {
         let old = key("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", None);
         let new = key("tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN", Some(9));
 
-        let reports = [vec![old, new], vec![old]].map(|keys| Baker {
+        let reports = [vec![old, new], vec![old]].map(|keys| Delegate {
             address: old.hash,
             keys,
             is_deactivated: false,

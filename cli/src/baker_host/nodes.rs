@@ -7,12 +7,12 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use node::exit::ExitError;
-use node::facts::{HostReport, Roster, Server, SignedMembership};
-use node::input::foreign;
+use node::facts::{HostReport, Roster, RosterNode, SignedMembership};
+use node::input::parse_untrusted_json;
 use rules::names::NodeName;
 use tokio::time::timeout;
 
-use super::record::{Node, Record};
+use super::record::{ConnectionRecord, Node};
 use super::trust::{self, NodeList, Response, Responses};
 use crate::Result;
 use crate::local::http::get;
@@ -45,7 +45,7 @@ pub(crate) async fn roster(ops: &str) -> Result<Roster, RosterError> {
         .await
         .map_err(|_error| RosterError::Unreachable)?;
 
-    match foreign::<Roster>(response.body.as_bytes()) {
+    match parse_untrusted_json::<Roster>(response.body.as_bytes()) {
         Ok(roster) if roster.nodes.is_empty() => Err(RosterError::Unusable(
             "is not in a cluster yet. Finish `quorate setup` there",
         )),
@@ -63,18 +63,18 @@ pub(crate) async fn roster(ops: &str) -> Result<Roster, RosterError> {
 /// Asks all recorded nodes, and returns the most credible answer. A node that was replaced while it
 /// was cut off still reports the old list, and its address may even belong to another cluster by
 /// now.
-pub(crate) async fn best_roster(record: &Record) -> Result<Roster, NoRoster> {
+pub(crate) async fn best_roster(record: &ConnectionRecord) -> Result<Roster, NoRoster> {
     let requests = record
         .nodes
         .iter()
-        .map(async |node| (node, roster(&node.ops()).await));
+        .map(async |node| (node, roster(&node.ops_address()).await));
 
     let mut rosters = Vec::new();
     let mut failure = NoRoster::Unreachable;
     for (node, response) in join_all(requests).await {
         match response {
             Ok(roster) if is_other_cluster(record, &roster) => {
-                failure = NoRoster::OtherCluster(node.ops())
+                failure = NoRoster::OtherCluster(node.ops_address())
             }
             Ok(roster) => rosters.push(roster),
             Err(RosterError::Unusable(_)) if failure == NoRoster::Unreachable => {
@@ -105,13 +105,13 @@ pub(crate) async fn best_roster(record: &Record) -> Result<Roster, NoRoster> {
         .ok_or(failure)
 }
 
-pub(super) fn is_other_cluster(record: &Record, roster: &Roster) -> bool {
+pub(super) fn is_other_cluster(record: &ConnectionRecord, roster: &Roster) -> bool {
     matches!((&record.cluster_id, &roster.cluster_id), (Some(ours), Some(theirs)) if ours != theirs)
 }
 
 /// Like [`best_roster`], but once identity keys are pinned, the nodes change only if a majority has
 /// signed for that.
-pub(crate) async fn trusted_roster(record: &Record) -> Result<Roster, NoRoster> {
+pub(crate) async fn trusted_roster(record: &ConnectionRecord) -> Result<Roster, NoRoster> {
     let mut roster = best_roster(record).await?;
     if record.cluster_id.is_some() {
         let signed = majority_list(record).await;
@@ -125,7 +125,7 @@ pub(crate) async fn trusted_roster(record: &Record) -> Result<Roster, NoRoster> 
 }
 
 /// Returns the list that a majority of the trusted nodes sign, if there is one.
-pub(crate) async fn majority_list(record: &Record) -> Option<NodeList> {
+pub(crate) async fn majority_list(record: &ConnectionRecord) -> Option<NodeList> {
     trust::decide(record, &signed_lists(record).await.ok()?).ok()
 }
 
@@ -133,7 +133,7 @@ pub(crate) async fn majority_list(record: &Record) -> Option<NodeList> {
 pub(crate) fn set_nodes(roster: &mut Roster, nodes: &BTreeSet<Node>) {
     let reported = std::mem::take(&mut roster.nodes);
     for node in nodes {
-        roster.nodes.push(Server {
+        roster.nodes.push(RosterNode {
             name: node.name.clone(),
             signer: node.signer.clone(),
             ops_port: node.ops_port,
@@ -169,7 +169,8 @@ pub(crate) struct HostReports {
 }
 
 pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
-    let ask = async |node: &Node| get(&format!("http://{}/baker-host", node.ops()), None).await;
+    let ask =
+        async |node: &Node| get(&format!("http://{}/baker-host", node.ops_address()), None).await;
 
     let responses: Vec<_> = join_all(nodes.iter().map(ask))
         .await
@@ -179,14 +180,14 @@ pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
     HostReports {
         reports: responses
             .iter()
-            .filter_map(|response| foreign(response.body.as_bytes()).ok())
+            .filter_map(|response| parse_untrusted_json(response.body.as_bytes()).ok())
             .collect(),
         has_old_nodes: responses.iter().any(|response| response.status == 404),
     }
 }
 
 /// Requests a freshly signed node list from every trusted node.
-pub(crate) async fn signed_lists(record: &Record) -> Result<Responses> {
+pub(crate) async fn signed_lists(record: &ConnectionRecord) -> Result<Responses> {
     let mut nonce = [0; 32];
     getrandom::fill(&mut nonce).map_err(ExitError::io)?;
     let ask = async |ops: String| {
@@ -197,8 +198,10 @@ pub(crate) async fn signed_lists(record: &Record) -> Result<Responses> {
     let mut responses = Responses::default();
     let mut pending = FuturesUnordered::new();
     for node in &record.nodes {
-        responses.0.insert(node.ops(), Response::Unreachable);
-        pending.push(ask(node.ops()));
+        responses
+            .0
+            .insert(node.ops_address(), Response::Unreachable);
+        pending.push(ask(node.ops_address()));
     }
 
     // Waiting for a dead node could make us miss the next membership change.
@@ -228,7 +231,7 @@ pub(crate) struct MembershipWatch {
 impl MembershipWatch {
     /// Returns after `limit`, or as soon as a node reports that the voters differ from the recorded
     /// ones.
-    pub(crate) async fn wait(&mut self, record: &Record, limit: Duration) {
+    pub(crate) async fn wait(&mut self, record: &ConnectionRecord, limit: Duration) {
         let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
         let voters = Vec::from_iter(pinned.map(|key| key.to_string())).join(",");
         if voters != self.voters {
@@ -250,7 +253,7 @@ impl MembershipWatch {
     async fn watch(&self, node: &Node) -> NodeName {
         let url = format!(
             "http://{}/membership/changes?voters={}",
-            node.ops(),
+            node.ops_address(),
             self.voters
         );
         let is_credible = self

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use node::facts::Server;
+use node::facts::RosterNode;
 use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ const FORMAT: u32 = 1;
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Record {
+pub(crate) struct ConnectionRecord {
     format: u32,
     /// Unknown until the nodes run a version after 0.7.0.
     pub(crate) cluster_id: Option<String>,
@@ -45,7 +45,7 @@ pub(crate) struct Node {
     pub(crate) fingerprint: Option<Fingerprint>,
 }
 
-impl Record {
+impl ConnectionRecord {
     pub(crate) const fn new(listen: SocketAddr, nodes: BTreeSet<Node>) -> Self {
         Self {
             format: FORMAT,
@@ -82,18 +82,18 @@ impl Record {
 
 impl Node {
     pub(crate) fn page_url(&self) -> String {
-        format!("http://{}/", self.ops())
+        format!("http://{}/", self.ops_address())
     }
 
     /// Returns the address of its monitoring API.
-    pub(crate) fn ops(&self) -> String {
+    pub(crate) fn ops_address(&self) -> String {
         format!("{}:{}", self.signer.host(), self.ops_port)
     }
 }
 
-impl From<&Server> for Node {
-    fn from(server: &Server) -> Self {
-        let Server {
+impl From<&RosterNode> for Node {
+    fn from(server: &RosterNode) -> Self {
+        let RosterNode {
             name,
             signer,
             ops_port,
@@ -117,13 +117,16 @@ mod tests {
 
     #[test]
     fn format_1_is_read_and_written_unchanged_r34() {
-        assert_eq!(Record::decode(GOLDEN).unwrap().encode().unwrap(), GOLDEN);
+        assert_eq!(
+            ConnectionRecord::decode(GOLDEN).unwrap().encode().unwrap(),
+            GOLDEN
+        );
     }
 
     #[test]
     fn a_newer_or_damaged_record_is_rejected() {
         assert!(
-            Record::decode(r#"{ "format": 2 }"#)
+            ConnectionRecord::decode(r#"{ "format": 2 }"#)
                 .unwrap_err()
                 .contains("newer version")
         );
@@ -132,7 +135,11 @@ mod tests {
             &GOLDEN[..100],
             &GOLDEN.replace("paris", "paris\\n    bind :80"),
         ] {
-            assert!(Record::decode(damaged).unwrap_err().contains("is damaged"));
+            assert!(
+                ConnectionRecord::decode(damaged)
+                    .unwrap_err()
+                    .contains("is damaged")
+            );
         }
     }
 }

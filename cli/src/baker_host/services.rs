@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 
 use node::exit::ExitError;
 use rustix::process::{Pid, Signal, kill_process};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
-use super::slot::{Slot, write};
+use super::slot::{ConnectionSlot, write};
 use crate::Result;
 use crate::local::machine::{Machine, run, systemctl};
 use crate::local::process::Process;
@@ -36,7 +36,7 @@ pub(super) fn validate(config: &Path) -> Result<()> {
 }
 
 /// Starts a load balancer, or reloads it if it is running.
-pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
+pub(crate) fn start_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
     validate(&config)?;
     if !uses_systemd(machine) {
@@ -55,7 +55,7 @@ pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
 }
 
 /// Applies a new configuration. A unit that the operator has stopped stays stopped.
-pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
+pub(crate) fn reload_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
     if uses_systemd(machine) {
         return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
     }
@@ -63,12 +63,12 @@ pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
 }
 
 /// Finds a load balancer that was started without systemd.
-pub(crate) fn haproxy_daemon(slot: &Slot) -> Option<Process> {
+pub(crate) fn haproxy_daemon(slot: &ConnectionSlot) -> Option<Process> {
     let pid_file = slot.haproxy_file("pid");
     Process::from_pid_file(&pid_file, &pid_file.to_string_lossy())
 }
 
-fn start_daemon(slot: &Slot) -> Result<()> {
+fn start_daemon(slot: &ConnectionSlot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
     let pid_file = slot.haproxy_file("pid");
 
@@ -83,7 +83,7 @@ fn start_daemon(slot: &Slot) -> Result<()> {
     if let Some(running) = haproxy_daemon(slot) {
         // A master process hands its listening sockets to the new worker, so that no connection is
         // lost.
-        if running.words().iter().any(|word| word == "-W")
+        if running.argv().iter().any(|word| word == "-W")
             && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
         {
             return kill_process(master, Signal::USR2).map_err(ExitError::io);
@@ -139,13 +139,13 @@ fn is_protected(path: &Path) -> bool {
 /// Lets other commands find this process with [`is_follower_running`].
 pub(crate) fn register_follower(machine: &Machine) -> Result<()> {
     write(
-        &machine.beside(FOLLOWER_PID_FILE),
+        &machine.path_in_config_dir(FOLLOWER_PID_FILE),
         &format!("{}\n", std::process::id()),
     )
 }
 
 pub(crate) fn is_follower_running(machine: &Machine) -> bool {
-    Process::from_pid_file(&machine.beside(FOLLOWER_PID_FILE), "--follow").is_some()
+    Process::from_pid_file(&machine.path_in_config_dir(FOLLOWER_PID_FILE), "--follow").is_some()
 }
 
 fn enable(unit: &str, start_verb: &str) -> Result<()> {
@@ -159,11 +159,11 @@ fn unit_file(unit: &str) -> PathBuf {
 }
 
 /// Explains how to make this host forget the slot's cluster.
-pub(crate) fn how_to_disconnect(slot: &Slot, machine: &Machine) -> String {
+pub(crate) fn how_to_disconnect(slot: &ConnectionSlot, machine: &Machine) -> String {
     let mut command = format!(
         "rm -f {} {}",
-        shell(slot.haproxy_file("cfg")),
-        shell(slot.record_file())
+        shell_quote(slot.haproxy_file("cfg")),
+        shell_quote(slot.record_file())
     );
     if uses_systemd(machine) {
         command = format!("{command} && systemctl disable --now {}", slot.unit_name());

@@ -15,12 +15,12 @@ use crate::local::machine::Machine;
 /// Names the files and the unit of one connection. The first slot has the names that version 0.7.0
 /// used.
 #[derive(Clone, Eq, PartialEq)]
-pub(crate) struct Slot {
+pub(crate) struct ConnectionSlot {
     dir: PathBuf,
     pub(super) number: u32,
 }
 
-impl Slot {
+impl ConnectionSlot {
     /// Returns the slots that contain a file.
     pub(crate) fn used(machine: &Machine) -> Vec<Self> {
         let dir = directory(machine);
@@ -37,7 +37,7 @@ impl Slot {
             .collect()
     }
 
-    pub(crate) fn free(machine: &Machine) -> Self {
+    pub(crate) fn first_free(machine: &Machine) -> Self {
         let used = Self::used(machine);
         let mut slot = Self {
             dir: directory(machine),
@@ -87,7 +87,7 @@ fn slot_number(file_name: &str) -> Option<u32> {
 }
 
 pub(super) fn directory(machine: &Machine) -> PathBuf {
-    std::path::absolute(&machine.file)
+    std::path::absolute(&machine.config_file)
         .unwrap_or_default()
         .with_file_name("")
 }

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use rules::member::Fingerprint;
-use status::words::and;
+use status::phrasing::join_with_and;
 
-use super::record::{Node, Record};
+use super::record::{ConnectionRecord, Node};
 
 /// The responses to one round of requests, by the address of the monitoring API that was asked.
 #[derive(Default)]
@@ -38,7 +38,10 @@ pub(crate) enum Refusal {
     NoMajority(Vec<String>),
 }
 
-pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList, Refusal> {
+pub(crate) fn decide(
+    record: &ConnectionRecord,
+    responses: &Responses,
+) -> Result<NodeList, Refusal> {
     let mut signers: BTreeMap<NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
     let mut reasons = Vec::new();
     for node in &record.nodes {
@@ -57,10 +60,12 @@ pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList,
         }
     }
 
-    let has_old_nodes = record
-        .nodes
-        .iter()
-        .any(|node| matches!(responses.0.get(&node.ops()), Some(Response::Unsupported)));
+    let has_old_nodes = record.nodes.iter().any(|node| {
+        matches!(
+            responses.0.get(&node.ops_address()),
+            Some(Response::Unsupported)
+        )
+    });
     if has_old_nodes {
         return Err(Refusal::OldVersion);
     }
@@ -74,7 +79,7 @@ impl Responses {
     /// A listed address can be unusable, because the node is behind NAT, or because it is down and
     /// its peers have guessed its ports. That must neither cost us the node nor block other
     /// changes.
-    fn without_unproven_moves(&self, list: &NodeList, record: &Record) -> NodeList {
+    fn without_unproven_moves(&self, list: &NodeList, record: &ConnectionRecord) -> NodeList {
         let key_at = |node: &Node| self.signed_at(node).map(|(key, _)| key);
 
         let mut nodes = BTreeSet::new();
@@ -96,7 +101,7 @@ impl Responses {
 
     /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is
     /// enough to try them.
-    pub(super) fn new_addresses(&self, record: &Record) -> BTreeSet<String> {
+    pub(super) fn new_addresses(&self, record: &ConnectionRecord) -> BTreeSet<String> {
         let votes = Vec::from_iter(
             record
                 .nodes
@@ -112,7 +117,7 @@ impl Responses {
                     list.nodes
                         .iter()
                         .find(|node| node.fingerprint == Some(trusted))
-                        .map(Node::ops),
+                        .map(Node::ops_address),
                 );
             }
         }
@@ -124,7 +129,7 @@ impl Responses {
     fn vote_of(
         &self,
         node: &Node,
-        record: &Record,
+        record: &ConnectionRecord,
     ) -> Result<(Fingerprint, &NodeList), &'static str> {
         let signed = match node.fingerprint {
             Some(pinned) => self
@@ -136,7 +141,7 @@ impl Responses {
             // trusted.
             None => self.signed_at(node),
         };
-        let (signer, list) = signed.ok_or_else(|| match self.0.get(&node.ops()) {
+        let (signer, list) = signed.ok_or_else(|| match self.0.get(&node.ops_address()) {
             Some(Response::Signed(..)) => "has a different identity key",
             Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
             Some(Response::Unreachable) | None => "is unreachable",
@@ -156,7 +161,7 @@ impl Responses {
     }
 
     fn signed_at(&self, node: &Node) -> Option<(Fingerprint, &NodeList)> {
-        self.0.get(&node.ops())?.signed()
+        self.0.get(&node.ops_address())?.signed()
     }
 }
 
@@ -179,7 +184,7 @@ impl fmt::Display for Refusal {
                 write!(
                     out,
                     "no node list is signed by a majority of the trusted nodes ({})",
-                    and(reasons)
+                    join_with_and(reasons)
                 )
             }
         }
@@ -206,8 +211,9 @@ mod tests {
         }
     }
 
-    fn record() -> Record {
-        let mut record = Record::new("127.0.0.1:6732".parse().unwrap(), list(&[1, 2, 3]).nodes);
+    fn record() -> ConnectionRecord {
+        let mut record =
+            ConnectionRecord::new("127.0.0.1:6732".parse().unwrap(), list(&[1, 2, 3]).nodes);
         record.cluster_id = Some("aa".to_owned());
         record
     }
@@ -216,7 +222,7 @@ mod tests {
     fn signed(signers: &[(u8, u8)], list: &NodeList) -> Responses {
         let response = |&(id, host): &(u8, u8)| {
             (
-                node_at(id, host).ops(),
+                node_at(id, host).ops_address(),
                 Response::Signed(Fingerprint([id; 32]), list.clone()),
             )
         };
@@ -317,12 +323,12 @@ mod tests {
             fingerprint: None,
             ..node.clone()
         });
-        let adopted = Record::new(record().listen, unpinned.collect());
+        let adopted = ConnectionRecord::new(record().listen, unpinned.collect());
 
         let mut responses = signed(&[(1, 1)], &current);
         responses
             .0
-            .extend([2, 3].map(|id| (node_at(id, id).ops(), Response::Unsupported)));
+            .extend([2, 3].map(|id| (node_at(id, id).ops_address(), Response::Unsupported)));
         assert_eq!(decide(&adopted, &responses), Err(Refusal::OldVersion));
 
         responses.0.extend(signed(&[(2, 2)], &current).0);

@@ -12,7 +12,7 @@ use crate::Result;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::services;
 use crate::local::machine::Machine;
-use crate::operations::connect::{Connect, authorized_key, follow, show, take_survey};
+use crate::operations::connect::{Connect, authorized_key, collect_inventory, follow, show};
 use crate::operations::parse::key_hash;
 use crate::ui::Prompt;
 
@@ -74,7 +74,7 @@ pub(super) struct ConnectArgs {
 impl ConnectArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let prompt = Prompt::new(self.yes);
-        Machine::with(file, async |machine| {
+        Machine::run_hardened(file, async |machine| {
             if self.follow {
                 return follow::run(machine).await;
             }
@@ -85,11 +85,11 @@ impl ConnectArgs {
                 return Ok(());
             }
             if self.request_key {
-                let survey = take_survey(machine);
+                let survey = collect_inventory(machine);
                 return authorized_key::run(&survey, self.base_dir.as_deref(), prompt).await;
             }
             if self.show {
-                show::run(machine, &take_survey(machine).programs);
+                show::run(machine, &collect_inventory(machine).programs);
                 return Ok(());
             }
 
@@ -106,11 +106,11 @@ impl ConnectArgs {
 }
 
 fn node_address(text: &str) -> Result<Address, &'static str> {
-    let address = Address::typed(text, OPS_PORT)?;
+    let address = Address::parse_user_input(text, OPS_PORT)?;
 
     // An address that was copied from a status screen or a wallet has the peer or signer port.
     if [PEERS_PORT, DEFAULT_ADDRESS.port()].contains(&address.port()) {
-        return Address::typed(address.host(), OPS_PORT);
+        return Address::parse_user_input(address.host(), OPS_PORT);
     }
     Ok(address)
 }

@@ -28,6 +28,6 @@ pub(super) struct DrillArgs {
 impl DrillArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let prompt = Prompt::new(self.yes);
-        Machine::with(file, async |machine| drill::run(machine, prompt).await)
+        Machine::run_hardened(file, async |machine| drill::run(machine, prompt).await)
     }
 }

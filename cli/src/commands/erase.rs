@@ -31,6 +31,6 @@ pub(super) struct EraseArgs {
 impl EraseArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let prompt = Prompt::new(self.yes);
-        Machine::with(file, async |machine| erase::run(machine, prompt).await)
+        Machine::run_hardened(file, async |machine| erase::run(machine, prompt).await)
     }
 }

@@ -31,7 +31,7 @@ impl InitArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let options = Init {
             join: self.join.iter().map(MemberSpec::member).collect(),
-            again: self.again,
+            recreate: self.again,
             prompt: Prompt::new(self.yes),
         };
         let member = init::run(file, options)?;

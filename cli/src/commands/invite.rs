@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use node::peers::invitation::Invitation;
-use status::words::and;
+use status::phrasing::join_with_and;
 
 use crate::Result;
 use crate::local::machine::Machine;
@@ -44,14 +44,14 @@ pub(super) struct InviteArgs {
 impl InviteArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         if self.cancel {
-            return Machine::with(file, cancel);
+            return Machine::run_hardened(file, cancel);
         }
 
         let invite = Invite {
             nodes: self.nodes,
             prompt: Prompt::new(self.yes),
         };
-        Machine::with(file, async |machine| invite.run(machine).await)
+        Machine::run_hardened(file, async |machine| invite.run(machine).await)
     }
 }
 
@@ -60,7 +60,7 @@ async fn cancel(machine: &Machine) -> Result<()> {
     output::paragraph("This node no longer has an open invitation.");
 
     if let Some(used) = revoked.filter(Invitation::is_used) {
-        let nodes = and(used.guests.iter().map(|guest| guest.describe()));
+        let nodes = join_with_and(used.guests.iter().map(|guest| guest.describe()));
         output::warning(&format!(
             "the last invitation was already used by {nodes}. If that was not you, treat your keys \
              as compromised and replace them."

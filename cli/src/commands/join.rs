@@ -55,6 +55,6 @@ impl JoinArgs {
             signer: self.signer,
             prompt: Prompt::new(self.yes),
         };
-        Machine::with(file, async |machine| join.run(machine).await)
+        Machine::run_hardened(file, async |machine| join.run(machine).await)
     }
 }

@@ -36,7 +36,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use node::config::CONFIG;
+use node::config::DEFAULT_CONFIG_PATH;
 use node::exit::{Exit, ExitError};
 use node::{input, keys};
 
@@ -54,7 +54,7 @@ pub struct Cli {
         short,
         global = true,
         value_name = "FILE",
-        default_value = CONFIG,
+        default_value = DEFAULT_CONFIG_PATH,
         value_parser = path::parser()
     )]
     config: PathBuf,
@@ -213,7 +213,7 @@ fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
 }
 
 fn print_error(error: &ExitError, is_guided: bool) {
-    for (index, line) in error.what.lines().enumerate() {
+    for (index, line) in error.message.lines().enumerate() {
         if is_guided && index > 0 {
             output::paragraph(line);
         } else {

@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
-use tezos::printed::line;
-use tezos::typed::{is_hidden, trim};
+use tezos::sanitize::single_line;
+use tezos::user_input::{is_hidden, trim};
 
 use crate::ui::output;
 
@@ -43,7 +43,7 @@ pub(super) fn report_invisible_characters(arguments: &[OsString]) {
         if text.contains(is_hidden) {
             output::error(&format!(
                 "{} contains an invisible character; type it instead of pasting it",
-                line(text)
+                single_line(text)
             ));
         }
     }

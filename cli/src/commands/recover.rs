@@ -53,6 +53,6 @@ impl RecoverArgs {
             no_key: false,
             backups: self.backup,
         };
-        Machine::with(file, async |machine| setup.run(machine).await)
+        Machine::run_hardened(file, async |machine| setup.run(machine).await)
     }
 }

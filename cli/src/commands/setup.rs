@@ -82,6 +82,6 @@ impl SetupArgs {
             backups: self.backup,
         };
 
-        Machine::with(file, async |machine| setup.run(machine).await)
+        Machine::run_hardened(file, async |machine| setup.run(machine).await)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
-use status::words::duration;
+use status::phrasing::duration;
 use tokio::time::sleep;
 
 use crate::Result;
@@ -14,7 +14,9 @@ use crate::local::machine::Machine;
 use crate::local::{runtime, with_node};
 use crate::operations::check::host::Host;
 use crate::operations::check::local_node::outage_headline;
-use crate::operations::status::{ClusterStatus, HostStatus, Mode, NodeStatus, settled};
+use crate::operations::status::{
+    ClusterStatus, HostStatus, Mode, NodeStatus, wait_for_settled_status,
+};
 use crate::ui::{LiveView, Progress, Screen, Style, Table, Text, output};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +49,7 @@ pub(super) struct StatusArgs {
 impl StatusArgs {
     pub(super) fn run(&self, file: &Path) -> Result<()> {
         let machine = Machine {
-            file: file.to_owned(),
+            config_file: file.to_owned(),
         };
         if self.json {
             return print_json(&machine);
@@ -176,6 +178,8 @@ fn print_json(machine: &Machine) -> Result<()> {
         ));
     }
 
-    let status = with_node(&machine.file, async |node| settled(&node).await)?;
+    let status = with_node(&machine.config_file, async |node| {
+        wait_for_settled_status(&node).await
+    })?;
     output::json(&status)
 }

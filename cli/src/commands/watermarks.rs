@@ -14,7 +14,7 @@ use crate::Result;
 use crate::local::{user, with_node};
 use crate::operations::parse::key_hash;
 use crate::operations::{backups, watermarks};
-use crate::ui::prompt::number;
+use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Text, output};
 
 const EXPORT_EXAMPLES: &str = "\
@@ -147,7 +147,7 @@ fn write_json(export: &WatermarkExport, dir: &Path, keep: Option<usize>) -> Resu
     output::line(&format!(
         "wrote the policies and high watermarks of {} {} to {}",
         export.keys.len(),
-        number(export.keys.len(), "key", "keys"),
+        singular_or_plural(export.keys.len(), "key", "keys"),
         file.display()
     ));
 

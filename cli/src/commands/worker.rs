@@ -22,7 +22,7 @@ pub(super) fn run(file: &Path) -> Result<()> {
         Task::CreateNode(join) => {
             let options = Init {
                 join,
-                again: true,
+                recreate: true,
                 prompt: Prompt::AssumeYes,
             };
             reply(init::run(file, options).map(drop))

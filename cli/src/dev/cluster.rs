@@ -55,7 +55,7 @@ impl Cluster {
         try_join_all(self.nodes.iter().map(|node| node.bootstrap(&members))).await?;
 
         self.enroll().await?;
-        self.ready().await
+        self.wait_until_ready().await
     }
 
     /// Returns the nodes in order of their IDs.
@@ -134,15 +134,15 @@ impl Cluster {
     }
 
     /// Waits until all running nodes can serve signing requests.
-    pub async fn ready(&mut self) -> Result<()> {
+    pub async fn wait_until_ready(&mut self) -> Result<()> {
         self.nodes
             .iter_mut()
             .try_for_each(NodeProcess::check_running)?;
-        self.nodes_ready(&self.running()).await
+        self.wait_until_nodes_ready(&self.running()).await
     }
 
     /// Waits until these nodes can serve signing requests. Fails if one of them exits.
-    pub async fn nodes_ready(&mut self, ids: &[u64]) -> Result<()> {
+    pub async fn wait_until_nodes_ready(&mut self, ids: &[u64]) -> Result<()> {
         let http = http_client::builder()
             .timeout(STEP_TIMEOUT)
             .build()
@@ -166,7 +166,7 @@ impl Cluster {
     }
 
     /// Waits until a newly started node responds.
-    pub async fn first_status(&mut self, id: u64) -> Result<Status> {
+    pub async fn wait_for_status(&mut self, id: u64) -> Result<Status> {
         let node = self.node(id)?;
         let admin = node.admin()?;
         let check = || async { admin.status().await.map_err(|error| error.to_string()) };
@@ -178,7 +178,7 @@ impl Cluster {
     pub async fn members(&mut self) -> Result<Vec<String>> {
         let mut members = Vec::new();
         for id in 1..=3 {
-            members.push(self.first_status(id).await?.facts.member);
+            members.push(self.wait_for_status(id).await?.facts.member);
         }
         Ok(members)
     }

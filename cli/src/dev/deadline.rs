@@ -31,12 +31,12 @@ impl Deadline {
         }
     }
 
-    pub fn left(&self) -> Duration {
+    pub fn remaining(&self) -> Duration {
         self.limit.saturating_sub(self.start.elapsed())
     }
 
-    pub fn passed(&self) -> bool {
-        self.left().is_zero()
+    pub fn has_expired(&self) -> bool {
+        self.remaining().is_zero()
     }
 }
 
@@ -51,7 +51,7 @@ where
     loop {
         match check().await {
             Ok(found) => return Ok(found),
-            Err(last_error) if deadline.passed() => {
+            Err(last_error) if deadline.has_expired() => {
                 let seconds = limit.as_secs();
                 return Err(ExitError::failed(format!(
                     "timed out after {seconds} s waiting for {goal}: {last_error}"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::ClientError;
 use node::exit::ExitError;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, Round, Signature};
 use tokio::time::Instant;
 
@@ -135,7 +135,7 @@ async fn restart_and_verify(
     ));
     let _progress = Progress::start(&format!("Waiting for node {old_leader} to rejoin"));
     cluster.node(old_leader)?.start()?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
 
     for node in cluster.nodes() {
         for attestation in attestations {
@@ -168,8 +168,8 @@ pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<()> {
     );
     let status = format!(
         "{} status --config {}",
-        shell(&node.program),
-        shell(node.config())
+        shell_quote(&node.program),
+        shell_quote(node.config())
     );
 
     heading("What you can do next, in another terminal:");

@@ -141,7 +141,7 @@ async fn supervise(cluster: &mut Cluster) -> Result<()> {
     loop {
         for id in 1..=3 {
             let node = cluster.node(id)?;
-            let Some(status) = node.ended()? else {
+            let Some(status) = node.try_wait()? else {
                 continue;
             };
             let exited = Text::new(Style::Warning, format!("Node {id} exited ({status}). "));

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use node::config::PARENT_PID;
+use node::config::PARENT_PID_VARIABLE;
 use node::exit::ExitError;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -24,7 +24,7 @@ const LOG_LINES_SHOWN: usize = 12;
 
 /// The outcome of [`NodeProcess::wait_for_or_exit`].
 #[derive(Debug)]
-pub enum Waited<T> {
+pub enum WaitOutcome<T> {
     /// The check succeeded with this result.
     Found(T),
     /// The node exited first.
@@ -109,7 +109,7 @@ impl NodeProcess {
             .args(arguments)
             .arg("--config")
             .arg(self.config())
-            .env(PARENT_PID, std::process::id().to_string())
+            .env(PARENT_PID_VARIABLE, std::process::id().to_string())
             .stdin(Stdio::null())
             // Keep Ctrl-C from reaching the child. The parent handles it and kills the child.
             .process_group(0)
@@ -152,7 +152,7 @@ impl NodeProcess {
             .args(["node", "--config"])
             .arg(self.config())
             .envs(&self.environment)
-            .env(PARENT_PID, std::process::id().to_string())
+            .env(PARENT_PID_VARIABLE, std::process::id().to_string())
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(stderr)
@@ -184,7 +184,7 @@ impl NodeProcess {
     }
 
     /// Reaps the node if it has exited. Only the first call after an exit returns the status.
-    pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
+    pub fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else {
             return Ok(None);
         };
@@ -197,10 +197,10 @@ impl NodeProcess {
     }
 
     /// Waits until the node has exited.
-    pub async fn wait_ended(&mut self, limit: Duration) -> Result<ExitStatus> {
+    pub async fn wait_for_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         let goal = format!("node {} to exit", self.id);
         wait_for(&goal, limit, || {
-            ready(match self.ended() {
+            ready(match self.try_wait() {
                 Ok(Some(status)) => Ok(status),
                 Ok(None) => Err("it is still running".to_owned()),
                 Err(error) => Err(error.to_string()),
@@ -215,17 +215,17 @@ impl NodeProcess {
         goal: &str,
         limit: Duration,
         check: impl Fn() -> F,
-    ) -> Result<Waited<T>>
+    ) -> Result<WaitOutcome<T>>
     where
         F: Future<Output = Result<T, String>>,
     {
         let check = &check;
         wait_for(goal, limit, || {
-            let ended = self.ended().map_err(|error| error.to_string());
+            let ended = self.try_wait().map_err(|error| error.to_string());
             async move {
                 match ended? {
-                    Some(status) => Ok(Waited::Exited(status)),
-                    None => check().await.map(Waited::Found),
+                    Some(status) => Ok(WaitOutcome::Exited(status)),
+                    None => check().await.map(WaitOutcome::Found),
                 }
             }
         })
@@ -243,14 +243,14 @@ impl NodeProcess {
         F: Future<Output = Result<T, String>>,
     {
         match self.wait_for_or_exit(goal, STEP_TIMEOUT, check).await? {
-            Waited::Found(found) => Ok(found),
-            Waited::Exited(status) => Err(self.unexpected_exit(status)),
+            WaitOutcome::Found(found) => Ok(found),
+            WaitOutcome::Exited(status) => Err(self.unexpected_exit(status)),
         }
     }
 
     /// Fails with the exit status and the end of the log if the node has exited.
     pub fn check_running(&mut self) -> Result<()> {
-        let Some(status) = self.ended()? else {
+        let Some(status) = self.try_wait()? else {
             return Ok(());
         };
         Err(self.unexpected_exit(status))

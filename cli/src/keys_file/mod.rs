@@ -15,7 +15,7 @@ use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, PublicKeyHash};
 
-use crate::migrate::{all, highest};
+use crate::migrate::{collect_all_errors, highest};
 
 /// A `[[key]]` table, with defaults for the settings that it omits.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -74,7 +74,7 @@ impl RawKey {
     }
 
     fn parse_chains(&self) -> Result<Chains, String> {
-        let listed = all(self.chains.iter().map(|(name, level)| {
+        let listed = collect_all_errors(self.chains.iter().map(|(name, level)| {
             let chain: ChainId = name.parse().map_err(|error| format!("{name}: {error}"))?;
             Ok((chain, *level))
         }))?;
@@ -108,7 +108,7 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
     let file: File = toml::from_str(text).map_err(|error| describe_toml_error(text, &error))?;
 
     let mut seen = BTreeSet::new();
-    all(file.key.into_iter().map(|raw| {
+    collect_all_errors(file.key.into_iter().map(|raw| {
         let hash = raw.public_key.hash();
         if !seen.insert(hash) {
             return Err(format!("{hash} is declared twice; remove one [[key]]"));
@@ -121,7 +121,8 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
 fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     let preceding = error.span().and_then(|span| text.get(..span.start));
     let line = preceding.unwrap_or_default().split('\n').count();
-    let reason = input::odd_character(text, error).unwrap_or_else(|| error.message().to_owned());
+    let reason =
+        input::suspicious_character_hint(text, error).unwrap_or_else(|| error.message().to_owned());
     format!("line {line}: {reason}")
 }
 
@@ -130,21 +131,21 @@ pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enroll
     Enrollment {
         generation: 0,
         public_key,
-        policy: policy.of_new_key(chains),
+        policy: policy.into_new_policy(chains),
         imports: Vec::new(),
     }
 }
 
 /// Fills in the settings whose defaults depend on the cluster, or differ for a threshold key.
 pub(crate) fn add_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
-    if reports.is_shared(key) {
+    if reports.has_share(key) {
         policy.role.get_or_insert(KeyRole::Consensus);
         policy
             .signatures
             .get_or_insert(SignatureMode::Deterministic);
         policy
             .authorized_keys
-            .get_or_insert_with(|| reports.bakers_of(key).to_vec());
+            .get_or_insert_with(|| reports.share_authorized_keys(key).to_vec());
     }
     policy
         .signatures

@@ -10,7 +10,7 @@ use rules::command::{
 use rules::state::{KEYS_MAX, State};
 
 use super::{DeclaredKey, describe};
-use crate::migrate::all;
+use crate::migrate::collect_all_errors;
 
 /// A command, and its description for the operator.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -72,7 +72,7 @@ pub fn check(current: &KeyReports, steps: &[Step]) -> Result<(), String> {
             Some(refusal) => Err(format!("{}: {refusal}", step.command)),
         }
     });
-    all(outcomes).map(drop)
+    collect_all_errors(outcomes).map(drop)
 }
 
 /// Rebuilds enough of the replicated state to rehearse key commands.

@@ -2,7 +2,7 @@
 //! downgrade.
 
 use node::admin::KeyReports;
-use rules::command::{AUTO_FORMAT, OperatorCommand};
+use rules::command::{AUTO_MODE_FORMAT, OperatorCommand};
 use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
 use tezos::{Curve, Kind, OperationName};
 
@@ -46,7 +46,7 @@ pub(crate) fn note_if_irreversible<'a>(
 
     if commands
         .into_iter()
-        .any(|command| command.format() == AUTO_FORMAT)
+        .any(|command| command.format() == AUTO_MODE_FORMAT)
     {
         output::paragraph(
             "Once any key has used `auto` signatures, no node can be downgraded to 0.7.0. If you \
@@ -120,10 +120,10 @@ fn inconsistent_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
         ));
     }
 
-    let clients = first.policy.clients();
+    let clients = first.policy.authorized_key_hashes();
     if authenticated
         .iter()
-        .any(|key| key.policy.clients() != clients)
+        .any(|key| key.policy.authorized_key_hashes() != clients)
     {
         warnings.push(format!(
             "{} have different authorized keys. Octez authenticates every request with the first \
@@ -135,7 +135,7 @@ fn inconsistent_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
 }
 
 fn duplicate_authorized_key(key: &EnrolledKey) -> Option<String> {
-    if key.policy.clients().len() == key.policy.authorized_keys.len() {
+    if key.policy.authorized_key_hashes().len() == key.policy.authorized_keys.len() {
         return None;
     }
     Some(format!(
@@ -163,7 +163,7 @@ fn incomplete_voting_policy(key: &EnrolledKey) -> Option<String> {
 /// keys that its own node trusts.
 fn threshold_key_limits(reports: &KeyReports, key: &EnrolledKey) -> Vec<String> {
     let hash = key.public_key.hash();
-    if !reports.is_shared(hash) {
+    if !reports.has_share(hash) {
         return Vec::new();
     }
 
@@ -175,14 +175,14 @@ fn threshold_key_limits(reports: &KeyReports, key: &EnrolledKey) -> Vec<String> 
              companion key, with `--operation none`"
         ));
     }
-    if policy.clients().len() > 1 {
+    if policy.authorized_key_hashes().len() > 1 {
         warnings.push(format!(
             "{hash} is a threshold key, so run only one baker: with two, a single compromised \
              node can double sign. Keep only one authorized key"
         ));
     }
 
-    let trusted = reports.bakers_of(hash);
+    let trusted = reports.share_authorized_keys(hash);
     let authorized = &policy.authorized_keys;
     if authorized.is_empty() || authorized.iter().any(|client| !trusted.contains(client)) {
         warnings.push(format!(

@@ -67,7 +67,7 @@ impl AdminClient {
             && status.cluster_id.is_some()
             && status.nodes.iter().all(|node| node.applied.is_none())
         {
-            error.what.push_str(
+            error.message.push_str(
                 "\nthis node's cluster has never started. If a member's address or fingerprint \
                  was wrong, stop this node, run `quorate init --again`, start it, and try again",
             );
@@ -96,7 +96,7 @@ impl AdminClient {
     }
 
     /// Records the result of a drill.
-    pub async fn note_drill(&self, failed: bool) -> Result<()> {
+    pub async fn record_drill(&self, failed: bool) -> Result<()> {
         self.post("/drill", &failed).await
     }
 
@@ -128,7 +128,7 @@ impl AdminClient {
     }
 
     /// Waits until no node holds a grant from before an entry, or until the deadline.
-    pub async fn outstanding(&self, entry: EntryId) -> Result<OutstandingGrants> {
+    pub async fn wait_for_outstanding_grants(&self, entry: EntryId) -> Result<OutstandingGrants> {
         let _progress = Progress::start("Waiting for signatures in progress to finish");
         self.post("/outstanding", &entry).await
     }
@@ -141,7 +141,7 @@ impl AdminClient {
     }
 
     /// Returns whether the node was started with these keystores and can still open their files.
-    pub async fn files_open(&self, keystores: &[KeystoreConfig]) -> Result<bool> {
+    pub async fn can_open_key_files(&self, keystores: &[KeystoreConfig]) -> Result<bool> {
         self.post("/keys/files", &format!("{keystores:?}")).await
     }
 
@@ -161,7 +161,7 @@ impl AdminClient {
     }
 
     /// Returns the proof of possession of a BLS key.
-    pub async fn prove(&self, key: PublicKeyHash) -> Result<Signature> {
+    pub async fn prove_possession(&self, key: PublicKeyHash) -> Result<Signature> {
         self.post("/keys/prove", &key).await
     }
 

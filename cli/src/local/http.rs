@@ -18,7 +18,7 @@ pub(crate) const NODE_HEADER: &str = "x-quorate-node";
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An HTTP response, with any status.
-pub(crate) struct Got {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) body: String,
     /// The node that responded, if the load balancer named it.
@@ -28,7 +28,7 @@ pub(crate) struct Got {
 /// Sends a GET request. Our load balancer routes it to `node`, provided that node is ready.
 ///
 /// The error is a short diagnosis, such as "connection refused".
-pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<Got, String> {
+pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<HttpResponse, String> {
     let mut request = client_for(url).await?.get(url);
     if let Some(node) = node {
         request = request.header(NODE_HEADER, node);
@@ -46,7 +46,7 @@ pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<Got, String> {
         .await
         .map_err(|error| format!("cannot read the response: {}", root_cause(&*error)))?;
 
-    Ok(Got {
+    Ok(HttpResponse {
         status,
         node,
         body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use node::admin::WatermarkExport;
-use node::config::{CONFIG, Config, SignerAddress};
+use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
 use node::exit::{Exit, ExitError};
 use node::run::harden;
 use raft_store::data_dir::DataDir;
@@ -27,7 +27,7 @@ use crate::Result;
 use crate::ui::{Progress, output};
 
 /// The interval at which to poll the node.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a newly started node gets to connect to its peers.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,23 +38,26 @@ const DISCOVERY_WINDOW: Duration = Duration::from_secs(2);
 
 /// The exit codes of a node that can't be restarted, because it was removed or its data is corrupt
 /// or missing.
-pub(crate) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
+pub(crate) const PERMANENT_EXIT_CODES: [Exit; 2] = [Exit::Damaged, Exit::Identity];
 
 /// Precedes the exit code on the last line of a failed node's log. Without systemd, there is no
 /// other record of it.
-pub(crate) const EXIT_CODE: &str = "exit_code=";
+pub(crate) const EXIT_CODE_PREFIX: &str = "exit_code=";
 
 /// The local machine, identified by its node's configuration file, which doesn't have to exist yet.
 pub(crate) struct Machine {
-    pub(crate) file: PathBuf,
+    pub(crate) config_file: PathBuf,
 }
 
 impl Machine {
     /// Runs `work` after checking for the privileges that it needs, and hardening the process so
     /// that it can hold secrets.
-    pub(crate) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<()> {
+    pub(crate) fn run_hardened(
+        file: &Path,
+        work: impl AsyncFnOnce(&Self) -> Result<()>,
+    ) -> Result<()> {
         let machine = Self {
-            file: std::path::absolute(file).map_err(ExitError::io)?,
+            config_file: std::path::absolute(file).map_err(ExitError::io)?,
         };
         if (machine.is_installed() || machine.is_data_dir_forbidden()) && !geteuid().is_root() {
             return Err(user::needs_root());
@@ -75,7 +78,7 @@ impl Machine {
     /// Returns whether the node uses the package's standard directories. Otherwise, all of its
     /// files are next to its configuration file.
     pub(crate) fn is_installed(&self) -> bool {
-        self.file == Path::new(CONFIG)
+        self.config_file == Path::new(DEFAULT_CONFIG_PATH)
     }
 
     /// Returns whether systemd manages the node.
@@ -85,16 +88,16 @@ impl Machine {
     }
 
     /// Returns the path of a file in the configuration directory.
-    pub(crate) fn beside(&self, name: &str) -> PathBuf {
-        self.file.with_file_name(name)
+    pub(crate) fn path_in_config_dir(&self, name: &str) -> PathBuf {
+        self.config_file.with_file_name(name)
     }
 
     pub(crate) fn config(&self) -> Result<Config> {
-        Config::load(&self.file)
+        Config::load(&self.config_file)
     }
 
     /// Returns the addresses of the hardware signers that the node uses.
-    pub(crate) fn signers(&self) -> Vec<SignerAddress> {
+    pub(crate) fn upstream_signers(&self) -> Vec<SignerAddress> {
         self.config()
             .iter()
             .flat_map(Config::devices)
@@ -107,7 +110,7 @@ impl Machine {
             .is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
     }
 
-    pub(crate) fn node(&self) -> Result<AdminClient> {
+    pub(crate) fn admin_client(&self) -> Result<AdminClient> {
         let config = self.config()?;
         AdminClient::new(&config.admin_socket(), config.times.operator_deadline)
     }
@@ -115,22 +118,23 @@ impl Machine {
     /// Returns the status, once the node has had time to reach the others.
     pub(crate) async fn status(&self) -> Result<Status> {
         let _progress = Progress::start("Waiting for this node to connect to its peers");
-        self.status_when(SETTLE_TIMEOUT, |status| !status.settling)
+        self.wait_for_status(SETTLE_TIMEOUT, |status| !status.settling)
             .await?;
 
         // Don't report a peer as down just because one status message is late.
-        let all_respond = |status: &Status| status.nodes.iter().all(|node| node.answers());
-        self.status_when(Duration::from_secs(1), all_respond).await
+        let all_respond = |status: &Status| status.nodes.iter().all(|node| node.is_responsive());
+        self.wait_for_status(Duration::from_secs(1), all_respond)
+            .await
     }
 
     /// Polls until the status satisfies `condition`. After `timeout`, returns the status
     /// regardless.
-    pub(crate) async fn status_when(
+    pub(crate) async fn wait_for_status(
         &self,
         timeout: Duration,
         condition: impl Fn(&Status) -> bool,
     ) -> Result<Status> {
-        let node = self.node()?;
+        let node = self.admin_client()?;
         let start = Instant::now();
         let _progress = Progress::start("Waiting for the cluster");
 
@@ -139,7 +143,7 @@ impl Machine {
             if condition(&status) || start.elapsed() > timeout {
                 return Ok(status);
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -154,7 +158,7 @@ impl Machine {
     /// created.
     pub(crate) async fn listen_for_other_clusters(&self) -> Result<()> {
         let _progress = Progress::start("Checking for an existing cluster");
-        self.status_when(DISCOVERY_WINDOW, |status| !status.rivals.is_empty())
+        self.wait_for_status(DISCOVERY_WINDOW, |status| !status.rivals.is_empty())
             .await?;
         Ok(())
     }
@@ -163,30 +167,32 @@ impl Machine {
     /// returns its new location.
     pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>> {
         self.stop().await?;
-        let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
-        Task::CreateNode(members.to_vec()).run::<()>(&self.file)?;
+        let old = disk::first_unused_path(&self.config()?.data_dir.join("old-node-"));
+        Task::CreateNode(members.to_vec()).run::<()>(&self.config_file)?;
         self.start().await?;
         Ok(old.exists().then_some(old))
     }
 
     /// Reads the watermarks from the disk of the node, which must be stopped.
     pub(crate) fn export_disk(&self) -> Result<WatermarkExport> {
-        Task::ExportDisk.run(&self.file)
+        Task::ExportDisk.run(&self.config_file)
     }
 
     /// Bootstraps a single-node cluster, unless the node already belongs to one. Call this only
     /// after all checks have passed, because the node then starts accepting the baker's requests.
-    pub(crate) async fn found_cluster(&self) -> Result<()> {
-        let status = self.node()?.status().await?;
+    pub(crate) async fn bootstrap_single(&self) -> Result<()> {
+        let status = self.admin_client()?.status().await?;
         if status.me.is_none() {
-            self.node()?.bootstrap(&[status.member.parse()?]).await?;
+            self.admin_client()?
+                .bootstrap(&[status.member.parse()?])
+                .await?;
         }
         Ok(())
     }
 
     /// Starts the node if it isn't running. If the node exits, returns the error that it logged.
     pub(crate) async fn start(&self) -> Result<()> {
-        let node = self.node()?;
+        let node = self.admin_client()?;
         if node.status().await.is_ok() {
             return Ok(());
         }
@@ -199,10 +205,10 @@ impl Machine {
         let mut child = self.spawn_node()?;
         while node.status().await.is_err() {
             if let Some(status) = child.try_wait().map_err(ExitError::io)? {
-                let (reason, _) = self.why_off();
+                let (reason, _) = self.last_exit_error();
                 return Err(ExitError::new(exit_from_code(status.code()), reason));
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -211,7 +217,7 @@ impl Machine {
         systemctl("enable quorate")?;
         let started = systemctl("start quorate");
         if started.is_err() {
-            let (reason, exit) = self.why_off();
+            let (reason, exit) = self.last_exit_error();
             return Err(ExitError::new(exit, reason));
         }
 
@@ -221,7 +227,7 @@ impl Machine {
 
     /// Runs the node in the background, for machines on which systemd doesn't manage it.
     fn spawn_node(&self) -> Result<Child> {
-        let log = self.beside("node.log");
+        let log = self.path_in_config_dir("node.log");
         user::check_links(&log)?;
         if !log.exists() {
             output::paragraph(
@@ -234,9 +240,9 @@ impl Machine {
                 .append(true)
                 .create(true)
                 .open(&log)
-                .map_err(|error| ExitError::io(disk::at(&log, error)))
+                .map_err(|error| ExitError::io(disk::with_path_context(&log, error)))
         };
-        quorate_command(&self.file, "node")
+        quorate_command(&self.config_file, "node")
             // A separate process group keeps Ctrl-C from reaching the node.
             .process_group(0)
             .stdin(Stdio::null())
@@ -267,7 +273,7 @@ impl Machine {
         if let Some(pid) = self.pid()? {
             kill_process(pid, Signal::TERM).map_err(ExitError::io)?;
             while !has_exited(pid) {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -279,9 +285,9 @@ impl Machine {
     }
 
     /// Returns the error that a stopped node last logged, and its exit code.
-    pub(crate) fn why_off(&self) -> (String, Exit) {
+    pub(crate) fn last_exit_error(&self) -> (String, Exit) {
         if !self.is_service() {
-            let log = fs::read_to_string(self.beside("node.log")).unwrap_or_default();
+            let log = fs::read_to_string(self.path_in_config_dir("node.log")).unwrap_or_default();
             let (reason, code) = final_error(&log);
             return (reason, exit_from_code(code));
         }
@@ -306,7 +312,7 @@ fn final_error(log: &str) -> (String, Option<i32>) {
     let mut lines = Vec::new();
     let mut code = None;
     for line in error_lines {
-        match line.strip_prefix(EXIT_CODE) {
+        match line.strip_prefix(EXIT_CODE_PREFIX) {
             Some(number) if lines.is_empty() => code = number.parse().ok(),
             // This exit code belongs to the previous run.
             Some(_) => break,

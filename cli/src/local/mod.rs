@@ -3,13 +3,13 @@
 
 mod admin_client;
 pub(crate) mod http;
-pub(crate) mod line;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod node_toml;
 pub(crate) mod octez;
 pub(crate) mod old_signer;
 pub(crate) mod process;
+pub(crate) mod shell_command;
 pub(crate) mod signer_files;
 pub(crate) mod stopping;
 pub(crate) mod systemd;

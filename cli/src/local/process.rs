@@ -29,14 +29,14 @@ impl Process {
     pub(crate) fn from_pid_file(path: &Path, argument: &str) -> Option<Self> {
         let process = Self(fs::read_to_string(path).ok()?.trim().parse().ok()?);
         process
-            .words()
+            .argv()
             .iter()
             .any(|word| word == argument)
             .then_some(process)
     }
 
     /// Returns its command line.
-    pub(crate) fn words(self) -> Vec<String> {
+    pub(crate) fn argv(self) -> Vec<String> {
         self.read("cmdline")
             .unwrap_or_default()
             .split_terminator('\0')

@@ -9,11 +9,11 @@ use std::thread;
 use std::time::Duration;
 
 use nix::unistd::Uid;
-use status::words::and;
+use status::phrasing::join_with_and;
 
-use super::line::Line;
 use super::octez::{Program, SIGNER_PATTERN, Service, file_name, is_dedicated, starts_baker};
 use super::process::Process;
+use super::shell_command::ShellCommand;
 use super::systemd::Unit;
 
 /// Programs that start scripts use as plumbing, and that serve no purpose of their own.
@@ -52,11 +52,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// Returns an explanation in full sentences if no command is known to stop this program alone.
-pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
+pub(crate) fn stop_command(program: &Program) -> Result<ShellCommand, String> {
     match (&program.container, &program.service, program.pid) {
         (None, Some(service), _) if program.is_baker => stop_baker_service(program, service),
         (None, Some(service), _) => stop_signer_service(program, service),
-        (None, None, Some(pid)) => Ok(Line::of(Uid::effective(), ["kill", &pid.to_string()])),
+        (None, None, Some(pid)) => Ok(ShellCommand::for_user(
+            Uid::effective(),
+            ["kill", &pid.to_string()],
+        )),
         _ if program.is_baker => {
             Err("It runs in a container, which you must stop and start yourself.".to_owned())
         }
@@ -67,11 +70,14 @@ pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
     }
 }
 
-fn stop_baker_service(baker: &Program, service: &Service) -> Result<Line, String> {
+fn stop_baker_service(baker: &Program, service: &Service) -> Result<ShellCommand, String> {
     let name = &service.unit.name;
     let others = other_programs(baker, service);
     if !others.is_empty() {
-        return Err(format!("Stopping {name} would also stop {}.", and(others)));
+        return Err(format!(
+            "Stopping {name} would also stop {}.",
+            join_with_and(others)
+        ));
     }
 
     if !is_dedicated(&service.unit) {
@@ -82,19 +88,19 @@ fn stop_baker_service(baker: &Program, service: &Service) -> Result<Line, String
 
     let dependents = dependents(baker, service);
     if !dependents.is_empty() {
-        let names = and(dependents.iter().map(|unit| &unit.name));
+        let names = join_with_and(dependents.iter().map(|unit| &unit.name));
         return Err(format!("Stopping {name} would also stop {names}."));
     }
     Ok(unit_to_stop(service).systemctl("stop"))
 }
 
-fn stop_signer_service(signer: &Program, service: &Service) -> Result<Line, String> {
+fn stop_signer_service(signer: &Program, service: &Service) -> Result<ShellCommand, String> {
     let name = &service.unit.name;
     let others = other_programs(signer, service);
     if !others.is_empty() {
         return Err(format!(
             "Stopping {name} would also stop {}. Remove the signer from {}, and restart the unit.",
-            and(others),
+            join_with_and(others),
             locate_signer(&service.unit)
         ));
     }
@@ -112,7 +118,7 @@ fn stop_signer_service(signer: &Program, service: &Service) -> Result<Line, Stri
     if !instructions.is_empty() {
         return Err(instructions.join("\n"));
     }
-    Ok(service.handle.systemctl("disable --now"))
+    Ok(service.control_unit.systemctl("disable --now"))
 }
 
 /// Returns whether a baker's unit can be restarted even if others depend on it, because systemd
@@ -121,7 +127,7 @@ pub(crate) fn can_restart(baker: &Program) -> bool {
     // A wrapper stops and starts the inner unit separately, which leaves that unit's dependents
     // off.
     baker.service.as_ref().is_some_and(|service| {
-        service.unit == service.handle
+        service.unit == service.control_unit
             && is_dedicated(&service.unit)
             && other_programs(baker, service).is_empty()
     })
@@ -132,14 +138,14 @@ fn unit_to_stop(service: &Service) -> &Unit {
     let is_affected =
         |unit: &Unit| *unit != service.unit && !unit.is_boot_target() && unit.is_active();
     if service
-        .handle
+        .control_unit
         .related(STOP_PROPAGATION)
         .iter()
         .any(is_affected)
     {
         &service.unit
     } else {
-        &service.handle
+        &service.control_unit
     }
 }
 
@@ -153,7 +159,7 @@ fn starts_only_signer(unit: &Unit) -> bool {
         Some(program) => {
             !program.is_baker
                 && !program
-                    .words
+                    .argv
                     .iter()
                     .any(|word| word.ends_with('&') && !word.ends_with("&&"))
         }
@@ -190,7 +196,7 @@ pub(crate) fn how_to_unbind(dependent: &Unit, signer: &Unit) -> String {
 
 /// Returns the names of the unrelated programs in a service.
 fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
-    if program.pid.is_none() && program.words.iter().any(|word| word == "&") {
+    if program.pid.is_none() && program.argv.iter().any(|word| word == "&") {
         return BTreeSet::from(["the other commands in its `ExecStart=`".to_owned()]);
     }
 
@@ -199,17 +205,17 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
         process.parent()
     }));
     let is_launcher = |process: &Process| {
-        let is_parent = lineage.contains(process) || process.words() == program.words;
+        let is_parent = lineage.contains(process) || process.argv() == program.argv;
         is_parent
             && process
-                .words()
+                .argv()
                 .first()
                 .is_some_and(|executable| LAUNCHERS.contains(&file_name(executable)))
     };
 
     Process::all()
         .filter(|process| {
-            process.service_group().as_ref() == Some(&group) && !process.words().is_empty()
+            process.service_group().as_ref() == Some(&group) && !process.argv().is_empty()
         })
         .filter(|process| !is_launcher(process) && !program.is_same_as(*process))
         .filter(|process| {
@@ -231,7 +237,7 @@ fn is_brief_subprocess(process: Process, program: &Program) -> bool {
     let is_descendant = process
         .ancestors()
         .any(|ancestor| Some(ancestor.0) == program.pid);
-    let has_exited = || process.words().is_empty();
+    let has_exited = || process.argv().is_empty();
 
     while is_descendant
         && !has_exited()
@@ -245,7 +251,7 @@ fn is_brief_subprocess(process: Process, program: &Program) -> bool {
 /// Returns the units that would stop along with a program, or that would start a signer again.
 fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
     let mut units = service.unit.related(STOP_PROPAGATION);
-    units.retain(|unit| !unit.is_boot_target() && *unit != service.handle);
+    units.retain(|unit| !unit.is_boot_target() && *unit != service.control_unit);
     if program.is_baker {
         units.retain(Unit::is_active);
         return units;

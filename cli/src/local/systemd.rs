@@ -7,7 +7,7 @@ use std::path::Path;
 use nix::unistd::Uid;
 use serde::{Deserialize, Serialize};
 
-use super::line::{Line, account};
+use super::shell_command::{ShellCommand, account};
 
 /// The targets that a normal boot reaches.
 const BOOT_TARGETS: [&str; 4] = [
@@ -87,7 +87,7 @@ impl Unit {
         self.uid.map(Uid::from_raw)
     }
 
-    pub(crate) fn systemctl(&self, verb: &str) -> Line {
+    pub(crate) fn systemctl(&self, verb: &str) -> ShellCommand {
         systemctl(self.uid, verb.split(' ').chain([&*self.name]))
     }
 
@@ -165,7 +165,7 @@ impl Unit {
             .filter(|word| word.starts_with('/'));
 
         BTreeSet::from_iter(paths).into_iter().find_map(|path| {
-            let found = Line::of(
+            let found = ShellCommand::for_user(
                 reader,
                 ["grep", "-nIE", "-m1", "-D", "skip", &pattern, path],
             )
@@ -194,14 +194,14 @@ pub(crate) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-fn systemctl<'a>(uid: Option<u32>, words: impl Iterator<Item = &'a str>) -> Line {
+fn systemctl<'a>(uid: Option<u32>, words: impl Iterator<Item = &'a str>) -> ShellCommand {
     let words = Vec::from_iter(words);
     let Some(uid) = uid else {
-        return Line::of(Uid::effective(), [&["systemctl"], &*words].concat());
+        return ShellCommand::for_user(Uid::effective(), [&["systemctl"], &*words].concat());
     };
 
     let runtime_dir = format!("XDG_RUNTIME_DIR=/run/user/{uid}");
-    Line::of(
+    ShellCommand::for_user(
         Uid::from_raw(uid),
         [&["env", &runtime_dir, "systemctl", "--user"], &*words].concat(),
     )

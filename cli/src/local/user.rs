@@ -12,7 +12,7 @@ use node::exit::{Exit, ExitError};
 use raft_store::disk;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use crate::Result;
 
@@ -48,7 +48,9 @@ fn drop_privileges(dir: &Path) -> Result<()> {
     // user's directory. A link doesn't count, since it could lead to any of root's files.
     let owner = match fs::symlink_metadata(dir.join("identity")) {
         Ok(identity) if identity.is_file() && identity.nlink() == 1 => Some(identity),
-        Ok(_) | Err(_) => metadata(dir).map_err(|error| ExitError::io(disk::at(dir, error)))?,
+        Ok(_) | Err(_) => {
+            metadata(dir).map_err(|error| ExitError::io(disk::with_path_context(dir, error)))?
+        }
     };
     if let Some(owner) = owner
         && owner.uid() != 0
@@ -92,7 +94,7 @@ pub(crate) fn check_links(path: &Path) -> Result<()> {
 
         let target_owner = fs::metadata(ancestor).ok().map(|target| target.uid());
         if link.uid() != 0 && target_owner != Some(link.uid()) {
-            let path = shell(ancestor);
+            let path = shell_quote(ancestor);
             let message = format!(
                 "{path} is a symbolic link whose owner (user {}) does not own its target, so root \
                  does not follow it; if you created the link, run `chown -h root {path}`",
@@ -123,7 +125,7 @@ pub(crate) fn open(path: &Path) -> Result<fs::File> {
 
 /// Hands a new or empty data directory to the service user, if we are root and the package is
 /// installed.
-pub(crate) fn give_to_service(dir: &Path) -> Result<()> {
+pub(crate) fn chown_to_service_user(dir: &Path) -> Result<()> {
     let Ok(Some(service)) = metadata(Path::new(PACKAGE_DIR)) else {
         return Ok(());
     };
@@ -170,7 +172,7 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
 
 /// Returns the error for a command that only root can run.
 pub(crate) fn needs_root() -> ExitError {
-    let words: Vec<_> = std::env::args_os().skip(1).map(shell).collect();
+    let words: Vec<_> = std::env::args_os().skip(1).map(shell_quote).collect();
     ExitError::new(
         Exit::Config,
         format!(
@@ -182,7 +184,7 @@ pub(crate) fn needs_root() -> ExitError {
 
 fn wrong_user_error(dir: &Path) -> ExitError {
     let we_own_dir = fs::metadata(dir).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw());
-    let dir = shell(dir);
+    let dir = shell_quote(dir);
 
     let message = if we_own_dir {
         format!(

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::input::{self, CONFIG_BYTES_MAX};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tezos::typed::trim;
+use tezos::user_input::trim;
 use tezos::{Level, PublicKey, PublicKeyHash};
 use zeroize::Zeroizing;
 
@@ -17,10 +17,10 @@ use super::octez::Program;
 use crate::migrate::octez_baker;
 
 /// The alias of the key with which a baker authenticates its requests.
-pub(crate) const REQUESTS: &str = "quorate-requests";
+pub(crate) const AUTHORIZED_KEY_ALIAS: &str = "quorate-requests";
 
 /// The name prefix of the backups that `quorate connect` creates inside a wallet.
-pub(crate) const COPY: &str = "before-quorate-";
+pub(crate) const BACKUP_PREFIX: &str = "before-quorate-";
 
 /// The base directory of octez-client, octez-baker or octez-signer.
 #[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
@@ -37,26 +37,26 @@ struct Named<T> {
 pub(crate) struct Alias {
     pub(crate) name: String,
     pub(crate) key: PublicKeyHash,
-    pub(crate) signs: Signs,
+    pub(crate) signing_method: SigningMethod,
 }
 
 /// How a wallet obtains signatures for an alias.
 #[derive(Eq, PartialEq)]
-pub(crate) enum Signs {
+pub(crate) enum SigningMethod {
     /// It only knows the address.
-    Never,
+    WatchOnly,
     /// It has the secret key.
-    Itself,
+    LocalSecret,
     /// It uses the remote signer or device at this URI.
-    At(String),
+    Remote(String),
 }
 
-impl Signs {
+impl SigningMethod {
     fn from_secret_uri(uri: &str) -> Self {
         if uri.starts_with("unencrypted:") || uri.starts_with("encrypted:") {
-            return Self::Itself;
+            return Self::LocalSecret;
         }
-        Self::At(uri.replace("//localhost:", "//127.0.0.1:"))
+        Self::Remote(uri.replace("//localhost:", "//127.0.0.1:"))
     }
 }
 
@@ -72,29 +72,29 @@ impl Wallet {
     }
 
     /// Returns every wallet on this machine.
-    pub(crate) fn here() -> BTreeSet<Self> {
+    pub(crate) fn discover() -> BTreeSet<Self> {
         Self::all(&Program::all())
     }
 
     /// Returns the backups that `quorate connect` has made of it.
-    pub(crate) fn copies(&self) -> impl Iterator<Item = Self> {
+    pub(crate) fn backups(&self) -> impl Iterator<Item = Self> {
         dir_entries(&self.0)
             .filter(|dir| {
                 dir.file_name()
-                    .is_some_and(|name| name.to_string_lossy().starts_with(COPY))
+                    .is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
             })
             .map(Self)
     }
 
     /// Reads one of the wallet's files, which can contain secret keys.
-    pub(crate) fn text(&self, name: &str) -> Option<Zeroizing<String>> {
+    pub(crate) fn read_file(&self, name: &str) -> Option<Zeroizing<String>> {
         let path = self.0.join(name);
         if !path.is_file() {
             return None;
         }
 
         super::user::check_links(&path).ok()?;
-        input::file(&path, WRITTEN_BYTES_MAX).ok()
+        input::read_text_file(&path, CONFIG_BYTES_MAX).ok()
     }
 
     /// Parses one of the wallet's files. A missing file counts as empty, but an unreadable one
@@ -103,7 +103,7 @@ impl Wallet {
         if !self.0.join(name).try_exists().ok()? {
             return Some(T::default());
         }
-        serde_json::from_str(&self.text(name)?).ok()
+        serde_json::from_str(&self.read_file(name)?).ok()
     }
 
     /// Returns the time since its keys last changed.
@@ -138,10 +138,14 @@ impl Wallet {
                 continue;
             };
             let signs = match secret_uris.iter().find(|(alias, _)| *alias == name) {
-                Some((_, uri)) => Signs::from_secret_uri(uri),
-                None => Signs::Never,
+                Some((_, uri)) => SigningMethod::from_secret_uri(uri),
+                None => SigningMethod::WatchOnly,
             };
-            aliases.push(Alias { name, key, signs });
+            aliases.push(Alias {
+                name,
+                key,
+                signing_method: signs,
+            });
         }
         Some(aliases)
     }
@@ -164,10 +168,10 @@ impl Wallet {
     }
 
     /// Returns the highest level that this wallet's baker has requested for a key, on any chain.
-    pub(crate) fn asked_up_to(&self, key: PublicKeyHash) -> Option<Level> {
+    pub(crate) fn highest_requested_level(&self, key: PublicKeyHash) -> Option<Level> {
         let files = dir_entries(&self.0).filter_map(|path| {
             let name = path.file_name()?.to_str()?;
-            octez_baker::watermarks(name, octez_baker::chain_of(name)?, &self.text(name)?).ok()
+            octez_baker::watermarks(name, octez_baker::chain_of(name)?, &self.read_file(name)?).ok()
         });
         files
             .flatten()
@@ -177,18 +181,19 @@ impl Wallet {
     }
 
     /// Returns the alias under which the wallet stores a secret key.
-    pub(crate) fn secret_of(&self, key: PublicKeyHash) -> Option<String> {
+    pub(crate) fn secret_key_alias(&self, key: PublicKeyHash) -> Option<String> {
         self.aliases()?
             .into_iter()
-            .find(|alias| alias.key == key && alias.signs == Signs::Itself)
+            .find(|alias| alias.key == key && alias.signing_method == SigningMethod::LocalSecret)
             .map(|alias| alias.name)
     }
 
     /// Guesses the baker's key: the one configured for Octez's package, the alias `baker`, or the
     /// wallet's only key.
-    pub(crate) fn baker(&self) -> Option<PublicKeyHash> {
-        let defaults = input::file(Path::new("/etc/default/octez-baker"), WRITTEN_BYTES_MAX)
-            .unwrap_or_default();
+    pub(crate) fn guess_baker_key(&self) -> Option<PublicKeyHash> {
+        let defaults =
+            input::read_text_file(Path::new("/etc/default/octez-baker"), CONFIG_BYTES_MAX)
+                .unwrap_or_default();
         let name = defaults
             .lines()
             .find_map(|line| line.strip_prefix("BAKER_KEY="))

@@ -107,7 +107,7 @@ pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
     output::json(&result.map_err(|error| Failure {
         exit_code: error.exit.code(),
         // `quorate check` repeats the message on standard output, which isn't redacted.
-        message: without_secrets(error.what.trim()),
+        message: without_secrets(error.message.trim()),
     }))
 }
 

@@ -10,7 +10,7 @@ use super::{ForeignWatermark, misread};
 
 /// The watermarks to import, with an account of where they came from.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Gathered {
+pub struct GatheredWatermarks {
     /// The manually entered watermarks, followed by those derived from the files.
     pub imports: Vec<ImportedWatermark>,
     /// A line for the operator about each watermark that was found, ignored or filled in.
@@ -29,7 +29,7 @@ pub fn gather(
     keys: &[PublicKeyHash],
     manual: &[ImportedWatermark],
     chains: Option<&Chains>,
-) -> Result<Gathered, String> {
+) -> Result<GatheredWatermarks, String> {
     let trusted_levels = trusted_levels(sources, manual);
     let key_names: Vec<String> = keys.iter().map(ToString::to_string).collect();
 
@@ -58,7 +58,7 @@ pub fn gather(
         }
     }
 
-    let mut gathered = Gathered {
+    let mut gathered = GatheredWatermarks {
         imports: manual.to_vec(),
         lines,
         not_found: keys_without_watermarks(sources, keys),
@@ -75,7 +75,7 @@ pub fn gather(
     Ok(gathered)
 }
 
-impl Gathered {
+impl GatheredWatermarks {
     fn add_highest(&mut self, accepted: &[ValidWatermark<'_>]) {
         let positions = accepted
             .iter()

@@ -20,7 +20,7 @@ use std::fmt::{self, Display};
 
 use tezos::Kind;
 
-pub use gather::{Gathered, first_levels, gather, highest};
+pub use gather::{GatheredWatermarks, first_levels, gather, highest};
 pub use signatory::watermarks as signatory_watermarks;
 pub use tacoinfra::{Content, content};
 
@@ -95,7 +95,9 @@ impl Display for ForeignWatermark {
 }
 
 /// Like `collect`, but reports every error, one per line, instead of only the first.
-pub fn all<T>(results: impl IntoIterator<Item = Result<T, String>>) -> Result<Vec<T>, String> {
+pub fn collect_all_errors<T>(
+    results: impl IntoIterator<Item = Result<T, String>>,
+) -> Result<Vec<T>, String> {
     let mut values = Vec::new();
     let mut errors = Vec::new();
     for result in results {

@@ -15,7 +15,9 @@ use rules::state::Chains;
 use serde_json::{Value, json};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::{ForeignWatermark, LevelAndRound, SourceSigner, all, invalid_file, nested_json};
+use super::{
+    ForeignWatermark, LevelAndRound, SourceSigner, collect_all_errors, invalid_file, nested_json,
+};
 
 /// The file names and their message types. The last two predate Octez v23.
 pub const FILES: [(&str, Kind); 5] = [
@@ -64,7 +66,7 @@ pub fn files(
     keys: &[ExportedKey],
     existing: &BTreeMap<&'static str, String>,
 ) -> Result<Vec<(&'static str, String)>, String> {
-    let updates = all(FILES.into_iter().map(|(name, kind)| {
+    let updates = collect_all_errors(FILES.into_iter().map(|(name, kind)| {
         let original = WatermarkFile::parse(name, existing.get(name).map_or("{}", String::as_str))?;
         let mut merged = original.clone();
         merged.merge(keys, kind)?;
@@ -109,7 +111,7 @@ impl WatermarkFile {
                 results.push(self.raise(key.public_key_hash, &watermark));
             }
         }
-        all(results).map(drop)
+        collect_all_errors(results).map(drop)
     }
 
     fn raise(&mut self, key: PublicKeyHash, watermark: &WatermarkReport) -> Result<(), String> {

@@ -7,7 +7,7 @@
 //! table and region. We parse it as untyped JSON because a typed parser's errors quote the input.
 
 use serde_json::{Map, Value};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{PublicKey, PublicKeyHash};
 
 use super::{ForeignWatermark, SourceSigner, dynamodb, invalid_file};
@@ -79,7 +79,7 @@ fn may_contain(config: &Map<String, Value>, key: PublicKeyHash) -> bool {
 }
 
 fn export_command(config: &Map<String, Value>) -> String {
-    let quoted_setting = |name: &str| config.get(name).and_then(Value::as_str).map(shell);
+    let quoted_setting = |name: &str| config.get(name).and_then(Value::as_str).map(shell_quote);
     let table = quoted_setting("ddb_table").unwrap_or_else(|| "TABLE".to_owned());
     let region = match quoted_setting("aws_region") {
         Some(region) => format!(" --region {region}"),

@@ -9,10 +9,10 @@ use raft_store::disk;
 use rules::command::OperatorCommand;
 use rules::state::Policy;
 use serde_json::Value;
-use tezos::printed;
+use tezos::sanitize;
 
 use crate::local::machine::{Machine, systemctl};
-use crate::local::signer_files::{SignerFile, listed};
+use crate::local::signer_files::{SignerFile, list_dir};
 use crate::local::{AdminClient, user};
 use crate::recovery::OldCluster;
 use crate::ui::{Progress, output};
@@ -36,9 +36,9 @@ async fn try_back_up(machine: &Machine) -> Result<()> {
         return Ok(());
     }
 
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let export = node.watermarks().await?;
-    let dir = machine.beside("backups");
+    let dir = machine.path_in_config_dir("backups");
     write(&export, &dir)?;
     prune(&export, &dir, KEEP)?;
 
@@ -63,7 +63,7 @@ pub(crate) async fn record(node: &AdminClient, export: &WatermarkExport) -> Resu
 
 /// Deletes all but the newest backups of the node that made this export.
 pub(crate) fn prune(export: &WatermarkExport, dir: &Path, keep: usize) -> Result<()> {
-    let mut backups = listed(dir).map_err(ExitError::io)?;
+    let mut backups = list_dir(dir).map_err(ExitError::io)?;
     backups.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with(&export.prefix()) && name.ends_with(".json")
@@ -147,13 +147,13 @@ fn diagnose(file: &SignerFile, error: &serde_json::Error) -> String {
                 "this backup is from an earlier version and contains no signing policies. Shut \
                  down all old nodes permanently, then run `quorate key enroll KEY --role ROLE \
                  --watermarks {} --head http://127.0.0.1:8732` for each key",
-                printed::shell(format!("quorate:{}", file.name))
+                sanitize::shell_quote(format!("quorate:{}", file.name))
             );
         }
     };
     format!(
         "{}; correct that, or use another backup",
-        printed::line(&problem)
+        sanitize::single_line(&problem)
     )
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use node::config::{Config, HeartbeatUrl};
 use node::exit::{Exit, ExitError};
 use node::http::tls::Certificate;
-use node::keys::shared_keys::SharedKeys;
+use node::keys::threshold_keys::ThresholdKeys;
 use node::keys::{self, share_file};
 use node::run::audit::AuditFile;
 
@@ -37,17 +37,20 @@ pub(crate) fn check_config(file: &Path) -> Result<()> {
     }
 
     if let Some(tls) = &config.signer.tls {
-        let (_, expiry) = Certificate::open(tls)?.ending();
+        let (_, expiry) = Certificate::open(tls)?.check_expiry();
         if let Some(expiry) = expiry {
             output::paragraph(&expiry.to_string());
         }
     }
 
-    for (_, share) in share_file::stored(&config.keystores) {
-        let threshold_keys = SharedKeys::load(&config)?;
-        let trusted_bakers = threshold_keys.bakers(&share.key(), &config.signer.bakers);
+    for (_, share) in share_file::read_from_keystores(&config.keystores) {
+        let threshold_keys = ThresholdKeys::load(&config)?;
+        let trusted_bakers = threshold_keys.authorized_keys(&share.key(), &config.signer.bakers);
         if trusted_bakers.is_empty() {
-            return Err(ExitError::new(Exit::Config, keys::no_bakers(&share.key())));
+            return Err(ExitError::new(
+                Exit::Config,
+                keys::no_authorized_key_message(&share.key()),
+            ));
         }
     }
 

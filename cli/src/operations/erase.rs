@@ -11,7 +11,7 @@ use raft_store::data_dir::DataDir;
 use raft_store::disk;
 use raft_store::identity::ClusterState;
 use status::Status;
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
 use super::{backups, settings};
@@ -63,7 +63,7 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     if !keys.is_empty() {
         report_deleted(&format!(
             "the secret key or share of {}. Deleted files can survive on SSDs and in backups.",
-            and(&keys)
+            join_with_and(&keys)
         ));
     }
 
@@ -86,7 +86,7 @@ fn question(keys: &BTreeSet<PublicKeyHash>) -> String {
         "This machine may have the only copy of {}. Make sure that you have each key offline, or \
          on nodes where `quorate key check` succeeds and `quorate key list` shows it as enabled.\n\
          Delete this node and its keys?",
-        and(keys)
+        join_with_and(keys)
     )
 }
 
@@ -132,8 +132,8 @@ async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> R
     require_in_person(&format!(
         "The node at {} reports that this node was removed, but this node cannot verify that.\n\
          Run `quorate status` on a working node. Is {} missing from its list?",
-        report.address.short(),
-        config.peers_address.short()
+        report.address.without_default_port(),
+        config.peers_address.without_default_port()
     ))
 }
 
@@ -147,7 +147,13 @@ async fn running_status(machine: &Machine) -> Result<Option<Status>> {
 }
 
 async fn enabled_key(machine: &Machine) -> Result<Option<PublicKeyHash>> {
-    Ok(machine.node()?.keys().await?.enabled().first().copied())
+    Ok(machine
+        .admin_client()?
+        .keys()
+        .await?
+        .enabled()
+        .first()
+        .copied())
 }
 
 /// Refuses if this node is part of a quorum that has an enabled key.
@@ -184,7 +190,7 @@ fn require_in_person(question: &str) -> Result<()> {
             "{UNCHANGED} Run this command in a terminal to answer the following:\n{question}"
         )));
     }
-    Prompt::in_person().require(question, UNCHANGED)
+    Prompt::interactive_only().require(question, UNCHANGED)
 }
 
 /// Saves the stopped node's watermarks, which a later recovery or migration may need.
@@ -242,7 +248,7 @@ fn erase_settings(machine: &Machine, config: &Config, erased_files: &[PathBuf]) 
             Some(PasswordSource::File(path))
                 if is_generated
                     && keystore.dir().is_none_or(was_erased)
-                    && path.parent() == machine.file.parent() =>
+                    && path.parent() == machine.config_file.parent() =>
             {
                 disk::remove(path).map_err(ExitError::io)?;
                 report_deleted(&format!("the password or PIN in {}.", path.display()));
@@ -262,11 +268,11 @@ fn erase_settings(machine: &Machine, config: &Config, erased_files: &[PathBuf]) 
     }
 
     if is_generated {
-        return disk::remove(&machine.file).map_err(ExitError::io);
+        return disk::remove(&machine.config_file).map_err(ExitError::io);
     }
     report_kept(&format!(
         "{}, which Quorate did not create.",
-        machine.file.display()
+        machine.config_file.display()
     ));
     Ok(())
 }

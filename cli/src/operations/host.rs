@@ -6,7 +6,7 @@ use node::config::OPS_PORT;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::names::{Address, NodeName, PEERS_PORT};
-use status::words::and;
+use status::phrasing::join_with_and;
 
 use crate::Result;
 use crate::local::network::{address_towards, is_own, is_private, private_addresses};
@@ -63,7 +63,7 @@ impl HostOptions {
 
         let question = format!(
             "This machine has the addresses {}. Which one can the other nodes reach?\nAddress",
-            and(candidates)
+            join_with_and(candidates)
         );
         prompt::ask(&question, None, "--address IP", async |text| {
             parse_local_address(text)
@@ -84,7 +84,7 @@ fn distinctive_host_name() -> Option<NodeName> {
 
 /// Parses an IP address, which must belong to this machine.
 pub(crate) fn parse_local_address(text: &str) -> Result<IpAddr> {
-    let address = Address::typed(text, PEERS_PORT).map_err(ExitError::failed)?;
+    let address = Address::parse_user_input(text, PEERS_PORT).map_err(ExitError::failed)?;
     if !PORTS.contains(&address.port()) {
         return Err(ExitError::failed(
             "leave out the port; to use custom ports, see by-hand.md",

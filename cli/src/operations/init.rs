@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use node::config::{CONFIG, Config, KeystoreConfig};
+use node::config::{Config, DEFAULT_CONFIG_PATH, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::disk;
@@ -23,7 +23,7 @@ pub(crate) struct Init {
     /// The members of the existing cluster that will add this node, if any.
     pub(crate) join: Vec<Member>,
     /// Whether to set an earlier node aside.
-    pub(crate) again: bool,
+    pub(crate) recreate: bool,
     pub(crate) prompt: Prompt,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Init {
 pub(crate) fn run(file: &Path, options: Init) -> Result<String> {
     let config = Config::load(file)?;
     config.check_disks()?;
-    if file == Path::new(CONFIG) {
+    if file == Path::new(DEFAULT_CONFIG_PATH) {
         give_directories_to_service(&config)?;
     }
     user::become_owner(&config)?;
@@ -42,7 +42,7 @@ pub(crate) fn run(file: &Path, options: Init) -> Result<String> {
     } else {
         ClusterState::Joining(options.join)
     };
-    let created = if options.again {
+    let created = if options.recreate {
         create_again(&config, cluster, options.prompt)
     } else {
         create(&config, cluster)
@@ -64,10 +64,10 @@ pub(crate) fn run(file: &Path, options: Init) -> Result<String> {
 fn give_directories_to_service(config: &Config) -> Result<()> {
     for dir in config.keystores.iter().filter_map(KeystoreConfig::dir) {
         if !dir.starts_with(&config.data_dir) {
-            user::give_to_service(dir)?;
+            user::chown_to_service_user(dir)?;
         }
     }
-    user::give_to_service(&config.data_dir)
+    user::chown_to_service_user(&config.data_dir)
 }
 
 fn create(config: &Config, cluster: ClusterState) -> Result<Fingerprint> {
@@ -108,7 +108,7 @@ fn create_again(config: &Config, cluster: ClusterState, prompt: Prompt) -> Resul
         )?;
     }
 
-    let (fingerprint, old_dir) = DataDir::create_again(dir, guard, cluster)?;
+    let (fingerprint, old_dir) = DataDir::recreate(dir, guard, cluster)?;
     if let Some(old_dir) = old_dir {
         output::paragraph(&format!(
             "Moved the old node's data to {}. Keep it until the cluster is signing.",

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use status::{Cost, Problem, Status, numbered};
+use status::{Problem, Severity, Status, numbered_list};
 use tezos::PublicKeyHash;
 
 use super::key::enrolled;
@@ -34,7 +34,7 @@ pub(crate) async fn show_ready(machine: &Machine) -> Result<()> {
     let needs_attention = status
         .problems()
         .iter()
-        .any(|problem| problem.cost <= Cost::Soon);
+        .any(|problem| problem.cost <= Severity::Soon);
 
     let count = status.nodes.len();
     let headline = if needs_attention {
@@ -106,7 +106,7 @@ pub(crate) fn fault_tolerance(status: &Status) -> Text {
         Some(0) => Style::Warning,
         Some(_) => Style::Plain,
     };
-    Text::new(style, status.summary())
+    Text::new(style, status.fault_tolerance_summary())
 }
 
 /// Lists only the problems that can't wait for the end of the command.
@@ -118,7 +118,7 @@ pub(crate) async fn show_urgent_problems(machine: &Machine) -> Result<()> {
 
 /// Returns the error for a node without a quorum, with the node's own diagnosis of the cause.
 pub(crate) fn no_quorum(status: &Status) -> ExitError {
-    let problems = numbered(&status.problems());
+    let problems = numbered_list(&status.problems());
     ExitError::failed(format!(
         "this node has no quorum, so it is not signing.\n\n{}",
         problems.trim_end()
@@ -129,7 +129,7 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<()> {
     if problems.is_empty() {
         return Ok(());
     }
-    output::paragraph(&format!("\n{}\n", numbered(problems).trim_end()));
+    output::paragraph(&format!("\n{}\n", numbered_list(problems).trim_end()));
 
     // The list is sorted by cost, so these problems come first.
     let urgent_count = problems
@@ -155,7 +155,7 @@ async fn settled_status(machine: &Machine) -> Result<Status> {
     let is_fully_redundant =
         |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
     machine
-        .status_when(SETTLE_TIMEOUT, is_fully_redundant)
+        .wait_for_status(SETTLE_TIMEOUT, is_fully_redundant)
         .await
 }
 

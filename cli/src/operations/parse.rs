@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 use node::admin::KeyReports;
 use node::exit::ExitError;
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::input::{self, CONFIG_BYTES_MAX};
 use serde::Deserialize;
-use tezos::typed::is_hidden;
+use tezos::user_input::is_hidden;
 use tezos::{PublicKey, PublicKeyHash};
 
 use crate::Result;
@@ -34,9 +34,9 @@ impl FromStr for KeyRef {
             .split(|c: char| !c.is_ascii_alphanumeric())
             .any(has_public_key_prefix)
         {
-            return copied(text).map(Self::Public);
+            return pasted_value(text).map(Self::Public);
         }
-        copied(text).map(Self::Hash)
+        pasted_value(text).map(Self::Hash)
     }
 }
 
@@ -77,8 +77,8 @@ pub(crate) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
         value: PublicKey,
     }
 
-    let text = input::file(&input::argument(path)?, WRITTEN_BYTES_MAX)?;
-    let json = input::json(&text).map_err(|reason| format!("the file {reason}"))?;
+    let text = input::read_text_file(&input::expand_path_argument(path)?, CONFIG_BYTES_MAX)?;
+    let json = input::extract_json(&text).map_err(|reason| format!("the file {reason}"))?;
     let entries: Vec<Entry> = serde_json::from_str(json)
         .map_err(|error| format!("this is not octez-signer's authorized_keys file: {error}"))?;
 
@@ -89,17 +89,17 @@ pub(crate) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
 }
 
 /// Parses an item of a list, or `none` for an empty list.
-pub(crate) fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, String> {
-    let text = tezos::typed::trim(text);
+pub(crate) fn list_item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, String> {
+    let text = tezos::user_input::trim(text);
     if text.eq_ignore_ascii_case("none") {
         return Ok(None);
     }
-    copied(text).map(Some)
+    pasted_value(text).map(Some)
 }
 
 /// Parses a value. If it is a key or a key hash, ignores any label, URL or punctuation that was
 /// pasted along with it.
-pub(crate) fn copied<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+pub(crate) fn pasted_value<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     let candidates: BTreeSet<_> = text
         .split(is_separator)
         .filter(|word| looks_like_key(word))
@@ -121,7 +121,7 @@ pub(crate) fn copied<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> 
 }
 
 pub(crate) fn key_hash(text: &str) -> Result<PublicKeyHash, String> {
-    copied(text)
+    pasted_value(text)
 }
 
 pub(crate) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {

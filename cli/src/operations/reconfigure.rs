@@ -16,7 +16,7 @@ const UNCHANGED: &str = "nothing was changed.";
 
 /// Asks for confirmation, and then sets a top-level field of `node.toml`.
 pub(crate) fn set(machine: &Machine, field: &str, value: &str, prompt: Prompt) -> Result<()> {
-    let question = format!("Change `{field}` in {}?", machine.file.display());
+    let question = format!("Change `{field}` in {}?", machine.config_file.display());
     prompt.require(&question, UNCHANGED)?;
 
     settings::edit(machine, |document| node_toml::set(document, field, value))?;
@@ -43,7 +43,7 @@ pub(crate) async fn add_keystore(machine: &Machine, keystore: Table) -> Result<(
 
 async fn restart_and_load_keys(machine: &Machine) -> Result<()> {
     machine.restart().await?;
-    let errors = machine.node()?.reload(false).await?.errors;
+    let errors = machine.admin_client()?.reload(false).await?.errors;
     if !errors.is_empty() {
         return Err(ExitError::failed(errors.join("\n")));
     }
@@ -76,7 +76,7 @@ pub(crate) async fn update_address(
         return Err(needs_private_address());
     }
     let question = format!("Change this node's address from {old} to {new}?");
-    if !prompt.agrees(&question)? {
+    if !prompt.ask_yes_no(&question)? {
         return Ok(false);
     }
 

@@ -21,7 +21,7 @@ const BACKUP_PREFIX: &str = "given-";
 
 /// Returns the files of an unfinished recovery.
 pub(crate) fn pending(machine: &Machine) -> Vec<PathBuf> {
-    fs::read_dir(machine.beside(DIR))
+    fs::read_dir(machine.path_in_config_dir(DIR))
         .map(backups::json_files)
         .unwrap_or_default()
 }
@@ -33,7 +33,7 @@ pub(crate) fn has_disk_export(machine: &Machine) -> bool {
 
 /// Exports the watermarks of the local node, which must be stopped.
 pub(crate) fn export_disk(machine: &Machine) -> Result<()> {
-    let dir = machine.beside(DIR);
+    let dir = machine.path_in_config_dir(DIR);
     disk::create_dir(&dir).map_err(ExitError::io)?;
 
     backups::write(&machine.export_disk()?, &dir)?;
@@ -42,7 +42,7 @@ pub(crate) fn export_disk(machine: &Machine) -> Result<()> {
 
 /// Stores these backups in place of earlier ones. If there are none, the earlier ones stay in use.
 pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()> {
-    let dir = machine.beside(DIR);
+    let dir = machine.path_in_config_dir(DIR);
     let mut earlier = pending(machine);
     earlier.retain(|file| is_backup(file));
 
@@ -71,11 +71,15 @@ pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
 
 /// Moves the files aside once the recovery is complete or no longer needed.
 pub(crate) fn archive(machine: &Machine) -> Result<()> {
-    let dir = machine.beside(DIR);
+    let dir = machine.path_in_config_dir(DIR);
     if !dir.exists() {
         return Ok(());
     }
-    disk::rename(&dir, &disk::free_path(&machine.beside("recovered-"))).map_err(ExitError::io)
+    disk::rename(
+        &dir,
+        &disk::first_unused_path(&machine.path_in_config_dir("recovered-")),
+    )
+    .map_err(ExitError::io)
 }
 
 fn is_backup(file: &Path) -> bool {

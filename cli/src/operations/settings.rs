@@ -11,7 +11,7 @@ use std::path::Path;
 
 use node::config::{Config, HeartbeatUrl};
 use node::exit::{Exit, ExitError};
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::input::{self, CONFIG_BYTES_MAX};
 use node::octez_node::OctezNode;
 use raft_store::disk;
 use rules::names::NodeName;
@@ -52,12 +52,12 @@ impl InitialConfig<'_> {
         } else {
             "data"
         };
-        let password_file = machine.beside(PASSWORD_FILE);
+        let password_file = machine.path_in_config_dir(PASSWORD_FILE);
         let text = self.render(data_dir, &password_file)?;
         let config = validate(machine, &text)?;
         config.check_disks()?;
 
-        let config_dir = machine.beside("");
+        let config_dir = machine.path_in_config_dir("");
         DirBuilder::new()
             .recursive(true)
             .mode(0o755)
@@ -82,7 +82,7 @@ impl InitialConfig<'_> {
             user: None,
             group: fs::metadata(password_file).ok().map(|file| file.gid()),
         };
-        install(&machine.file, text.as_bytes(), access).map_err(ExitError::io)
+        install(&machine.config_file, text.as_bytes(), access).map_err(ExitError::io)
     }
 
     fn render(&self, data_dir: &str, password_file: &Path) -> Result<String> {
@@ -93,7 +93,10 @@ impl InitialConfig<'_> {
             include_str!("node.toml.in"),
             name = Value::from(&**self.name),
             data_dir = Value::from(data_dir),
-            octez_node = optional_setting("octez_node", self.octez_node.map(OctezNode::setting)),
+            octez_node = optional_setting(
+                "octez_node",
+                self.octez_node.map(OctezNode::to_config_value)
+            ),
             heartbeat_url = optional_setting("heartbeat_url", heartbeat_url),
             baker = optional_setting("baker", self.baker.map(|baker| baker.to_string())),
             peers = peers,
@@ -123,7 +126,7 @@ fn optional_setting(field: &str, value: Option<String>) -> String {
 
 /// Returns whether `setup` or `join` wrote `node.toml`. Both create a node right afterward.
 pub(crate) fn is_generated(machine: &Machine) -> bool {
-    fs::read_to_string(&machine.file).is_ok_and(|text| text.contains(GENERATED_MARKER))
+    fs::read_to_string(&machine.config_file).is_ok_and(|text| text.contains(GENERATED_MARKER))
 }
 
 /// Returns whether the only keystore is the one that `setup` or `join` created.
@@ -131,7 +134,7 @@ pub(crate) fn has_only_default_keystore(machine: &Machine) -> Result<bool> {
     let document = parse(&read(machine)?)?;
     Ok(node_toml::has_only_default_keystore(
         &document,
-        &machine.beside(PASSWORD_FILE),
+        &machine.path_in_config_dir(PASSWORD_FILE),
     ))
 }
 
@@ -161,7 +164,7 @@ pub(super) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Resul
         return Err(ExitError::failed(format!(
             "cannot replace every use of {old} in {}, so nothing was changed. Edit the file, and \
              restart the node.",
-            machine.file.display()
+            machine.config_file.display()
         )));
     }
     replace(machine, &text)
@@ -169,7 +172,7 @@ pub(super) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Resul
 
 /// Replaces the text of `node.toml`.
 pub(super) fn replace(machine: &Machine, text: &str) -> Result<()> {
-    let file = fs::canonicalize(&machine.file).map_err(ExitError::io)?;
+    let file = fs::canonicalize(&machine.config_file).map_err(ExitError::io)?;
     let config = validate(machine, text)?;
     let previous = fs::metadata(&file).map_err(ExitError::io)?;
     let mut access = Access {
@@ -182,7 +185,7 @@ pub(super) fn replace(machine: &Machine, text: &str) -> Result<()> {
         // Restrict a generated file as if it had contained the secret from the start. The
         // permissions of any other file are the operator's decision.
         if is_generated(machine)
-            && let Ok(password_file) = fs::metadata(machine.beside(PASSWORD_FILE))
+            && let Ok(password_file) = fs::metadata(machine.path_in_config_dir(PASSWORD_FILE))
         {
             access.mode &= !0o007;
             access.group = Some(password_file.gid());
@@ -211,7 +214,7 @@ pub(crate) fn write_secret(path: &Path, secret: &[u8], data_dir: &Path) -> Resul
 }
 
 fn read(machine: &Machine) -> Result<Zeroizing<String>> {
-    input::file(&machine.file, WRITTEN_BYTES_MAX).map_err(ExitError::io)
+    input::read_text_file(&machine.config_file, CONFIG_BYTES_MAX).map_err(ExitError::io)
 }
 
 fn parse(text: &str) -> Result<DocumentMut> {
@@ -221,7 +224,7 @@ fn parse(text: &str) -> Result<DocumentMut> {
 }
 
 fn validate(machine: &Machine, text: &str) -> Result<Config> {
-    Config::parse(text, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))
+    Config::parse(text, &machine.config_file).map_err(|error| ExitError::new(Exit::Config, error))
 }
 
 fn has_secret(config: &Config) -> bool {
@@ -241,7 +244,7 @@ struct Access {
 
 /// Writes a file so that its content, permissions and ownership all appear at once.
 fn install(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
-    let staged = disk::staged(path);
+    let staged = disk::staging_path(path);
     disk::write_atomically(&staged, &[bytes])?;
 
     // We may be root, so don't follow a symlink or block on a FIFO that someone has swapped in.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use node::config::Config;
 use node::exit::ExitError;
-use status::{Cost, Headline, Overview, Problem, Status};
+use status::{Headline, Overview, Problem, Severity, Status};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::check::finding::{Finding, LocalCode};
@@ -126,7 +126,7 @@ impl HostStatus {
 
 /// Returns the status once the nodes have reported what they can do. Right after a start or a new
 /// key, it would look worse than it is.
-pub(crate) async fn settled(node: &AdminClient) -> Result<Status> {
+pub(crate) async fn wait_for_settled_status(node: &AdminClient) -> Result<Status> {
     let started = Instant::now();
     loop {
         let status = node.status().await?;
@@ -143,7 +143,7 @@ fn with_baker_advice(error: ExitError, host: &Host) -> ExitError {
         return error;
     }
 
-    let mut lines = vec![error.what];
+    let mut lines = vec![error.message];
     for reason in &host.unrecognized {
         lines.push(format!(
             "The load balancer was not recognized, because {reason}."
@@ -158,7 +158,7 @@ fn with_baker_advice(error: ExitError, host: &Host) -> ExitError {
 }
 
 async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<NodeStatus> {
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let response = match mode {
         Mode::Once => Some(overview(&node, mode).await),
         Mode::Watch => timeout(WATCH_TIMEOUT, overview(&node, mode)).await.ok(),
@@ -176,7 +176,7 @@ async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<N
 
 async fn overview(node: &AdminClient, mode: Mode) -> Result<Overview> {
     let status = match mode {
-        Mode::Once => settled(node).await?,
+        Mode::Once => wait_for_settled_status(node).await?,
         Mode::Watch => node.status().await?,
     };
     if let Ok(overview) = node.overview().await {
@@ -240,6 +240,8 @@ async fn probe_load_balancer(url: &str, mode: Mode) -> Result<(), Finding> {
     }
 
     let diagnosis = format!("No signer is responding at {url} (timed out)");
-    Err(Finding::new(LocalCode::BalancerDown, Cost::Now, diagnosis)
-        .with_command("For a full diagnosis, run", "quorate check"))
+    Err(
+        Finding::new(LocalCode::BalancerDown, Severity::Now, diagnosis)
+            .with_command("For a full diagnosis, run", "quorate check"),
+    )
 }

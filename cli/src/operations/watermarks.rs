@@ -5,7 +5,7 @@ use std::path::Path;
 
 use node::admin::WatermarkExport;
 use node::exit::ExitError;
-use node::keys::shared_keys::SharedKeys;
+use node::keys::threshold_keys::ThresholdKeys;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
 use tezos::PublicKeyHash;
@@ -20,7 +20,7 @@ use crate::{Result, recovery};
 pub(crate) fn export_disk(data_dir: &Path) -> Result<WatermarkExport> {
     user::become_owner_of(data_dir)?;
     let export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
-    Ok(export.with_shared(&SharedKeys::of_disk(data_dir)?))
+    Ok(export.with_threshold_records(&ThresholdKeys::load_from_data_dir(data_dir)?))
 }
 
 /// Merges the watermarks into the files in octez-signer's base directory.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use node::exit::{Exit, ExitError};
 use node::input;
 use node::keys::password::Password;
-use tezos::typed::trim;
+use tezos::user_input::trim;
 use zeroize::Zeroizing;
 
 use super::progress::suspend;
@@ -42,7 +42,7 @@ impl Prompt {
     }
 
     /// Chooses the mode for a question that `--yes` may not answer.
-    pub(crate) fn in_person() -> Self {
+    pub(crate) fn interactive_only() -> Self {
         Self::new(false)
     }
 
@@ -85,12 +85,12 @@ impl Prompt {
     }
 
     /// Asks until the answer is yes or no, so that a typo doesn't end a long dialog.
-    pub(crate) fn agrees(self, question: &str) -> Result<bool> {
+    pub(crate) fn ask_yes_no(self, question: &str) -> Result<bool> {
         match self {
             Self::AssumeYes => Ok(true),
             Self::Unavailable => {
                 output::note(question);
-                Err(missing("--yes"))
+                Err(missing_options_error("--yes"))
             }
             Self::Terminal => loop {
                 match yes_or_no(&read_answer(&format!("{question} (yes/no)"), None)?) {
@@ -103,7 +103,7 @@ impl Prompt {
 
     /// Like [`Self::agrees`], but a no ends the command with the error `declined`.
     pub(crate) fn require(self, question: &str, declined: &str) -> Result<()> {
-        if !self.agrees(question)? {
+        if !self.ask_yes_no(question)? {
             return Err(ExitError::failed(declined));
         }
         Ok(())
@@ -124,7 +124,7 @@ pub(crate) fn has_terminal() -> bool {
 }
 
 /// Returns the error for a script that lacks these options.
-pub(crate) fn missing(options: &str) -> ExitError {
+pub(crate) fn missing_options_error(options: &str) -> ExitError {
     ExitError::new(
         Exit::Config,
         format!("cannot prompt without a terminal. Add: {options}"),
@@ -146,13 +146,13 @@ pub(crate) async fn ask<T>(
     check: impl AsyncFn(&str) -> Result<T>,
 ) -> Result<T> {
     if !has_terminal() {
-        return Err(missing(option));
+        return Err(missing_options_error(option));
     }
 
     loop {
         match check(&read_answer(question, default.as_deref())?).await {
             Ok(value) => return Ok(value),
-            Err(error) => remark(&error.what),
+            Err(error) => remark(&error.message),
         }
     }
 }
@@ -194,7 +194,7 @@ pub(crate) fn read_line(question: &str) -> Result<String> {
 }
 
 /// Asks for a pasted secret, which may have several lines.
-pub(crate) fn pasted(
+pub(crate) fn read_pasted_secret(
     question: &str,
     continues: impl Fn(&str) -> bool,
 ) -> Result<Zeroizing<String>> {
@@ -205,7 +205,7 @@ pub(crate) fn pasted(
 
 /// Asks for a password without showing it.
 pub(crate) fn password(question: &str) -> Result<Password> {
-    let typed = pasted(question, |_| false).map_err(|error| {
+    let typed = read_pasted_secret(question, |_| false).map_err(|error| {
         ExitError::new(
             Exit::Password,
             format!("cannot ask for a password ({error}); use `--password-file`"),
@@ -223,6 +223,10 @@ pub(crate) fn finish() {
 }
 
 /// Chooses the singular or the plural.
-pub(crate) const fn number<'a>(count: usize, one: &'a str, several: &'a str) -> &'a str {
+pub(crate) const fn singular_or_plural<'a>(
+    count: usize,
+    one: &'a str,
+    several: &'a str,
+) -> &'a str {
     if count == 1 { one } else { several }
 }

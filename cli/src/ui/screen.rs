@@ -4,7 +4,7 @@ use std::env;
 use std::io::{self, Write as _};
 
 use rustix::termios::tcgetwinsize;
-use status::words::capital;
+use status::phrasing::capitalize;
 use status::{Headline, Outlook, Overview, Problem, TextOptions, severity};
 use textwrap::core::display_width;
 
@@ -69,7 +69,7 @@ impl Screen {
 
     pub(crate) fn headline(&mut self, headline: &Headline, first_problem: Option<&Problem>) {
         let style = style_of(headline.outlook);
-        let mut text = Text::new(style, capital(&headline.title));
+        let mut text = Text::new(style, capitalize(&headline.title));
         if let Some(explanation) = headline.explanation(first_problem) {
             text = text.then(Style::Plain, format!("\n{explanation}"));
         }
@@ -183,13 +183,13 @@ const fn style_of(outlook: Outlook) -> Style {
 #[cfg(test)]
 mod tests {
     use anstream::adapter::strip_str;
-    use status::{Code, Cost};
+    use status::{Code, Severity};
 
     use super::*;
 
     #[test]
     fn a_slashing_risk_is_red_and_labeled_and_its_command_stays_whole() {
-        let mut problem = Problem::new(Code::Other, Cost::Stake, "Another signer is running");
+        let mut problem = Problem::new(Code::Other, Severity::Stake, "Another signer is running");
         problem
             .commands
             .push("systemctl disable --now octez-signer".to_owned());

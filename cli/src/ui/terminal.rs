@@ -10,7 +10,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
-use tezos::printed::visible;
+use tezos::sanitize::escape_invisible;
 use zeroize::Zeroizing;
 
 /// Enough for a large baker's `secret_keys` file.
@@ -67,7 +67,7 @@ impl SilentTerminal {
     }
 
     fn write(&self, text: &str) -> io::Result<()> {
-        write!(&self.file, "{}", visible(text))
+        write!(&self.file, "{}", escape_invisible(text))
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn secret(
         match terminal.read_byte()? {
             None if has_line => {
                 terminal.write("\n")?;
-                let text = node::input::text(&bytes)
+                let text = node::input::decode_text(&bytes)
                     .map_err(|reason| io::Error::other(format!("the input {reason}")))?;
                 if bytes.len() == SECRET_BYTES_MAX {
                     return Err(io::Error::other("the input is too long"));

@@ -3,7 +3,7 @@
 use anstyle::AnsiColor;
 use node::input::without_secrets;
 use textwrap::{Options, WordSeparator, WordSplitter};
-use tezos::printed::visible;
+use tezos::sanitize::escape_invisible;
 
 /// Stands in for a space at which a line must not break. Escaped text never contains it.
 const GLUE: &str = "\u{a0}";
@@ -86,7 +86,7 @@ impl Text {
     pub(super) fn render(&self, width: Option<usize>) -> String {
         let mut rendered = String::new();
         for (style, text) in &self.spans {
-            let escaped = visible(text);
+            let escaped = escape_invisible(text);
             let lines: Vec<_> = escaped
                 .split('\n')
                 .map(|line| paint(*style, line))

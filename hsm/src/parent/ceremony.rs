@@ -139,7 +139,7 @@ impl Ceremony {
     }
 
     /// Starts a copy to this token, by creating the request that the source token must answer.
-    pub async fn request(&mut self) -> Result<CopyRequest, HsmError> {
+    pub async fn create_copy_request(&mut self) -> Result<CopyRequest, HsmError> {
         let request = self
             .change(|id| HsmRequest::RequestCopy { id }, &[])
             .await?;
@@ -148,7 +148,7 @@ impl Ceremony {
     }
 
     /// Wraps a copyable key for the token that issued `request`.
-    pub async fn send(
+    pub async fn wrap_key(
         &mut self,
         request: CopyRequest,
         name: &KeyName,
@@ -158,7 +158,7 @@ impl Ceremony {
     }
 
     /// Completes a copy to this token. The received key is non-extractable.
-    pub async fn receive(
+    pub async fn unwrap_key(
         &mut self,
         wrapped: WrappedKey,
         name: &KeyName,
@@ -187,7 +187,7 @@ impl Ceremony {
     }
 
     /// Makes it permanently impossible to copy a key.
-    pub async fn lock(&mut self, name: &KeyName) -> Result<NewKey, HsmError> {
+    pub async fn make_unextractable(&mut self, name: &KeyName) -> Result<NewKey, HsmError> {
         self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[])
             .await
     }

@@ -42,9 +42,9 @@ pub struct LaunchConfig {
     /// These are visible to every user on the host, so they must not contain secrets.
     pub arguments: Vec<OsString>,
     /// Environment variables to set, such as `SOFTHSM2_CONF`.
-    pub set: BTreeMap<String, String>,
+    pub set_env: BTreeMap<String, String>,
     /// Environment variables that the process must not inherit, such as those that hold secrets.
-    pub remove: BTreeSet<String>,
+    pub remove_env: BTreeSet<String>,
 }
 
 /// How long a module can take before it is considered hung and its process is replaced.

@@ -38,16 +38,16 @@ pub trait PinStore: Debug + Send + Sync {
     }
 
     /// Durably records that `token` has rejected `pin`.
-    fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String>;
+    fn record_rejection(&self, token: &Token, pin: &Pin) -> Result<(), String>;
 
     /// Returns whether `token` is known to have accepted the most recently read PIN, in any
     /// process.
-    fn has_worked(&self, _token: &Token) -> bool {
+    fn was_accepted(&self, _token: &Token) -> bool {
         false
     }
 
     /// Records the answer for [`Self::has_worked`], without storing anything derived from the PIN.
-    fn set_worked(&self, _token: &Token, _worked: bool) -> Result<(), String> {
+    fn set_accepted(&self, _token: &Token, _worked: bool) -> Result<(), String> {
         Ok(())
     }
 
@@ -128,17 +128,17 @@ impl PinStore for CachedPinStore {
         self.store.module_lock(module)
     }
 
-    fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String> {
+    fn record_rejection(&self, token: &Token, pin: &Pin) -> Result<(), String> {
         self.rejected.lock().push((token.id(), pin.clone()));
-        self.store.reject(token, pin)
+        self.store.record_rejection(token, pin)
     }
 
-    fn has_worked(&self, token: &Token) -> bool {
-        self.store.has_worked(token)
+    fn was_accepted(&self, token: &Token) -> bool {
+        self.store.was_accepted(token)
     }
 
-    fn set_worked(&self, token: &Token, worked: bool) -> Result<(), String> {
-        self.store.set_worked(token, worked)
+    fn set_accepted(&self, token: &Token, worked: bool) -> Result<(), String> {
+        self.store.set_accepted(token, worked)
     }
 
     fn clear_rejected(&self) -> Result<(), String> {

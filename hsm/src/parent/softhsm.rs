@@ -116,10 +116,10 @@ fn token_dir(launch: &LaunchConfig) -> io::Result<PathBuf> {
 
 /// Locates the configuration file in the same way that SoftHSM does in the module process.
 fn config_file(launch: &LaunchConfig) -> PathBuf {
-    if let Some(path) = launch.set.get(CONFIG_VARIABLE) {
+    if let Some(path) = launch.set_env.get(CONFIG_VARIABLE) {
         return path.into();
     }
-    if !launch.remove.contains(CONFIG_VARIABLE)
+    if !launch.remove_env.contains(CONFIG_VARIABLE)
         && let Some(path) = std::env::var_os(CONFIG_VARIABLE)
     {
         return path.into();

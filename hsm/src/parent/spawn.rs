@@ -38,7 +38,7 @@ fn command(launch: &LaunchConfig, socket: UnixStream) -> Command {
     let mut command = Command::new(&launch.program);
     command
         .args(&launch.arguments)
-        .envs(&launch.set)
+        .envs(&launch.set_env)
         .stdin(Stdio::from(OwnedFd::from(socket)))
         // The output of a module may contain the PIN.
         .stdout(Stdio::null())
@@ -46,7 +46,7 @@ fn command(launch: &LaunchConfig, socket: UnixStream) -> Command {
         // Ctrl-C must not reach the process: the node still signs while it drains.
         .process_group(0);
 
-    for variable in &launch.remove {
+    for variable in &launch.remove_env {
         command.env_remove(variable);
     }
     command

@@ -9,8 +9,13 @@ use super::tokens::{Tokens, named};
 async fn send(tokens: &Tokens, curve: Curve) -> Result<(NewKey, WrappedKey), HsmError> {
     let mut source = tokens.create("from").await;
     let created = source.generate(curve, &named("key"), true).await.unwrap();
-    let request = tokens.create("to").await.request().await.unwrap();
-    let wrapped = source.send(request, &created.name).await?;
+    let request = tokens
+        .create("to")
+        .await
+        .create_copy_request()
+        .await
+        .unwrap();
+    let wrapped = source.wrap_key(request, &created.name).await?;
     Ok((created, wrapped))
 }
 
@@ -23,17 +28,25 @@ async fn a_copied_and_locked_key_cannot_leave_either_token() {
         let (created, wrapped) = send(&tokens, curve).await.unwrap();
 
         let mut target = tokens.open("to").await;
-        let copied = target.receive(wrapped, &created.name).await.unwrap();
+        let copied = target.unwrap_key(wrapped, &created.name).await.unwrap();
         assert_eq!(copied, created);
 
         let mut source = tokens.open("from").await;
-        assert_eq!(source.lock(&created.name).await.unwrap(), created);
+        assert_eq!(
+            source.make_unextractable(&created.name).await.unwrap(),
+            created
+        );
 
         // This request would succeed if either key were still extractable.
-        let request = tokens.create("attacker").await.request().await.unwrap();
+        let request = tokens
+            .create("attacker")
+            .await
+            .create_copy_request()
+            .await
+            .unwrap();
         for mut token in [source, target] {
             let stolen = token
-                .send(request.clone(), &created.name)
+                .wrap_key(request.clone(), &created.name)
                 .await
                 .unwrap_err();
             assert!(stolen.what.contains("--copyable"), "{stolen}");
@@ -56,8 +69,13 @@ async fn a_key_without_copyable_cannot_be_copied() {
     let tokens = Tokens::new();
     let mut source = tokens.create("from").await;
     let created = source.generate(Curve::P256, &named("key"), false).await;
-    let request = tokens.create("to").await.request().await.unwrap();
-    let sent = source.send(request, &created.unwrap().name).await;
+    let request = tokens
+        .create("to")
+        .await
+        .create_copy_request()
+        .await
+        .unwrap();
+    let sent = source.wrap_key(request, &created.unwrap().name).await;
     assert!(sent.unwrap_err().what.contains("--copyable"));
 }
 
@@ -67,10 +85,10 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
     let tokens = Tokens::new();
     let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut other = tokens.create("other").await;
-    let own = other.request().await.unwrap();
+    let own = other.create_copy_request().await.unwrap();
 
     let rejected = other
-        .receive(wrapped.clone(), &created.name)
+        .unwrap_key(wrapped.clone(), &created.name)
         .await
         .unwrap_err();
     assert!(rejected.what.contains("copy request"), "{rejected}");
@@ -79,7 +97,7 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
         request: own.fingerprint(),
         ..wrapped
     };
-    let rejected = other.receive(forged, &created.name).await.unwrap_err();
+    let rejected = other.unwrap_key(forged, &created.name).await.unwrap_err();
     assert!(rejected.what.contains("modified in transit"), "{rejected}");
     assert_eq!(other.keys().await.unwrap(), []);
 }
@@ -100,13 +118,13 @@ async fn a_changed_wrapped_key_is_an_error_and_leaves_nothing() {
     another.public_key = secret.public_key().clone();
 
     for altered in [wrapping_key, private_key, another] {
-        let rejected = target.receive(altered.clone(), &created.name).await;
+        let rejected = target.unwrap_key(altered.clone(), &created.name).await;
         assert!(rejected.is_err(), "{altered:?}");
         assert_eq!(target.keys().await.unwrap(), [], "{altered:?}");
     }
 
     assert_eq!(
-        target.receive(wrapped, &created.name).await.unwrap(),
+        target.unwrap_key(wrapped, &created.name).await.unwrap(),
         created
     );
 }
@@ -118,11 +136,14 @@ async fn a_copy_request_can_be_used_once() {
     let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut target = tokens.open("to").await;
     target
-        .receive(wrapped.clone(), &created.name)
+        .unwrap_key(wrapped.clone(), &created.name)
         .await
         .unwrap();
 
-    let again = target.receive(wrapped, &named("twice")).await.unwrap_err();
+    let again = target
+        .unwrap_key(wrapped, &named("twice"))
+        .await
+        .unwrap_err();
     assert!(again.what.contains("no copy request"), "{again}");
 }
 

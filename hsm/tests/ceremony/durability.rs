@@ -64,7 +64,7 @@ async fn a_key_that_cannot_be_fsynced_is_an_error() {
     let mut config = tokens.config("one");
 
     // Set the variable in a wrapper script, so that the module finds its files but we don't.
-    let configuration = config.launch.set.remove("SOFTHSM2_CONF").unwrap();
+    let configuration = config.launch.set_env.remove("SOFTHSM2_CONF").unwrap();
     let child = config.launch.program.display();
     let script = format!("SOFTHSM2_CONF='{configuration}' exec '{child}'");
     config.launch.program = "/bin/sh".into();

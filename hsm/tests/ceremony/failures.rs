@@ -57,16 +57,16 @@ async fn one_failure_leaves_exactly_one_new_key() {
     check(4);
 
     fail_once_after(&faults, "C_GenerateKeyPair", 0);
-    let request = token.request().await.unwrap();
+    let request = token.create_copy_request().await.unwrap();
     check(6);
 
-    let wrapped = token.send(request, &created.name).await.unwrap();
+    let wrapped = token.wrap_key(request, &created.name).await.unwrap();
     fail_once_after(&faults, "C_UnwrapKey", 1);
     let name = KeyName {
         id: Some(vec![1]),
         ..named("copy")
     };
-    token.receive(wrapped, &name).await.unwrap();
+    token.unwrap_key(wrapped, &name).await.unwrap();
     check(6);
 }
 
@@ -80,8 +80,8 @@ async fn a_received_key_stays_if_deleting_its_request_crashes() {
         .generate(Curve::P256, &named("made"), true)
         .await
         .unwrap();
-    let request = token.request().await.unwrap();
-    let wrapped = token.send(request, &created.name).await.unwrap();
+    let request = token.create_copy_request().await.unwrap();
+    let wrapped = token.wrap_key(request, &created.name).await.unwrap();
 
     faults.add(
         "crash",
@@ -92,7 +92,7 @@ async fn a_received_key_stays_if_deleting_its_request_crashes() {
         ..named("copy")
     };
 
-    let error = token.receive(wrapped, &name).await.unwrap_err();
+    let error = token.unwrap_key(wrapped, &name).await.unwrap_err();
     assert_eq!(
         tokens.open("one").await.keys().await.unwrap().len(),
         2,
@@ -127,17 +127,20 @@ async fn an_outage_is_not_reported_as_an_unsupported_feature() {
         .generate(Curve::P256, &named("made"), true)
         .await
         .unwrap();
-    let request = token.request().await.unwrap();
-    let wrapped = token.send(request.clone(), &created.name).await.unwrap();
+    let request = token.create_copy_request().await.unwrap();
+    let wrapped = token
+        .wrap_key(request.clone(), &created.name)
+        .await
+        .unwrap();
 
     faults.add(
         "C_WrapKey",
         &FaultRule::new("C_WrapKey", Return(OUTAGE.into())).skip(1),
     );
-    let sent = token.send(request, &created.name).await.unwrap_err();
+    let sent = token.wrap_key(request, &created.name).await.unwrap_err();
 
     fail_always(&faults, "C_UnwrapKey", Return(OUTAGE.into()));
-    let received = token.receive(wrapped, &named("copy")).await.unwrap_err();
+    let received = token.unwrap_key(wrapped, &named("copy")).await.unwrap_err();
 
     fail_always(&faults, "C_GenerateKey", ReturnAfter(OUTAGE.into()));
     let sealing = token.make_sealing_key("seal").await.unwrap_err();

@@ -28,7 +28,7 @@ impl PinStore for WrongPin {
         Ok(LoginLock::Acquired(Box::new(())))
     }
 
-    fn reject(&self, _token: &Token, _pin: &Pin) -> Result<(), String> {
+    fn record_rejection(&self, _token: &Token, _pin: &Pin) -> Result<(), String> {
         self.tries.fetch_add(1, Ordering::Relaxed);
         *self.rejected.lock().unwrap() = true;
         Ok(())

@@ -31,7 +31,7 @@ impl Rig {
 
     /// Cuts the power. Only fsynced data remains.
     fn cut(&self) {
-        self.control.cut();
+        self.control.cut_power();
         self.control.reboot(Survival::Drop, 1);
     }
 
@@ -95,13 +95,13 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
             .generate(Curve::P256, &named("key"), true)
             .await
             .unwrap();
-        let request = receiver.request().await.unwrap();
+        let request = receiver.create_copy_request().await.unwrap();
         rig.cut();
 
         let mut sender = rig.tokens.open("one").await;
         let mut receiver = rig.tokens.open("two").await;
-        let wrapped = sender.send(request, &named("key")).await.unwrap();
-        let copy = receiver.receive(wrapped, &named("key")).await.unwrap();
+        let wrapped = sender.wrap_key(request, &named("key")).await.unwrap();
+        let copy = receiver.unwrap_key(wrapped, &named("key")).await.unwrap();
         (source, copy)
     };
     rig.cut();
@@ -131,7 +131,7 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
             "--label",
             "key",
         ])
-        .envs(&launch.set)
+        .envs(&launch.set_env)
         .output()
         .unwrap();
     assert!(created.status.success(), "{created:?}");

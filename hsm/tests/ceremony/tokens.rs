@@ -37,7 +37,7 @@ impl PinStore for RightPin {
         Ok(LoginLock::Acquired(Box::new(())))
     }
 
-    fn reject(&self, _token: &Token, _pin: &Pin) -> Result<(), String> {
+    fn record_rejection(&self, _token: &Token, _pin: &Pin) -> Result<(), String> {
         Err("the PIN of a test is right".to_owned())
     }
 
@@ -77,11 +77,11 @@ impl Tokens {
         LaunchConfig {
             program: PathBuf::from(env!("CARGO_BIN_EXE_hsm-child")),
             arguments: Vec::new(),
-            set: BTreeMap::from([(
+            set_env: BTreeMap::from([(
                 "SOFTHSM2_CONF".to_owned(),
                 configuration.display().to_string(),
             )]),
-            remove: BTreeSet::new(),
+            remove_env: BTreeSet::new(),
         }
     }
 
@@ -147,7 +147,7 @@ pub(crate) fn shimmed(tokens: &Tokens, label: &str) -> (TokenConfig, FaultRules)
     let mut config = tokens.config(label);
     for (name, value) in faults.environment(&tokens.module) {
         let value = value.into_string().unwrap();
-        config.launch.set.insert(name.to_owned(), value);
+        config.launch.set_env.insert(name.to_owned(), value);
     }
     config.module = shim_faults::shim().unwrap();
     (config, faults)

@@ -19,7 +19,7 @@ async fn a_module_process_has_only_what_it_needs_r32() {
 
     // `PATH` stands in for a secret variable, because a test can't safely set one.
     let mut config = token.relaxed_config();
-    config.launch.remove.insert("PATH".to_owned());
+    config.launch.remove_env.insert("PATH".to_owned());
     let other = token.ready_relaxed().await;
     let module = token.start_with(config);
     wait_until_ready(&module).await;

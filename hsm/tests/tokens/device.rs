@@ -61,8 +61,8 @@ impl Device {
         LaunchConfig {
             program: env!("CARGO_BIN_EXE_hsm-child").into(),
             arguments: Vec::new(),
-            set,
-            remove: BTreeSet::new(),
+            set_env: set,
+            remove_env: BTreeSet::new(),
         }
     }
 

@@ -83,10 +83,10 @@ pub(crate) async fn create_keys(device: &Device, name: &str) -> Vec<String> {
 
 async fn copy(token: &mut Ceremony, curve: Curve) -> Result<(), HsmError> {
     let created = token.generate(curve, &new_name(), true).await?;
-    let request = token.request().await?;
-    let wrapped = token.send(request, &created.name).await?;
-    token.receive(wrapped, &new_name()).await?;
-    token.lock(&created.name).await.map(drop)
+    let request = token.create_copy_request().await?;
+    let wrapped = token.wrap_key(request, &created.name).await?;
+    token.unwrap_key(wrapped, &new_name()).await?;
+    token.make_unextractable(&created.name).await.map(drop)
 }
 
 /// Simulates outages during which the library still answers from its cache, and checks that every

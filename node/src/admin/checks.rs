@@ -20,7 +20,7 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
             }
         }
         OperatorCommand::LostCluster { id, .. }
-            if admin.cluster.view().borrow().cluster == Some(*id) =>
+            if admin.cluster.view().borrow().cluster_id == Some(*id) =>
         {
             return Err("refused: a cluster cannot be declared lost by its own nodes".to_owned());
         }
@@ -87,7 +87,7 @@ async fn check_above_head(
         Err(error) => Err(format!(
             "refused: cannot verify that the first level is above the chain head: {}; try again \
              when the octez-node is synced",
-            error.what
+            error.message
         )),
     }
 }

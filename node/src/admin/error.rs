@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use raft_store::replica::CommitError;
-use rules::command::{AUTO_FORMAT, Refusal};
+use rules::command::{AUTO_MODE_FORMAT, Refusal};
 use status::Facts;
 
 use super::types::ErrorBody;
@@ -39,7 +39,7 @@ impl ApiError {
             ProposeError::Commit(error) => return error.into(),
             ProposeError::Refused(refusal) => return refusal.into(),
             ProposeError::Format {
-                format: AUTO_FORMAT,
+                format: AUTO_MODE_FORMAT,
                 reason,
             } => format!(
                 "refused: `auto` signatures require a version newer than 0.7.0 on every node, but \

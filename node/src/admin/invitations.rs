@@ -22,11 +22,13 @@ use tokio::sync::broadcast::Receiver;
 use super::Admin;
 use crate::facts::{load, store};
 use crate::keys::delivery::tokens;
-use crate::metrics::Answer;
-use crate::peers::guests::Host;
-use crate::peers::invitation::{Code, Guest, Invitation, Refusal, Visit, Welcome};
+use crate::metrics::RequestOutcome;
+use crate::peers::invitation::{
+    Invitation, InvitationCode, JoinRequest, JoinResponse, JoiningNode, Refusal,
+};
+use crate::peers::join_protocol::OperatorService;
 use crate::peers::resolver;
-use crate::peers::tls_transport::key_at;
+use crate::peers::tls_transport::fetch_fingerprint;
 
 /// Stores the invitation together with this node's fingerprint, so that a node created later in the
 /// same directory doesn't inherit it.
@@ -122,11 +124,11 @@ impl Admin {
     /// Without one, the request only reserves a name.
     fn handle_join_request(
         &self,
-        code: &Code,
+        code: &InvitationCode,
         address: Address,
         preferred_name: Option<NodeName>,
         fingerprint: Option<Fingerprint>,
-    ) -> Result<Welcome, String> {
+    ) -> Result<JoinResponse, String> {
         let status = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut state = lock_blocking(&self.invitation);
@@ -167,7 +169,7 @@ impl Admin {
             address: address.clone(),
             fingerprint: fingerprint.unwrap_or_default(),
         };
-        admitted.admit(Guest {
+        admitted.admit(JoiningNode {
             name: name.clone(),
             member,
         })?;
@@ -189,18 +191,18 @@ impl Admin {
             .iter()
             .flat_map(|node| &node.device_keys)
             .copied();
-        Ok(Welcome {
+        Ok(JoinResponse {
             host: status.own_name().parse()?,
             name,
-            version: Version::own(),
+            version: Version::current(),
             now_s: system_clock()().as_secs(),
             members: members.collect(),
-            missing: invitation.missing(),
+            missing: invitation.remaining_slots(),
             is_confirmed: invitation.confirmed.is_some(),
             guests: invitation.guests,
             octez_node: octez_node.filter(|_| !is_secret).cloned(),
             has_secret_octez_node: is_secret,
-            times: self.config.times.changed(),
+            times: self.config.times.non_default_settings(),
             heartbeat_url: self.config.heartbeat_url.clone(),
             settings: self.config.common_settings(),
             baker: self.config.baker,
@@ -225,7 +227,9 @@ impl Admin {
         let guests: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
 
         let mut added = self.cluster.replica()?.state().nodes.clone();
-        added.retain(|_, node| guests.contains(&node.member.fingerprint) && node.status.stays());
+        added.retain(|_, node| {
+            guests.contains(&node.member.fingerprint) && node.status.is_in_target_membership()
+        });
         if added.len() < guests.len() {
             let command = OperatorCommand::ChangeNodes {
                 join,
@@ -246,9 +250,9 @@ impl Admin {
     }
 }
 
-impl Host for Admin {
-    fn answers(&self) -> Option<Receiver<Answer>> {
-        let answers = &self.observer.metrics.answers;
+impl OperatorService for Admin {
+    fn subscribe_to_outcomes(&self) -> Option<Receiver<RequestOutcome>> {
+        let answers = &self.observer.metrics.outcomes;
         let receiver = answers.subscribe();
         // Only one drill can observe this node at a time.
         if answers.receiver_count() != 1 {
@@ -257,21 +261,21 @@ impl Host for Admin {
         Some(receiver)
     }
 
-    fn code(&self) -> Option<Code> {
+    fn invitation_code(&self) -> Option<InvitationCode> {
         self.invitation()
             .filter(|invitation| !invitation.is_used())
             .map(|invitation| invitation.code)
     }
 
-    fn answer(
+    fn handle_join(
         self: Arc<Self>,
-        code: Code,
-        visit: Visit,
-    ) -> BoxFuture<'static, Result<Welcome, Refusal>> {
+        code: InvitationCode,
+        visit: JoinRequest,
+    ) -> BoxFuture<'static, Result<JoinResponse, Refusal>> {
         Box::pin(async move {
             let (address, name, fingerprint) = match visit {
-                Visit::Ask { address, name } => (address, name, None),
-                Visit::Arrive(Guest { name, member }) => {
+                JoinRequest::Ask { address, name } => (address, name, None),
+                JoinRequest::Arrive(JoiningNode { name, member }) => {
                     (member.address, Some(name), Some(member.fingerprint))
                 }
             };
@@ -283,7 +287,7 @@ impl Host for Admin {
                 })?;
             // The operator confirms nodes by address, so verify that the node at this address holds
             // the key that the request claims.
-            if fingerprint.is_some() && key_at(&address).await != fingerprint {
+            if fingerprint.is_some() && fetch_fingerprint(&address).await != fingerprint {
                 return Err(Refusal::Text(format!(
                     "a different node is listening at {address}; correct peers.address in \
                      node.toml"

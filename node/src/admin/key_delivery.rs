@@ -11,7 +11,7 @@ use rules::NodeId;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
 use status::NodeReport;
-use status::words::NEEDS_DEVICE;
+use status::phrasing::NEEDS_DEVICE_ADVICE;
 use tezos::PublicKeyHash;
 use tokio::task::spawn_blocking;
 
@@ -33,7 +33,7 @@ impl Admin {
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>, String> {
-        if !self.catch_up(self.cluster.deadline()).await {
+        if !self.catch_up(self.cluster.request_timeout()).await {
             return Err(
                 "there is no quorum to confirm the cluster's members, so nothing was sent; run \
                  `quorate check`"
@@ -84,7 +84,7 @@ impl Admin {
     ) -> Result<Result<(), String>, CallError> {
         let statuses = self
             .cluster
-            .key_status(recipient.id, &[key], self.cluster.deadline())
+            .key_status(recipient.id, &[key], self.cluster.request_timeout())
             .await?;
         let Some(error) = statuses.into_iter().find_map(|status| status.error) else {
             return Ok(Ok(()));
@@ -96,7 +96,7 @@ impl Admin {
             return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
             } else {
-                NEEDS_DEVICE.to_owned()
+                NEEDS_DEVICE_ADVICE.to_owned()
             }));
         }
         // Likewise, a leftover full copy of a threshold key must not spread to another machine.
@@ -112,7 +112,7 @@ impl Admin {
         // The recipient responds to the offer with what we need to encrypt the secret for it.
         let encrypted = match self
             .cluster
-            .deliver(recipient.id, key, source.offer())
+            .deliver_key(recipient.id, key, source.offer())
             .await?
         {
             Ok(ready) => source.encrypt(ready).await,
@@ -128,7 +128,10 @@ impl Admin {
             recipient.name,
             recipient.fingerprint
         );
-        let receipt = self.cluster.deliver(recipient.id, key, delivery).await?;
+        let receipt = self
+            .cluster
+            .deliver_key(recipient.id, key, delivery)
+            .await?;
         Ok(receipt.map(drop))
     }
 
@@ -139,7 +142,7 @@ impl Admin {
         spawn_blocking(move || keyring.reload(false, timeout))
             .await
             .map_err(|error| error.to_string())?
-            .map_err(|error| error.what)?;
+            .map_err(|error| error.message)?;
 
         for status in self.keyring.status(&[key], None) {
             if let Some(error) = status.error {
@@ -164,7 +167,7 @@ impl KeyReceiver for Admin {
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>> {
         Box::pin(async move {
-            self.catch_up(self.cluster.deadline()).await;
+            self.catch_up(self.cluster.request_timeout()).await;
             if !self.is_enrolled(&key) {
                 return Err(
                     "the node has not seen the key's enrollment yet; retry with `quorate key send`"

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Admin;
 use super::types::{KeyPolicyReport, KeyReport, KeyReports};
-use crate::facts::{leader_clock, signed};
+use crate::facts::{granted_watermarks, leader_clock};
 
 /// How long after its last signature a key counts as active on a chain.
 const ACTIVE_WINDOW_S: u64 = 3600;
@@ -17,7 +17,9 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         .into_iter()
         .map(|key| (key.hash(), key))
         .collect();
-    let auto_signatures_available = admin.cluster.supports_format(rules::command::AUTO_FORMAT);
+    let auto_signatures_available = admin
+        .cluster
+        .supports_format(rules::command::AUTO_MODE_FORMAT);
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();
     let state = admin.cluster.replica().map(|replica| replica.state());
 
@@ -35,7 +37,7 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         if let Some(state) = &state
             && let Some(key) = enrolled
         {
-            for (chain, .., age_s) in signed(state, (hash, key), now_s) {
+            for (chain, .., age_s) in granted_watermarks(state, (hash, key), now_s) {
                 if age_s < ACTIVE_WINDOW_S {
                     active_chains.insert(chain);
                 }
@@ -47,12 +49,12 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
             public_key_hash: hash,
             public_key,
             loaded: loaded.contains_key(&hash),
-            shared: admin.keyring.holding(&hash),
+            shared: admin.keyring.held_shares(&hash),
             bakers: admin
                 .keyring
-                .holding(&hash)
-                .map(|_| admin.keyring.bakers(&hash)),
-            enrolled: enrolled.map(KeyPolicyReport::of),
+                .held_shares(&hash)
+                .map(|_| admin.keyring.share_authorized_keys(&hash)),
+            enrolled: enrolled.map(KeyPolicyReport::from_key),
         });
     }
 

@@ -28,7 +28,7 @@ pub struct NodeKeyStatus {
 pub(super) async fn query_all_nodes(admin: &Admin, keys: &[PublicKeyHash]) -> Vec<NodeKeyStatus> {
     let view = admin.cluster.view().borrow().clone();
     let queries = view.members.keys().map(|&node| async move {
-        let response = if view.me == Some(node) {
+        let response = if view.own_id == Some(node) {
             let state = admin.cluster.replica().map(|replica| replica.state());
             Ok(admin.keyring.status(keys, state.as_deref()))
         } else {

@@ -16,9 +16,9 @@ use raft_store::replica::Committed;
 use raft_store::state_machine::run_blocking;
 use raft_store::types::EntryId;
 use rules::NodeId;
-use rules::command::{AUTO_FORMAT, ApplyOutcome, OperatorCommand};
+use rules::command::{AUTO_MODE_FORMAT, ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
-use rules::policy::{ProveRequest, Requester};
+use rules::policy::{PossessionRequest, Requester};
 use status::{Overview, Status};
 use tezos::{PublicKeyHash, Signature};
 use tokio::net::UnixListener;
@@ -34,7 +34,7 @@ use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::facts::Roster;
 use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
-use crate::request::reply::{Known, Reply};
+use crate::request::reply::{RefusalContext, Reply};
 
 /// How long a key listing waits for the first status message of each voter.
 const PEER_STATUS_WAIT: Duration = Duration::from_secs(1);
@@ -92,7 +92,7 @@ async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
     if admin.cluster.has_retired() {
         // A retired node keeps running for a few seconds to hand over. Stall until it has exited,
         // so that the CLI reports why it stopped instead of showing a running node.
-        admin.cluster.must_stop().await;
+        admin.cluster.wait_for_fatal_error().await;
         sleep(admin.config.times.operator_deadline).await;
     }
     Json(admin.observer.status())
@@ -113,7 +113,7 @@ async fn note_drill(
 ) -> Result<Json<()>, ApiError> {
     admin
         .observer
-        .note_drill(has_failed)
+        .record_drill(has_failed)
         .map_err(|error| ApiError::conflict(format!("cannot save the drill result: {error}")))?;
     Ok(Json(()))
 }
@@ -122,13 +122,13 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
     // Catch up first, in case a key was just changed through another node. Without a quorum, a
     // stale list is better than none.
     if let Some(replica) = admin.cluster.replica()
-        && admin.catch_up(admin.cluster.deadline()).await
+        && admin.catch_up(admin.cluster.request_timeout()).await
     {
         // The default signature mode shouldn't depend on how soon after a bootstrap a key is
         // enrolled.
         admin
             .cluster
-            .wait_for_format_support(replica, AUTO_FORMAT, after(PEER_STATUS_WAIT))
+            .wait_for_format_support(replica, AUTO_MODE_FORMAT, after(PEER_STATUS_WAIT))
             .await
             .ok();
     }
@@ -235,7 +235,7 @@ async fn outstanding(
 
     let grants = admin
         .cluster
-        .outstanding(entry.index, admin.deadline())
+        .wait_for_outstanding_grants(entry.index, admin.deadline())
         .await;
     Ok(Json(grants))
 }
@@ -293,7 +293,7 @@ async fn shares(
     let own = cluster.own_shares(&admin.keyring, delete_old);
     let (own, mut by_node) = tokio::join!(own, cluster.shares_of_peers(delete_old));
 
-    if let Some(own_id) = cluster.view().borrow().me {
+    if let Some(own_id) = cluster.view().borrow().own_id {
         by_node.insert(own_id, Ok(own));
     }
     Json(by_node)
@@ -332,7 +332,7 @@ async fn prove(
         .cluster
         .key_holder()
         .ok_or_else(ApiError::no_cluster)?;
-    let request = ProveRequest {
+    let request = PossessionRequest {
         key,
         bls_pk: None,
         requester: Requester::Operator,
@@ -345,7 +345,7 @@ async fn prove(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal error: expected a proof of possession, but got a signature",
         )),
-        Reply::Refused(refused) => Err(ApiError::conflict(refused.text(Known::default()))),
+        Reply::Refused(refused) => Err(ApiError::conflict(refused.text(RefusalContext::default()))),
         Reply::Failed(failed) => Err(ApiError::new(StatusCode::BAD_GATEWAY, failed.to_string())),
     }
 }

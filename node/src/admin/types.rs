@@ -10,7 +10,7 @@ use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkS
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 
-use crate::keys::share::Holding;
+use crate::keys::share::HeldShares;
 
 /// `POST /cluster/address`: overrides a peer's address until that peer reports a new one.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -81,7 +81,7 @@ impl KeyReports {
     }
 
     /// Returns the authorized keys that can request partial signatures for `key` from this node.
-    pub fn bakers_of(&self, key: PublicKeyHash) -> &[PublicKey] {
+    pub fn share_authorized_keys(&self, key: PublicKeyHash) -> &[PublicKey] {
         self.find(key)
             .and_then(|report| report.bakers.as_ref())
             .unwrap_or(&self.bakers)
@@ -89,7 +89,7 @@ impl KeyReports {
 
     /// Returns whether this node has a share of a key.
     #[must_use]
-    pub fn is_shared(&self, key: PublicKeyHash) -> bool {
+    pub fn has_share(&self, key: PublicKeyHash) -> bool {
         self.find(key).is_some_and(|report| report.shared.is_some())
     }
 
@@ -108,7 +108,7 @@ pub struct KeyReport {
     pub loaded: bool,
     /// This node's share, if this is a threshold key.
     #[serde(default)]
-    pub shared: Option<Holding>,
+    pub shared: Option<HeldShares>,
     /// The authorized keys that can request partial signatures from this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bakers: Option<Vec<PublicKey>>,
@@ -132,7 +132,7 @@ pub struct KeyPolicyReport {
 }
 
 impl KeyPolicyReport {
-    pub fn of(key: &EnrolledKey) -> Self {
+    pub fn from_key(key: &EnrolledKey) -> Self {
         let watermarks = key.watermarks.iter().map(|((chain, kind), watermark)| {
             let (digest, signature) = watermark.granted();
             WatermarkReport {

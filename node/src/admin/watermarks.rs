@@ -20,7 +20,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use super::Admin;
 use super::types::KeyPolicyReport;
 use crate::cluster::Cluster;
-use crate::keys::shared_keys::{SharedKeys, Splits};
+use crate::keys::threshold_keys::{SplitHistory, ThresholdKeys};
 
 /// The version of the export. A reader refuses a version that it does not know.
 pub const FORMAT: u16 = 1;
@@ -66,7 +66,7 @@ pub struct ExportedKey {
     pub shared: bool,
     /// How the key has been split into shares, if it is a threshold key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub splits: Option<Splits>,
+    pub splits: Option<SplitHistory>,
     #[serde(flatten)]
     pub enrolled: KeyPolicyReport,
 }
@@ -76,27 +76,27 @@ impl WatermarkExport {
     ///
     /// Unless a quorum has `confirmed` it, the applied state may lack the latest signatures, so the
     /// export then includes the log entries that haven't been applied yet.
-    pub fn of_cluster(cluster: &Cluster, confirmed: bool) -> Option<Self> {
+    pub fn from_cluster(cluster: &Cluster, confirmed: bool) -> Option<Self> {
         let replica = cluster.replica()?;
         let peers = cluster.data_dir().peer_records();
-        let cluster_id = cluster.view().borrow().cluster?;
+        let cluster_id = cluster.view().borrow().cluster_id?;
 
         let (state, applied) = if confirmed {
             let state = replica.state();
             (state.clone(), state.applied().map_or(0, |id| id.index))
         } else {
-            cluster.state_with_whole_log()?
+            cluster.state_including_uncommitted()?
         };
         Some(Self {
             confirmed,
-            ..Self::of(&state, applied, (cluster_id, replica.node_id()), peers)
+            ..Self::from_state(&state, applied, (cluster_id, replica.node_id()), peers)
         })
     }
 
     /// Adds this node's own records of threshold keys. Peers' claims are left out, because a false
     /// one could block a recovery.
     #[must_use]
-    pub fn with_shared(mut self, records: &SharedKeys) -> Self {
+    pub fn with_threshold_records(mut self, records: &ThresholdKeys) -> Self {
         for key in &mut self.keys {
             key.splits = records
                 .0
@@ -108,7 +108,7 @@ impl WatermarkExport {
     }
 
     /// Exports `state` as of log index `applied`. `peers` supplies the latest known addresses.
-    pub fn of(
+    pub fn from_state(
         state: &State,
         applied: u64,
         (cluster_id, node): (ClusterId, NodeId),
@@ -119,21 +119,25 @@ impl WatermarkExport {
             public_key: key.public_key.clone(),
             shared: false,
             splits: None,
-            enrolled: KeyPolicyReport::of(key),
+            enrolled: KeyPolicyReport::from_key(key),
         });
 
         let voters = state
             .nodes
             .iter()
             .filter(|(_, node)| matches!(node.status, NodeStatus::Voter | NodeStatus::Leaving))
-            .map(|(id, node)| (*id, peers.present(*id, &node.member)));
+            .map(|(id, node)| (*id, peers.with_current_address(*id, &node.member)));
         let removed = state
             .nodes
             .iter()
             .filter(|(_, node)| node.status == NodeStatus::Removed)
             .map(|(id, node)| OldNode {
                 fingerprint: Fingerprint::default(),
-                ..OldNode::new(cluster_id, *id, peers.present(*id, &node.member))
+                ..OldNode::new(
+                    cluster_id,
+                    *id,
+                    peers.with_current_address(*id, &node.member),
+                )
             });
 
         Self {
@@ -146,8 +150,8 @@ impl WatermarkExport {
             applied,
             confirmed: false,
             keys: keys.collect(),
-            old_nodes: OldNode::all(state),
-            stopped_nodes: OldNode::stopped(state).chain(removed).collect(),
+            old_nodes: OldNode::unfenced(state),
+            stopped_nodes: OldNode::fenced(state).chain(removed).collect(),
         }
     }
 
@@ -184,8 +188,8 @@ impl WatermarkExport {
 impl Admin {
     /// Exports the state of this node, if it is in a cluster.
     pub(super) fn export(&self, confirmed: bool) -> Option<WatermarkExport> {
-        let export = WatermarkExport::of_cluster(&self.cluster, confirmed)?;
-        Some(export.with_shared(&self.keyring.records()))
+        let export = WatermarkExport::from_cluster(&self.cluster, confirmed)?;
+        Some(export.with_threshold_records(&self.keyring.trust_state()))
     }
 }
 
@@ -205,7 +209,7 @@ pub(crate) async fn back_up_members(admin: Arc<Admin>) {
         let nodes = admin.cluster.view().borrow().nodes.clone();
         let members: Vec<_> = nodes
             .iter()
-            .map(|(id, node)| (peers.present(*id, &node.member), node.status))
+            .map(|(id, node)| (peers.with_current_address(*id, &node.member), node.status))
             .collect();
         if previous.is_some_and(|previous| previous != members) {
             back_up(&admin);
@@ -246,7 +250,7 @@ mod tests {
     fn concurrent_backups_of_the_same_entry_all_succeed() {
         let dir = tempfile::tempdir().unwrap();
         let peers = PeerRecords::default();
-        let export = WatermarkExport::of(
+        let export = WatermarkExport::from_state(
             &State::default(),
             8,
             (ClusterId([0; 16]), NodeId(1)),

@@ -7,7 +7,7 @@ use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
 
-use crate::request::reply::trace;
+use crate::request::reply::error_trace;
 
 pub(super) type HttpResponse = Response<Full<Bytes>>;
 
@@ -83,7 +83,7 @@ impl RequestError {
             Self::BodyTimeout(_) => StatusCode::REQUEST_TIMEOUT,
         };
 
-        let mut response = trace(status, &self.to_string());
+        let mut response = error_trace(status, &self.to_string());
         let headers = response.headers_mut();
         if let Self::Method { allowed } = self {
             headers.insert(header::ALLOW, HeaderValue::from_static(allowed));

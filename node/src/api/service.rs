@@ -10,7 +10,7 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use rules::command::Refusal;
-use rules::policy::{ProveRequest, Requester};
+use rules::policy::{PossessionRequest, Requester};
 use serde_json::json;
 use tezos::{PublicKey, PublicKeyHash};
 
@@ -23,7 +23,7 @@ use super::route::Route;
 use crate::config::{PlainHttp, SignerApi};
 use crate::http::Handler;
 use crate::metrics::Metrics;
-use crate::request::reply::{self, Known, Refused, Reply};
+use crate::request::reply::{self, RefusalContext, Refused, Reply};
 use crate::request::{ClientAddress, SignRequest, SignerRequest};
 use crate::sign::SignPath;
 
@@ -80,7 +80,8 @@ impl SignerService {
             }
             Route::Key(key) => Ok(self.public_key(key)),
             Route::ProvePossession(key) if self.config.allow_to_prove_possession => {
-                self.prove(key, query, ClientAddress::of(&request)).await
+                self.prove(key, query, ClientAddress::from_request(&request))
+                    .await
             }
             Route::ProvePossession(_) => Err(RequestError::Disabled {
                 text: "Request to prove possession is not allowed.",
@@ -128,7 +129,7 @@ impl SignerService {
         query: Query,
         request: Request<Body>,
     ) -> Result<HttpResponse, RequestError> {
-        let client = ClientAddress::of(&request);
+        let client = ClientAddress::from_request(&request);
         let body = body::read(request, &self.config.limits).await?;
         let bytes = message::parse(&body).map_err(|error| {
             RequestError::Malformed(format!("Failed to parse the request body: {error}"))
@@ -166,7 +167,7 @@ impl SignerService {
                 ))
             })?;
 
-        let signer_request = SignerRequest::Prove(ProveRequest {
+        let signer_request = SignerRequest::Prove(PossessionRequest {
             key,
             bls_pk,
             requester: Requester::Client {
@@ -180,15 +181,15 @@ impl SignerService {
     async fn reply(&self, client: ClientAddress, request: SignerRequest) -> HttpResponse {
         let key = request.key();
         let proves = matches!(request, SignerRequest::Prove(_));
-        let reply = self.path.request_of(client, request).await;
+        let reply = self.path.handle_client_request(client, request).await;
 
         let state = self.path.replica().state();
         let enrolled = state.keys.get(&key);
-        reply.http_with(Known {
+        reply.to_http_with(RefusalContext {
             enrolled,
             client,
-            proves,
-            is_shared: self.path.is_shared(&key),
+            is_proof_of_possession: proves,
+            is_threshold_key: self.path.is_threshold_key(&key),
         })
     }
 
@@ -205,7 +206,7 @@ impl SignerService {
                 consensus: None,
                 refusal: Refusal::UnknownKey,
             };
-            return Reply::from(refused).http();
+            return Reply::from(refused).to_http();
         };
 
         let body = json!({ "public_key": enrolled.public_key });

@@ -12,9 +12,9 @@ use raft_store::identity::ClusterBinding;
 use ring::digest::{SHA256, digest};
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
-use rules::{ClusterId, NodeId, SIZES};
+use rules::{CLUSTER_SIZES, ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
-use tezos::typed::trim;
+use tezos::user_input::trim;
 
 use crate::exit::{Exit, ExitError};
 
@@ -149,7 +149,7 @@ impl MemberSpec {
 /// in that order, and the cluster ID is a hash of all members. Fingerprints are random, so no two
 /// clusters have the same ID.
 pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding, BootstrapError> {
-    if !SIZES.contains(&specs.len()) {
+    if !CLUSTER_SIZES.contains(&specs.len()) {
         return Err(BootstrapError::Size(specs.len()));
     }
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::replica::Clock;
-use raft_store::runtime::within;
+use raft_store::runtime::in_current_process;
 use rules::names::Address;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -46,7 +46,7 @@ impl Context {
     /// Returns this node's capabilities with `reached_by` filled in, for comparison with its peers.
     pub(super) fn own_capabilities(&self) -> Capabilities {
         let view = self.view.borrow();
-        let reached_by = view.me.map(|me| view.reached_by(me));
+        let reached_by = view.own_id.map(|me| view.reached_by(me));
         Capabilities {
             reached_by: reached_by.unwrap_or_default(),
             ..self.capabilities.borrow().clone()
@@ -88,7 +88,7 @@ impl Context {
 
     /// Spawns a background task, which is aborted at shutdown.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().spawn(within(task));
+        self.tasks.lock().spawn(in_current_process(task));
     }
 
     /// Returns the Raft node, or an error if this node hasn't joined a cluster yet.

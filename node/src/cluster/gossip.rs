@@ -12,15 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::data_dir::CREATE_AGAIN;
+use raft_store::data_dir::RECREATE_ADVICE;
 use raft_store::hello::Hello;
 use raft_store::identity::ClusterState;
-use raft_store::runtime::within;
+use raft_store::runtime::in_current_process;
 use rules::NodeId;
 use rules::command::FORMAT;
 use rules::member::Member;
 use rules::names::Version;
-use status::Stuck;
+use status::StuckReason;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
         // `changed()` can't fail here, because `context` owns both senders.
         let has_news = tokio::select! {
             _ = capabilities.changed() => true,
-            () = gossip.rivals.news.notified() => true,
+            () = gossip.rivals.urgent_update.notified() => true,
             _ = view.changed() => {
                 // The view changes constantly, but only these parts are urgent.
                 let view = view.borrow();
@@ -107,7 +107,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
             let exchange = Exchange {
                 started: Instant::now(),
                 is_outdated: false,
-                task: tasks.spawn(within(async move {
+                task: tasks.spawn(in_current_process(async move {
                     gossip.exchange(&raft_node, id, &member).await
                 })),
             };
@@ -173,9 +173,9 @@ impl Gossip {
             keystore: last_signature.map(|sample| sample.duration),
             ..self.context.view.borrow().own_latency()
         });
-        extensions.votes_only = capabilities.votes_only;
+        extensions.is_voting_only = capabilities.is_voting_only;
         extensions.stuck =
-            self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk);
+            self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&StuckReason::Disk);
         self.rivals.add_to_hello(&mut extensions);
 
         let hello = Hello {
@@ -186,7 +186,7 @@ impl Gossip {
             durable: durable.last,
             applied,
             state: Some(state),
-            outstanding: replica.outstanding(),
+            outstanding: replica.lowest_outstanding_index(),
             vote: durable.vote,
             formats: (1..=FORMAT).collect(),
             can_sign: capabilities.can_sign,
@@ -196,7 +196,7 @@ impl Gossip {
             unreachable: self.context.peers.unreachable(),
             address: self.context.address.clone(),
             peer_addresses: self.context.peers.addresses(),
-            version: Version::own(),
+            version: Version::current(),
             clock: (self.context.clock)(),
             more: extensions.encode(),
         };
@@ -273,7 +273,7 @@ impl Gossip {
                 self.context.retire(ClusterState::Outdated);
                 let message = format!(
                     "node {peer} reports that this node's data directory {} was rolled back: \
-                     {reason}; leave this node stopped, or {CREATE_AGAIN}",
+                     {reason}; leave this node stopped, or {RECREATE_ADVICE}",
                     self.context.data_dir.path().display()
                 );
                 self.context.stop(ExitError::new(Exit::Damaged, message));
@@ -375,7 +375,7 @@ impl Gossip {
         // A quick restart also looks like a duplicate, but only until the old process times out.
         let timeout = self.context.times.peer_timeout().saturating_mul(4);
         for (id, peer) in self.context.peers.all() {
-            if let Some(reported) = peer.reported
+            if let Some(reported) = peer.reported_trust
                 && let PeerTrust::Duplicate(reason) = &reported.trust
                 && reported.duration() > timeout
             {

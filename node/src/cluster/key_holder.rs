@@ -11,14 +11,14 @@ use futures_util::future::BoxFuture;
 use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
-use tezos::printed::read_some_line;
+use tezos::sanitize::deserialize_optional_line;
 use tokio::time::Instant;
 
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
-use crate::keys::share::Holdings;
+use crate::keys::share::HeldSharesByKey;
 use crate::request::reply::Reply;
-use crate::request::{PartRequest, Parts, SignerRequest};
+use crate::request::{PartialSignRequest, PartialsBySplit, SignerRequest};
 
 /// Signs with this node's keys and reports on them.
 pub trait KeyHolder: Send + Sync {
@@ -26,19 +26,19 @@ pub trait KeyHolder: Send + Sync {
     fn sign(
         self: Arc<Self>,
         request: SignerRequest,
-        forwarded: Option<Forwarded>,
+        forwarded: Option<ForwardContext>,
     ) -> BoxFuture<'static, Reply>;
 
     /// Returns whether this node can sign with each of these keys.
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus>;
 
     /// Creates the partial signatures that node `from` has requested for a threshold key.
-    fn parts(
+    fn sign_partial(
         self: Arc<Self>,
         from: NodeId,
-        request: PartRequest,
+        request: PartialSignRequest,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<Parts, String>>;
+    ) -> BoxFuture<'static, Result<PartialsBySplit, String>>;
 
     /// Reports this node's key shares, after deleting the obsolete ones if `delete_old` is set.
     fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares>;
@@ -57,7 +57,7 @@ pub(crate) trait KeyReceiver: Send + Sync {
 
 /// The origin and timeout of a forwarded request.
 #[derive(Clone, Copy, Debug)]
-pub struct Forwarded {
+pub struct ForwardContext {
     pub from: NodeId,
     /// How much longer the forwarding node will wait for the reply.
     pub remaining: Duration,
@@ -67,10 +67,10 @@ pub struct Forwarded {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeShares {
     /// The shares that remain after any deletion.
-    pub holdings: Holdings,
+    pub holdings: HeldSharesByKey,
     /// The keys whose old shares the node has just deleted.
     pub deleted: BTreeSet<PublicKeyHash>,
     /// Why the deletion failed.
-    #[serde(deserialize_with = "read_some_line")]
+    #[serde(deserialize_with = "deserialize_optional_line")]
     pub error: Option<String>,
 }

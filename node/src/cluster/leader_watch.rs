@@ -87,7 +87,7 @@ pub(super) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
         let reason = match previous {
             None => "first leader seen since this node started",
             Some(_) if was_transfer => "the previous leader stepped down",
-            Some(id) if view.peers.get(&id).is_some_and(PeerState::has_ended) => {
+            Some(id) if view.peers.get(&id).is_some_and(PeerState::has_exited) => {
                 "the previous leader exited"
             }
             Some(_) => "a quorum stopped hearing from the previous leader",
@@ -245,7 +245,7 @@ impl LeaderMonitor {
         // have the longest log. The delay counts from the last append rather than the last hello,
         // since a leader that has restarted sends hellos without leading.
         let delay = view.plus_round_trips(self.context.times.election_max.saturating_mul(3), 3);
-        let has_other_leader = view.leader.is_some() && view.leader != view.me;
+        let has_other_leader = view.leader.is_some() && view.leader != view.own_id;
         !has_other_leader || self.last_append_at.lock().elapsed() > delay
     }
 
@@ -265,7 +265,7 @@ impl LeaderMonitor {
         };
 
         let mut period = DISCOVERY_TIME;
-        if self.context.capabilities.borrow().votes_only {
+        if self.context.capabilities.borrow().is_voting_only {
             // Let the nodes that can sign stand first.
             period = period.saturating_add(self.context.times.election_max.saturating_mul(2));
         }
@@ -301,7 +301,7 @@ impl LeaderMonitor {
                 let has_exited = view
                     .leader
                     .and_then(|leader| view.peers.get(&leader))
-                    .is_some_and(PeerState::has_ended);
+                    .is_some_and(PeerState::has_exited);
 
                 if view.is_leader {
                     limit
@@ -378,7 +378,7 @@ impl LeaderMonitor {
     /// Returns whether standing now could depose a candidate that is about to win.
     fn must_wait(&self, raft_node: &RaftNode) -> bool {
         // The write in progress may be a vote. Raft would act on our request right after it.
-        let is_writing = !raft_node.log.delay().is_zero();
+        let is_writing = !raft_node.log.pending_write_age().is_zero();
         (is_writing || self.awaits_election()) && !mutant::active(Mutant::ElectionInterrupted)
     }
 
@@ -455,7 +455,7 @@ impl LeaderMonitor {
     fn earlier_candidates(&self, old_leader: Option<NodeId>) -> Vec<NodeId> {
         let own = self.context.own_capabilities();
         let view = self.context.view.borrow();
-        let own_rank = own.rank(view.me.unwrap_or_default());
+        let own_rank = own.rank(view.own_id.unwrap_or_default());
 
         let mut peers = view.live_voters(Liveness::Fresh, &self.context.times);
         peers.retain(|id, peer| {
@@ -478,11 +478,11 @@ impl LeaderMonitor {
 
         let slowest_fsync = earlier
             .into_iter()
-            .chain(view.me)
+            .chain(view.own_id)
             .map(|id| latencies.disk(id))
             .max()
             .unwrap_or_default();
-        let disk_time = slowest_fsync.min(times.stuck()).mul_f32(1.5);
+        let disk_time = slowest_fsync.min(times.stuck_threshold()).mul_f32(1.5);
 
         // The third round trip allows for a lost packet, which would otherwise split the vote.
         plus_round_trips(disk_time, 3, max_rtt_without(&view, old_leader)).max(STAGGER_MIN)

@@ -90,7 +90,7 @@ pub(super) async fn activate_format_for_forwarded(
         }
     }
 
-    replica.confirm(deadline).await?;
+    replica.read_barrier(deadline).await?;
     if predict_refusal(context, replica, command).is_some() {
         return Ok(());
     }

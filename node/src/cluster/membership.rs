@@ -171,7 +171,7 @@ fn next_step(
     };
     let staying: BTreeSet<NodeId> = nodes
         .iter()
-        .filter(|(_, node)| node.status.stays())
+        .filter(|(_, node)| node.status.is_in_target_membership())
         .map(|(id, _)| *id)
         .collect();
 
@@ -239,7 +239,8 @@ fn check_ready(
 
         let hello = view.peers.get(id).and_then(|peer| peer.trusted_hello());
         let state = raft_node.replica.state();
-        let same_state = hello.and_then(|hello| state.hash_at(hello.applied?)?.same(hello.state?));
+        let same_state =
+            hello.and_then(|hello| state.hash_at(hello.applied?)?.matches(hello.state?));
         if same_state == Some(false) {
             return Err(format!(
                 "the state of node {id} has diverged from the leader's"
@@ -271,7 +272,7 @@ fn check_keys_remain_usable(
         if !peer.liveness(&context.times).is_responsive() {
             return None;
         }
-        Some((id, Capabilities::of_trusted(peer)?))
+        Some((id, Capabilities::from_trusted_peer(peer)?))
     };
 
     let current_voters = metrics.membership_config.membership().voter_ids();

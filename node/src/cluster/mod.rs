@@ -62,7 +62,7 @@ pub(crate) use self::deadline::after;
 use self::forwarding::ForwardHandler;
 use self::gossip::Gossip;
 pub(crate) use self::key_holder::KeyReceiver;
-pub use self::key_holder::{Forwarded, KeyHolder, NodeShares};
+pub use self::key_holder::{ForwardContext, KeyHolder, NodeShares};
 use self::leader_watch::LeaderMonitor;
 use self::leadership::Leadership;
 pub use self::leadership::TransferError;
@@ -70,8 +70,8 @@ pub use self::log_format::FormatUnavailable;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
 pub use self::propose::ProposeError;
 use self::rivals::Rivals;
-pub use self::rivals::card_at;
-pub(crate) use self::rivals::proven;
+pub use self::rivals::fetch_announcement;
+pub(crate) use self::rivals::verify_other_signer;
 pub use self::start::{Bootstrapped, Setup};
 pub use self::state_check::StateCheck;
 pub use self::ticker::Ticker;
@@ -79,7 +79,7 @@ pub use self::view::View;
 use crate::config::Snapshots;
 use crate::exit::ExitError;
 use crate::hello::Extensions;
-pub use crate::hello::announcement::{Card, Claim, LastSigned};
+pub use crate::hello::announcement::{Announcement, Claim, LastSigned};
 pub(crate) use crate::hello::rotating_batch;
 use crate::keys::KeystoreTiming;
 use crate::peers::peer_table::Liveness;
@@ -126,9 +126,12 @@ impl Cluster {
 
     /// Returns the state that would result from applying the entire log, including uncommitted
     /// entries, and the index of the last entry.
-    pub(crate) fn state_with_whole_log(&self) -> Option<(State, u64)> {
+    pub(crate) fn state_including_uncommitted(&self) -> Option<(State, u64)> {
         let raft_node = self.0.context.raft_node.get()?;
-        raft_node.reader.with_whole_log(&raft_node.log).ok()
+        raft_node
+            .reader
+            .state_including_uncommitted(&raft_node.log)
+            .ok()
     }
 
     /// Extends a timeout by `trips` round trips to the member with the highest latency.
@@ -140,7 +143,7 @@ impl Cluster {
     ///
     /// It allows six round trips: two to detect a failed leader, two to elect the next one, and two
     /// to forward the request and commit it.
-    pub(crate) fn deadline(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         let deadline = self.0.context.times.deadline;
         let view = self.0.context.view.borrow();
 
@@ -190,7 +193,7 @@ impl Cluster {
         let view = self.0.context.view.borrow();
         view.voters
             .iter()
-            .filter(|id| Some(**id) != view.me)
+            .filter(|id| Some(**id) != view.own_id)
             .all(|id| {
                 let Some(peer) = view.peers.get(id) else {
                     return false;
@@ -222,18 +225,18 @@ impl Cluster {
 
     /// Tells the followers that entry `index` is committed without waiting for the next heartbeat,
     /// because they are about to receive a request that depends on it.
-    pub(crate) fn announce(&self, index: u64) {
-        let urgent = &self.0.context.clients.urgent;
+    pub(crate) fn broadcast_commit(&self, index: u64) {
+        let urgent = &self.0.context.clients.urgent_commit_index;
         urgent.send_modify(|last| *last = index.max(*last));
     }
 
     /// Updates the extensions that all later hellos carry.
-    pub(crate) fn publish(&self, update: impl FnOnce(&mut Extensions)) {
+    pub(crate) fn update_hello_extensions(&self, update: impl FnOnce(&mut Extensions)) {
         self.0.gossip.publish(update);
     }
 
     /// Waits for a fatal error. The node signs nothing afterward.
-    pub async fn must_stop(&self) -> ExitError {
+    pub async fn wait_for_fatal_error(&self) -> ExitError {
         let mut exit_error = self.0.context.exit_error.subscribe();
         let error = match exit_error.wait_for(Option::is_some).await {
             Ok(error) => error.clone(),
@@ -249,7 +252,7 @@ impl Cluster {
 
     /// Waits until this node is being removed and no longer votes. The caller should finish its
     /// pending requests and then call [`leave`](Self::leave).
-    pub async fn left(&self) {
+    pub async fn wait_until_removed(&self) {
         if self.view().wait_for(View::has_left).await.is_err() {
             // A deliberate shutdown isn't a removal.
             future::pending::<()>().await;
@@ -264,7 +267,7 @@ impl Cluster {
 
     /// Shuts down the background tasks and Raft. The data directory is unlocked once every clone of
     /// this handle has been dropped.
-    pub async fn end(&self) {
+    pub async fn shutdown(&self) {
         let mut tasks = std::mem::take(&mut *self.0.context.tasks.lock());
         tasks.shutdown().await;
 
@@ -291,17 +294,17 @@ impl Cluster {
 
     /// Transfers leadership to the best successor and returns the new leader, which can be a
     /// different node if the successor doesn't take over in time.
-    pub async fn transfer(&self, deadline: Instant) -> Result<NodeId, TransferError> {
+    pub async fn transfer_leadership(&self, deadline: Instant) -> Result<NodeId, TransferError> {
         self.0.leadership.transfer(deadline).await
     }
 
     /// Returns whether this node should stop advertising the keys that its device failed to sign
     /// with, so that a peer's device is tried next.
-    pub(crate) fn leaves_failed_keys(&self, own: &Capabilities) -> bool {
+    pub(crate) fn should_withdraw_failed_keys(&self, own: &Capabilities) -> bool {
         let view = self.0.context.view.borrow();
         let mut peers = view.live_voters(Liveness::Fresh, &self.0.context.times);
         peers.retain(|id, _| view.keeps_up(*id));
-        capabilities::leaves_failed_keys(own, &peers)
+        capabilities::should_withdraw_failed_keys(own, &peers)
     }
 
     /// Returns whether this node, if it leads and cannot sign with `key`, will transfer leadership

@@ -42,7 +42,7 @@ pub enum OutstandingReason {
 impl OutstandingGrants {
     /// Returns whether no node can hold such a grant.
     #[must_use]
-    pub fn done(&self) -> bool {
+    pub fn is_drained(&self) -> bool {
         self.waiting.is_empty()
     }
 }
@@ -50,10 +50,14 @@ impl OutstandingGrants {
 impl Cluster {
     /// Waits until every voter has applied the entry at `index` and holds no grant from before it,
     /// or until `deadline`. Returns the nodes that may still hold one.
-    pub async fn outstanding(&self, index: u64, deadline: Instant) -> OutstandingGrants {
+    pub async fn wait_for_outstanding_grants(
+        &self,
+        index: u64,
+        deadline: Instant,
+    ) -> OutstandingGrants {
         loop {
             let outstanding = self.outstanding_now(index);
-            if outstanding.done() || Instant::now() >= deadline {
+            if outstanding.is_drained() || Instant::now() >= deadline {
                 return outstanding;
             }
 
@@ -79,9 +83,9 @@ impl Cluster {
                 continue;
             }
 
-            let reason = if Some(*id) == view.me {
+            let reason = if Some(*id) == view.own_id {
                 let applied = replica.state().applied().map(|id| id.index);
-                check(index, applied, replica.outstanding())
+                check(index, applied, replica.lowest_outstanding_index())
             } else if let Some(hello) = view.peers.get(id).and_then(|peer| peer.hello.as_ref()) {
                 check(index, hello.applied, hello.outstanding)
             } else {

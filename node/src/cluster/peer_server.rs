@@ -52,7 +52,7 @@ impl PeerService for Weak<Inner> {
         })
     }
 
-    fn meet(
+    fn handle_discovery(
         &self,
         (sender, ip): (Fingerprint, Option<IpAddr>),
         request: PeerRequest,

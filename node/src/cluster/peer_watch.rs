@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::hello::Boot;
-use raft_store::runtime::within;
+use raft_store::runtime::in_current_process;
 use rules::NodeId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -40,7 +40,7 @@ pub(super) async fn run(context: Arc<Context>) {
             .borrow_and_update()
             .peers
             .iter()
-            .filter_map(|(id, peer)| Some((*id, peer.answered?)))
+            .filter_map(|(id, peer)| Some((*id, peer.mutually_trusted_boot?)))
             .collect();
 
         let outdated = watchers.extract_if(.., |id, (boot, _)| boots.get(id) != Some(boot));
@@ -52,7 +52,7 @@ pub(super) async fn run(context: Arc<Context>) {
 
         for (id, boot) in boots {
             watchers.entry(id).or_insert_with(|| {
-                let task = tasks.spawn(within(watch(Arc::clone(&context), id, boot)));
+                let task = tasks.spawn(in_current_process(watch(Arc::clone(&context), id, boot)));
                 (boot, task)
             });
         }
@@ -68,7 +68,7 @@ async fn watch(context: Arc<Context>, peer: NodeId, boot: Boot) {
         let started = Instant::now();
         let has_exited = wait_for_exit(&context, peer).await;
         if has_exited {
-            context.peers.record_end(peer, boot);
+            context.peers.record_exit(peer, boot);
         }
 
         // Don't spin if the request fails immediately.

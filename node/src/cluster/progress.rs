@@ -15,7 +15,7 @@ use raft_store::database::Log;
 use raft_store::hello::Boot;
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
-use status::Stuck;
+use status::StuckReason;
 use tokio::time::{Instant, timeout};
 
 use super::raft_node::RaftNode;
@@ -55,7 +55,7 @@ impl ProgressTracker {
     /// Fills in the view's delays and its list of stuck nodes.
     pub(super) fn update(&mut self, view: &mut View, log: &Log, times: &Times) {
         let stored = log.durable().last.map(|id| id.index);
-        self.update_with(view, stored, log.delay(), times);
+        self.update_with(view, stored, log.pending_write_age(), times);
     }
 
     /// `stored` is the last index on this node's disk, and `write_delay` is the age of its oldest
@@ -71,12 +71,12 @@ impl ProgressTracker {
         self.applying.take_if(|(index, _)| view.applied >= *index);
         let (_, waiting_since) = self.applying.get_or_insert((view.committed, now));
         view.apply_delay = waiting_since.elapsed();
-        view.delay = write_delay.max(view.apply_delay);
-        if view.delay > times.stall() {
+        view.oldest_pending_age = write_delay.max(view.apply_delay);
+        if view.oldest_pending_age > times.stall_threshold() {
             adopt_reported_leader(view);
         }
 
-        let limit = times.stuck();
+        let limit = times.stuck_threshold();
         let quorum_fsync = view.latencies(times).quorum_fsync();
         view.quorum_fsync = if quorum_fsync > limit {
             Duration::ZERO
@@ -86,15 +86,15 @@ impl ProgressTracker {
 
         let mut positions = BTreeMap::new();
         let mut stuck = BTreeMap::new();
-        if let Some(me) = view.me {
+        if let Some(me) = view.own_id {
             let position = Position {
                 boot: None,
                 index: stored.min(view.applied),
                 reported_at: now,
             };
             positions.insert(me, position);
-            if view.delay > limit {
-                stuck.insert(me, Stuck::Disk);
+            if view.oldest_pending_age > limit {
+                stuck.insert(me, StuckReason::Disk);
             }
         }
 
@@ -106,7 +106,7 @@ impl ProgressTracker {
         }
 
         for (&id, peer) in &view.peers {
-            if !peer.liveness(times).is_responsive() || peer.has_ended() {
+            if !peer.liveness(times).is_responsive() || peer.has_exited() {
                 continue;
             }
             let Some((hello, reported_at)) = peer.trusted_hello().zip(peer.hello_at) else {
@@ -121,7 +121,7 @@ impl ProgressTracker {
             };
             positions.insert(id, position);
             if peer.extensions.stuck {
-                stuck.insert(id, Stuck::Disk);
+                stuck.insert(id, StuckReason::Disk);
             }
 
             newest = newest.max(hello.committed.map(|entry| entry.index));
@@ -139,7 +139,7 @@ impl ProgressTracker {
             self.advance_targets(&positions, newest, limit);
             for (id, target) in &self.targets {
                 if target.is_behind {
-                    stuck.entry(*id).or_insert(Stuck::Behind);
+                    stuck.entry(*id).or_insert(StuckReason::Behind);
                 }
             }
         }
@@ -225,7 +225,7 @@ fn adopt_reported_leader(view: &mut View) {
     };
 
     let is_newer = leader.term > view.term || (leader.term == view.term && view.leader.is_none());
-    if is_newer && Some(leader.voted_for) != view.me {
+    if is_newer && Some(leader.voted_for) != view.own_id {
         view.leader = Some(leader.voted_for);
         view.is_leader = false;
     }
@@ -239,10 +239,10 @@ pub(super) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<Raft
     let mut view = context.view.subscribe();
 
     loop {
-        let last = view.borrow().last_log;
+        let last = view.borrow().last_log_index;
         // On slow disks, an empty entry between two levels would delay the next request.
         let pause = idle_max.saturating_add(view.borrow().quorum_fsync.saturating_mul(3));
-        let grown = view.wait_for(|view| view.last_log != last);
+        let grown = view.wait_for(|view| view.last_log_index != last);
         let is_idle = timeout(pause, grown).await.is_err();
 
         if is_idle && view.borrow().is_leader && !mutant::active(Mutant::NoEmptyEntry) {
@@ -271,7 +271,7 @@ mod tests {
             hello.applied = Some(follower_applied);
 
             view = View {
-                me: Some(NodeId(1)),
+                own_id: Some(NodeId(1)),
                 leader: Some(NodeId(1)),
                 is_leader: true,
                 voters: [1, 2, 3].map(NodeId).into(),

@@ -118,7 +118,7 @@ impl Cluster {
             match result {
                 Ok(committed) => {
                     let index = committed.entry.index;
-                    raft_node.replica.applied(index, deadline).await;
+                    raft_node.replica.wait_until_applied(index, deadline).await;
                     return Ok(committed);
                 }
                 // Nothing was proposed, so it's safe to try again.
@@ -143,7 +143,7 @@ impl Cluster {
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), CommitError> {
         let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
         if leader == raft_node.binding.me {
-            return raft_node.replica.confirm(deadline).await;
+            return raft_node.replica.read_barrier(deadline).await;
         }
 
         let response: Result<Option<u64>, CommitError> = self
@@ -154,7 +154,7 @@ impl Cluster {
             return Ok(());
         };
 
-        let is_applied = raft_node.replica.applied(index, deadline).await;
+        let is_applied = raft_node.replica.wait_until_applied(index, deadline).await;
         if !is_applied {
             return Err(CommitError::TimedOut);
         }

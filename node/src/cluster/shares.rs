@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use super::forwarding::ForwardedAction;
 use super::{Cluster, NodeShares};
 use crate::keys::Keyring;
-use crate::keys::share::{Holding, Holdings};
+use crate::keys::share::{HeldShares, HeldSharesByKey};
 
 /// The timeout for a query that the peer can answer from memory.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,16 +48,16 @@ impl Cluster {
     /// delete a share before the honest nodes have the new split.
     pub(crate) async fn own_shares(&self, keyring: &Arc<Keyring>, delete_old: bool) -> NodeShares {
         let mut report = NodeShares {
-            holdings: keyring.holdings(),
+            holdings: keyring.all_held_shares(),
             ..NodeShares::default()
         };
-        let Some(me) = self.view().borrow().me else {
+        let Some(me) = self.view().borrow().own_id else {
             return report;
         };
         let has_old = report
             .holdings
             .values()
-            .any(|holding| !holding.old().is_empty());
+            .any(|holding| !holding.old_split_ids().is_empty());
         if !delete_old || !has_old {
             return report;
         }
@@ -72,8 +72,10 @@ impl Cluster {
 
         let mut obsolete = BTreeSet::new();
         for (key, holding) in &report.holdings {
-            if !holding.old().is_empty() && is_split_complete(key, holding, &holdings_by_node) {
-                obsolete.extend(holding.old());
+            if !holding.old_split_ids().is_empty()
+                && is_split_complete(key, holding, &holdings_by_node)
+            {
+                obsolete.extend(holding.old_split_ids());
                 report.deleted.insert(*key);
             }
         }
@@ -87,17 +89,17 @@ impl Cluster {
             move || keyring.delete_shares(&obsolete, timeout)
         });
         report.error = match deletion.await {
-            Ok(result) => result.err().map(|error| error.what),
+            Ok(result) => result.err().map(|error| error.message),
             Err(join_error) => Some(join_error.to_string()),
         };
 
         // The deletion can fail partway, so report only the shares that are really gone.
-        report.holdings = keyring.holdings();
+        report.holdings = keyring.all_held_shares();
         report.deleted.retain(|key| {
             report
                 .holdings
                 .get(key)
-                .is_some_and(|holding| holding.old().is_empty())
+                .is_some_and(|holding| holding.old_split_ids().is_empty())
         });
         for key in &report.deleted {
             tracing::info!(%key, "deleted the old shares");
@@ -110,8 +112,8 @@ impl Cluster {
 /// nothing newer.
 fn is_split_complete(
     key: &PublicKeyHash,
-    own: &Holding,
-    holdings_by_node: &BTreeMap<NodeId, Holdings>,
+    own: &HeldShares,
+    holdings_by_node: &BTreeMap<NodeId, HeldSharesByKey>,
 ) -> bool {
     let Some(newest) = own.shares.last() else {
         return false;
@@ -143,14 +145,14 @@ mod tests {
         PublicKeyHash::from_bytes(&[3; 21]).unwrap()
     }
 
-    fn holdings(holder: u64, splits: &[Split]) -> Holdings {
+    fn holdings(holder: u64, splits: &[Split]) -> HeldSharesByKey {
         let shares = splits.iter().map(|(id, holders)| ShareReport {
             id: Digest([*id; 32]),
             threshold: 2,
             holders: holders.map(NodeId).into(),
             holder: NodeId(holder),
         });
-        let holding = Holding {
+        let holding = HeldShares {
             shares: shares.collect(),
             has_whole_key: false,
         };
@@ -183,7 +185,7 @@ mod tests {
     #[test]
     fn a_split_is_complete_when_it_is_the_newest_of_all_holders() {
         let own = holdings(1, &[OLD, NEW]);
-        let is_split_complete = |second: Holdings, fourth: Option<Holdings>| {
+        let is_split_complete = |second: HeldSharesByKey, fourth: Option<HeldSharesByKey>| {
             let mut by_node = BTreeMap::from([(NodeId(1), own.clone()), (NodeId(2), second)]);
             if let Some(fourth) = fourth {
                 by_node.insert(NodeId(4), fourth);

@@ -84,7 +84,7 @@ impl Cluster {
             boot: data_dir.boot(),
             peers: peers.clone(),
             heartbeat: times.heartbeat,
-            urgent: watch::Sender::default(),
+            urgent_commit_index: watch::Sender::default(),
         };
         let pins = PinSet::new(Pins::new());
         let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
@@ -238,7 +238,7 @@ impl Cluster {
         })?;
         let reader = machine.reader();
         let (startup_state, startup_index) = reader
-            .with_whole_log(&log)
+            .state_including_uncommitted(&log)
             .map_err(|error| raft_error::storage_error(error.to_string()))?;
 
         let network = Links(context.clients.clone(), log.clone());

@@ -13,16 +13,16 @@ use rules::NodeId;
 pub enum StateCheck {
     /// No difference is known, or a majority has the same state as this node.
     #[default]
-    Same,
+    Consistent,
     /// A majority agrees on a different state, so this node has diverged.
-    Wrong {
+    Diverged {
         /// The voters of that majority.
         nodes: Vec<NodeId>,
         /// The entry at which the states differ.
         entry: u64,
     },
     /// Another voter has a different state, and no majority shows which one is right.
-    Unclear {
+    Inconclusive {
         node: NodeId,
         /// The entry at which the states differ.
         entry: u64,
@@ -38,14 +38,14 @@ pub(super) fn check(
     reports: &BTreeMap<NodeId, (u64, StateHash)>,
     voter_count: usize,
 ) -> StateCheck {
-    let matches_own = |(entry, hash): &(u64, StateHash)| own_hash_at(*entry)?.same(*hash);
+    let matches_own = |(entry, hash): &(u64, StateHash)| own_hash_at(*entry)?.matches(*hash);
     let is_majority = |count: usize| count.saturating_mul(2) > voter_count;
 
     let Some((&node, conflicting)) = reports
         .iter()
         .find(|(_, report)| matches_own(report) == Some(false))
     else {
-        return StateCheck::Same;
+        return StateCheck::Consistent;
     };
 
     let agreeing_peers = reports
@@ -54,7 +54,7 @@ pub(super) fn check(
         .count();
     if is_majority(agreeing_peers.saturating_add(1)) {
         // The other node runs the same check, and will find that it has diverged.
-        return StateCheck::Same;
+        return StateCheck::Consistent;
     }
 
     // Peers can be compared with each other only at the same entry, which they soon reach in the
@@ -66,9 +66,9 @@ pub(super) fn check(
         .map(|(id, _)| *id)
         .collect();
     if is_majority(nodes.len()) {
-        StateCheck::Wrong { nodes, entry }
+        StateCheck::Diverged { nodes, entry }
     } else {
-        StateCheck::Unclear { node, entry }
+        StateCheck::Inconclusive { node, entry }
     }
 }
 
@@ -96,10 +96,10 @@ mod tests {
 
     #[test]
     fn only_the_minority_is_wrong_r37() {
-        assert_eq!(compare(&[(2, 9, 1), (3, 7, 1)], 3), StateCheck::Same);
-        assert_eq!(compare(&[(2, 9, 1), (3, 9, 2)], 3), StateCheck::Same);
+        assert_eq!(compare(&[(2, 9, 1), (3, 7, 1)], 3), StateCheck::Consistent);
+        assert_eq!(compare(&[(2, 9, 1), (3, 9, 2)], 3), StateCheck::Consistent);
 
-        let wrong = StateCheck::Wrong {
+        let wrong = StateCheck::Diverged {
             nodes: vec![NodeId(2), NodeId(3)],
             entry: 9,
         };
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn without_a_majority_it_is_unclear_which_state_is_right_r37() {
-        let unclear = StateCheck::Unclear {
+        let unclear = StateCheck::Inconclusive {
             node: NodeId(2),
             entry: 9,
         };
@@ -123,6 +123,6 @@ mod tests {
 
     #[test]
     fn states_at_unknown_entries_are_not_compared() {
-        assert_eq!(compare(&[(2, 4, 2), (3, 10, 2)], 3), StateCheck::Same);
+        assert_eq!(compare(&[(2, 4, 2), (3, 10, 2)], 3), StateCheck::Consistent);
     }
 }

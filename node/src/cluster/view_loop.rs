@@ -8,7 +8,7 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
-use raft_store::data_dir::CREATE_AGAIN;
+use raft_store::data_dir::RECREATE_ADVICE;
 use rules::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -31,10 +31,10 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
         pins.replace(raft_node.pins());
 
         let mut view = current_view(&context, &raft_node);
-        if let StateCheck::Wrong { nodes, entry } = &view.state_check {
+        if let StateCheck::Diverged { nodes, entry } = &view.state_check {
             let message = format!(
                 "this node's state has diverged from nodes {nodes:?} at log entry {entry}; leave \
-                 this node stopped, or {CREATE_AGAIN}"
+                 this node stopped, or {RECREATE_ADVICE}"
             );
             context.stop(ExitError::new(Exit::Damaged, message));
         }
@@ -108,13 +108,13 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         .filter_map(|(id, sent_at)| Some((*id, ago(sent_at.as_ref()?.elapsed())?)));
 
     View {
-        me: Some(me),
-        cluster: Some(raft_node.binding.cluster_id),
+        own_id: Some(me),
+        cluster_id: Some(raft_node.binding.cluster_id),
         leader: metrics.current_leader,
         term: metrics.current_term,
         is_leader: metrics.current_leader == Some(me),
         quorum_ack_at: metrics.last_quorum_acked.and_then(|at| ago(at.elapsed())),
-        last_log: metrics.last_log_index,
+        last_log_index: metrics.last_log_index,
         applied: metrics.last_applied.map(|id| id.index),
         committed: metrics.local_committed.map(|id| id.index),
         last_fsync: raft_node.log.durable().fsync_time,
@@ -127,7 +127,7 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         acked_at: acked.collect(),
         silent,
         stuck: BTreeMap::new(),
-        delay: Duration::ZERO,
+        oldest_pending_age: Duration::ZERO,
         quorum_fsync: Duration::ZERO,
         apply_delay: Duration::ZERO,
         members,

@@ -3,20 +3,20 @@
 use std::env;
 use std::path::Path;
 
-use raft_store::data_dir::{CREATE_AGAIN, DataDir, DataDirError};
+use raft_store::data_dir::{DataDir, DataDirError, RECREATE_ADVICE};
 use raft_store::disk::durability;
 
 use super::Config;
 
 /// The environment variable with the process id of the parent that a node must not outlive.
-pub const PARENT_PID: &str = "QUORATE_PARENT_PID";
+pub const PARENT_PID_VARIABLE: &str = "QUORATE_PARENT_PID";
 
 impl Config {
     /// Checks that the data directory and the rollback guard would survive a power failure.
     ///
     /// Nodes started by `quorate dev` or a test never bake, so they are exempt.
     pub fn check_disks(&self) -> Result<(), DataDirError> {
-        if env::var_os(PARENT_PID).is_some() {
+        if env::var_os(PARENT_PID_VARIABLE).is_some() {
             return Ok(());
         }
 
@@ -43,7 +43,7 @@ impl Config {
         if risk.has_old_files && DataDir::owner(path).is_some() {
             advice
                 .push_str(". The disk holds only stale copies of this node's files, so afterward ");
-            advice.push_str(CREATE_AGAIN);
+            advice.push_str(RECREATE_ADVICE);
         }
         if !risk.is_certain {
             advice.push_str(

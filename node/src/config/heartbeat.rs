@@ -43,7 +43,7 @@ impl TryFrom<String> for HeartbeatUrl {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let text = tezos::typed::trim(&text);
+        let text = tezos::user_input::trim(&text);
         // Whitespace suggests that part of a command was pasted, as in `URL > /dev/null`.
         if let Ok(url) = Url::parse(text)
             && matches!(url.scheme(), "http" | "https")

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use tezos::typed::trim;
+use tezos::user_input::trim;
 use toml::Spanned;
 use toml::de::DeValue;
 
@@ -65,7 +65,7 @@ fn normalize(text: &str, dir: &Path) -> Result<String, String> {
         return Ok(trim(text).to_owned());
     }
 
-    let expanded = input::path(text);
+    let expanded = input::expand_path(text);
     let is_unchanged = expanded.as_deref() == Ok(Path::new(text));
     // Earlier versions took paths literally, so a node's data may be in a directory named `~`.
     if is_unchanged || dir.join(text).exists() {

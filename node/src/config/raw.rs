@@ -10,7 +10,8 @@ use tezos::PublicKeyHash;
 use super::address::{self, peers_address};
 use super::checker::Checker;
 use super::{
-    CONFIG, Config, HeartbeatUrl, Log, OPS_PORT, PowerSource, SignerApi, Snapshots, Times, keystore,
+    Config, DEFAULT_CONFIG_PATH, HeartbeatUrl, Log, OPS_PORT, PowerSource, SignerApi, Snapshots,
+    Times, keystore,
 };
 use crate::octez_node::OctezNode;
 
@@ -76,7 +77,7 @@ impl RawConfig {
         }
 
         let data_dir = checker.path(&self.data_dir);
-        let backup_dir = if file == Path::new(CONFIG) {
+        let backup_dir = if file == Path::new(DEFAULT_CONFIG_PATH) {
             "/var/lib/quorate-backups".into()
         } else {
             checker.path(Path::new("backups"))

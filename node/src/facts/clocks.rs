@@ -34,12 +34,12 @@ pub(super) fn skewed(view: &View, times: &Times) -> BTreeMap<NodeId, Duration> {
 /// Estimates what each node's clock shows when this node's shows `now`.
 fn estimate_clocks(view: &View, now: Duration) -> BTreeMap<NodeId, Duration> {
     let peers = view.peers.iter().filter_map(|(id, peer)| {
-        let transit = peer.last_trip().unwrap_or_default().checked_div(2)?;
+        let transit = peer.last_rtt().unwrap_or_default().checked_div(2)?;
         let sent_at = peer.hello.as_ref()?.clock;
         let clock = sent_at.checked_add(transit)?.checked_add(peer.age()?)?;
         Some((*id, clock))
     });
-    peers.chain(view.me.map(|me| (me, now))).collect()
+    peers.chain(view.own_id.map(|me| (me, now))).collect()
 }
 
 /// Returns the clocks that disagree with all others, each with its distance from the nearest. If
@@ -94,7 +94,7 @@ mod tests {
         peer.hello = Some(hello);
         peer.hello_at = Some(Instant::now());
         let mut view = View {
-            me: Some(NodeId(1)),
+            own_id: Some(NodeId(1)),
             leader: Some(NodeId(2)),
             peers: [(NodeId(2), peer)].into(),
             ..View::default()

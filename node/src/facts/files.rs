@@ -8,12 +8,12 @@ use raft_store::state_machine::run_blocking;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::input::foreign;
+use crate::input::parse_untrusted_json;
 
 /// Returns `None` if the file is missing, unreadable or damaged.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let bytes = fs::read(path).ok()?;
-    foreign(&bytes)
+    parse_untrusted_json(&bytes)
         .inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file"))
         .ok()
 }

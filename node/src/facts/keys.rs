@@ -9,7 +9,7 @@ use status::KeyFacts;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
-use crate::hello::Records;
+use crate::hello::WitnessRecords;
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
@@ -35,7 +35,7 @@ impl Observer {
 
 struct Sources<'a> {
     state: &'a StateRef<'a>,
-    records: &'a Records,
+    records: &'a WitnessRecords,
     now_s: u64,
     /// The age at which a response from octez-node is ignored. It allows for one failed poll.
     stale_after_s: u64,
@@ -46,7 +46,7 @@ impl Sources<'_> {
         let tally = self.records.tallies.get(&hash);
 
         // Oldest first, so that the newest signature of each kind wins if there are several chains.
-        let mut signed: Vec<_> = signed(self.state, (hash, key), self.now_s).collect();
+        let mut signed: Vec<_> = granted_watermarks(self.state, (hash, key), self.now_s).collect();
         signed.sort_by_key(|(.., age_s)| Reverse(*age_s));
 
         let last_signed_chain = signed.last().map(|(chain, ..)| *chain);
@@ -96,38 +96,38 @@ impl Sources<'_> {
             enabled: key.enabled,
             policy: key.policy.clone(),
             generation: key.generation,
-            enrolled_s: self.age_s(key.chains_at_s),
+            enrollment_age_s: self.age_s(key.chains_at_s),
             chain,
             first_level: chain.and_then(|chain| unreached_first_level(key, chain)),
             head: tally.and_then(|tally| Some((tally.head?, self.age_s(tally.head_at_s)))),
-            signed: signed
+            last_signed: signed
                 .into_iter()
                 .map(|(_, kind, level, age_s)| (kind, (level, age_s)))
                 .collect(),
             signed_on_chain: (signs_elsewhere && is_used_on_chain).then_some(signed_on_chain),
-            attested: granted_levels(Kind::Attestation),
-            baked: granted_levels(Kind::Block),
-            bakers,
+            attested_levels: granted_levels(Kind::Attestation),
+            baked_levels: granted_levels(Kind::Block),
+            last_level_by_baker: bakers,
             attestations: tally.map_or(0, |tally| tally.attestations.count),
             blocks,
             blocks_due: tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks)),
-            is_partial: tally.is_some_and(|tally| tally.is_partial),
-            missed: missed.map(|missed| missed.levels),
-            checked_s: missed
+            has_incomplete_counts: tally.is_some_and(|tally| tally.is_partial),
+            missed_attestations: missed.map(|missed| missed.levels),
+            miss_check_age_s: missed
                 .filter(|_| !is_stalled)
                 .map(|missed| self.age_s(missed.at_s)),
             recent_misses: tally
                 .map(|tally| tally.recent_misses.clone())
                 .unwrap_or_default(),
-            missed_s: tally.map(|tally| self.age_s(tally.missed_after_s)),
-            missing: tally.map_or(0, |tally| tally.missing.count),
+            last_miss_age_s: tally.map(|tally| self.age_s(tally.missed_after_s)),
+            miss_streak: tally.map_or(0, |tally| tally.missing.count),
             denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
-                .finding(hash, key)
+                .other_signer_proof(hash, key)
                 .map(|finding| (finding.clone(), self.age_s(finding.at_s))),
-            baker,
-            adoption: tally.and_then(|tally| tally.adoption.clone()),
+            delegate: baker,
+            upcoming_protocol: tally.and_then(|tally| tally.adoption.clone()),
         }
     }
 
@@ -141,7 +141,7 @@ impl Sources<'_> {
 }
 
 /// Returns the chain, kind, level and age in seconds of each watermark that a grant has raised.
-pub(crate) fn signed<'a>(
+pub(crate) fn granted_watermarks<'a>(
     state: &'a StateRef<'_>,
     (hash, key): (PublicKeyHash, &'a EnrolledKey),
     now_s: u64,
@@ -161,7 +161,7 @@ pub(crate) fn signed<'a>(
 
 fn unreached_first_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
     key.policy.chains.first_level(chain).filter(|first| {
-        key.highest(chain)
+        key.highest_watermark(chain)
             .is_none_or(|highest| highest.level < *first)
     })
 }

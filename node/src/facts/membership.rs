@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{Observer, Server};
-use crate::input::foreign;
+use super::{Observer, RosterNode};
+use crate::input::parse_untrusted_json;
 
 /// Separates these signatures from the key's TLS 1.3 signatures, whose input starts with 64 spaces.
 const DOMAIN: &[u8] = b"quorate membership 1\0";
@@ -28,7 +28,7 @@ static WAITERS: Semaphore = Semaphore::const_new(8);
 pub struct Membership {
     /// The ID of the cluster, in hexadecimal.
     pub cluster_id: String,
-    pub nodes: Vec<Server>,
+    pub nodes: Vec<RosterNode>,
 }
 
 /// A [`Membership`] that is signed together with the caller's nonce, so that it can't be replayed.
@@ -64,7 +64,7 @@ impl SignedMembership {
             .verify(&message(nonce, &self.membership), &signature)
             .ok()?;
 
-        let membership = foreign(self.membership.as_bytes()).ok()?;
+        let membership = parse_untrusted_json(self.membership.as_bytes()).ok()?;
         Some((fingerprint_of(&spki), membership))
     }
 }

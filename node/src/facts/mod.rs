@@ -1,14 +1,14 @@
 //! Collects what this node knows about its cluster. The `status` crate draws the conclusions.
 
 mod clocks;
+mod diagnostics;
 mod files;
 mod host_report;
 mod keys;
 mod membership;
-mod notes;
 mod records;
 mod roster;
-mod shared;
+mod threshold_keys;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +25,15 @@ use status::{Facts, NodeFacts, NodeReport, Role, Status};
 pub(crate) use self::clocks::leader_clock;
 pub(crate) use self::files::{load, store};
 pub use self::host_report::HostReport;
-pub(crate) use self::keys::signed;
+pub(crate) use self::keys::granted_watermarks;
 pub use self::membership::{Membership, SignedMembership};
-pub use self::roster::{Roster, RosterKey, Server};
+pub use self::roster::{Roster, RosterKey, RosterNode};
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
 use crate::keys::Keyring;
 use crate::metrics::{Faults, Metrics};
 use crate::peers::peer_table::PeerState;
-use crate::peers::tls_transport::silence;
+use crate::peers::tls_transport::unreachable_reason;
 use crate::witness::Witness;
 
 /// Gathers facts from the node's components, and exchanges diagnostics with its peers.
@@ -45,7 +45,7 @@ pub(crate) struct Observer {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) faults: Faults,
     pub(crate) witness: Witness,
-    pub(crate) notes: Mutex<notes::Notes>,
+    pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
 }
 
 impl Observer {
@@ -55,7 +55,8 @@ impl Observer {
         keyring: Arc<Keyring>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
-        let notes = notes::Notes::load(&config.data_dir, cluster.data_dir().fingerprint());
+        let notes =
+            diagnostics::DiagnosticsState::load(&config.data_dir, cluster.data_dir().fingerprint());
         Arc::new(Self {
             config: config.clone(),
             cluster,
@@ -63,18 +64,18 @@ impl Observer {
             metrics,
             faults: Faults::default(),
             witness: Witness::default(),
-            notes: Mutex::new(notes),
+            diagnostics: Mutex::new(notes),
         })
     }
 
     /// Exchanges diagnostics and chain monitor records through status messages, until aborted.
-    pub(crate) async fn share(self: Arc<Self>) {
+    pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
         let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
         for round in 0.. {
             let view = self.cluster.view().borrow().clone();
-            self.follow_shared_keys(&view);
-            self.share_note(&view);
-            self.share_records(&view, &mut findings, round);
+            self.sync_threshold_keys(&view);
+            self.publish_diagnostics(&view);
+            self.exchange_witness_records(&view, &mut findings, round);
             self.cluster
                 .ticker()
                 .next(self.config.times.hello_interval)
@@ -111,7 +112,7 @@ impl Observer {
         // After a key is enabled, each node needs a moment to report whether it can use that key.
         let mut own = self.cluster.capabilities();
         let is_reporting = view
-            .responding(&own, times)
+            .responding_capabilities(&own, times)
             .values()
             .any(|node| enabled.iter().any(|key| !node.can_sign.contains_key(key)));
         let is_connecting = self.is_connecting(&view);
@@ -125,7 +126,7 @@ impl Observer {
             .replica()
             .and_then(|replica| replica.state().backup);
         let log_format = self.cluster.replica().map(|replica| replica.state().format);
-        let shared_keys = self.shared_keys(&view);
+        let shared_keys = self.threshold_keys(&view);
         let nodes: Vec<_> = members
             .iter()
             .map(|(id, member)| self.node_report(&view, *id, member))
@@ -138,18 +139,18 @@ impl Observer {
         let old_nodes =
             self.old_nodes(enrolled.keys().any(cannot_fence) && enabled.iter().all(cannot_fence));
 
-        let as_joined = view.me.and_then(|me| view.members.get(&me));
+        let as_joined = view.own_id.and_then(|me| view.members.get(&me));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster_id: view.cluster.map(|id| id.to_string()),
-            me: view.me,
+            cluster_id: view.cluster_id.map(|id| id.to_string()),
+            me: view.own_id,
             joining,
             member: format!("{}#{}", self.config.peers_address, identity.fingerprint()),
             leader: view.leader,
             term: view.term,
             fsync_us: microseconds(view.last_fsync),
             nodes,
-            may_fail: view.may_fail(&own, times),
+            may_fail: view.fault_tolerance(&own, times),
             backup_age_s: backup
                 .map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
             old_nodes,
@@ -164,7 +165,7 @@ impl Observer {
                 .is_some_and(|member| member.address != self.config.peers_address),
             settling: is_connecting || is_reporting,
             bootstrap_on: self.bootstrap_on(&view),
-            not_watched: self.not_watched(&view),
+            not_watched: self.unmonitored_reason(&view),
             is_connecting,
             shared_keys,
             faults: self.own_faults(),
@@ -188,13 +189,13 @@ impl Observer {
     }
 
     fn node_report(&self, view: &View, id: NodeId, member: &Member) -> NodeReport {
-        let is_self = view.me == Some(id);
+        let is_self = view.own_id == Some(id);
         let peer = view.peers.get(&id);
         let hello = peer.and_then(|peer| peer.hello.as_ref());
 
         let is_reachable = is_self
             || peer.is_some_and(|peer| {
-                peer.liveness(&self.config.times).is_responsive() && !peer.has_ended()
+                peer.liveness(&self.config.times).is_responsive() && !peer.has_exited()
             });
         let role = if !is_reachable {
             Role::Unknown
@@ -207,12 +208,12 @@ impl Observer {
         let capabilities = if is_self {
             self.cluster.capabilities()
         } else {
-            peer.and_then(Capabilities::of).unwrap_or_default()
+            peer.and_then(Capabilities::from_peer).unwrap_or_default()
         };
         let call_error = peer.and_then(|peer| peer.call_error.clone());
         let facts = NodeFacts {
-            note: self.note_of(view, id).unwrap_or_default(),
-            distrusts_us: peer
+            diagnostics: self.diagnostics_of(view, id).unwrap_or_default(),
+            distrust_reason: peer
                 .and_then(PeerState::distrusts_us_because)
                 .map(str::to_owned),
             stuck: view.stuck.get(&id).copied(),
@@ -223,7 +224,7 @@ impl Observer {
                 .filter(|to| !view.reaches(id, *to))
                 .collect(),
             disk: capabilities.disk,
-            clock_off_s: clocks::skewed(view, &self.config.times)
+            clock_skew_s: clocks::skewed(view, &self.config.times)
                 .get(&id)
                 .map(Duration::as_secs),
         };
@@ -231,7 +232,7 @@ impl Observer {
         NodeReport {
             id,
             name: self
-                .name_of(&facts.note, member.fingerprint)
+                .name_of(&facts.diagnostics, member.fingerprint)
                 .map_or_else(|| format!("n{id}"), |name| name.to_string()),
             address: self.address_of(id, member),
             fingerprint: member.fingerprint,
@@ -243,7 +244,7 @@ impl Observer {
                 .map_or(NodeStatus::Joining, |node| node.status),
             votes: view.voters.contains(&id),
             version: if is_self {
-                Some(Version::own())
+                Some(Version::current())
             } else {
                 hello.map(|hello| hello.version.clone())
             },
@@ -259,17 +260,17 @@ impl Observer {
             },
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
-            silence: call_error.as_deref().and_then(silence),
-            error: facts.distrusts_us.clone().or(call_error),
+            silence: call_error.as_deref().and_then(unreachable_reason),
+            error: facts.distrust_reason.clone().or(call_error),
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
-            votes_only: capabilities.votes_only,
+            votes_only: capabilities.is_voting_only,
             drill_age_s: facts
-                .note
+                .diagnostics
                 .drill
                 .passed_at_s
                 .map(|at_s| system_clock()().as_secs().saturating_sub(at_s)),
-            drill_failed: facts.note.drill.failed,
+            drill_failed: facts.diagnostics.drill.failed,
             draining: capabilities.draining,
             power: capabilities.power,
             formats: if is_self {
@@ -285,7 +286,7 @@ impl Observer {
         self.cluster
             .data_dir()
             .peer_records()
-            .present(id, member)
+            .with_current_address(id, member)
             .address
     }
 
@@ -295,13 +296,14 @@ impl Observer {
         let knows_all =
             view.leader.is_some() && view.responding_voters(times).count() == view.voters.len();
         let is_accepted = |id: &NodeId| {
-            view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters
+            view.mutually_trusted_voters(*id).len() == view.voters.len()
+                && view.reached_by(*id) == view.voters
         };
 
         // If a peer's process is known to have exited, waiting won't improve the status.
         let is_new = self.metrics.uptime() < times.hello_interval.saturating_mul(20)
-            && !view.peers.values().any(PeerState::has_ended);
-        view.cluster.is_some() && is_new && !(knows_all && view.voters.iter().all(is_accepted))
+            && !view.peers.values().any(PeerState::has_exited);
+        view.cluster_id.is_some() && is_new && !(knows_all && view.voters.iter().all(is_accepted))
     }
 
     /// Returns the addresses of the members that a new cluster waits for.

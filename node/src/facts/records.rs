@@ -3,35 +3,35 @@
 use std::collections::BTreeMap;
 
 use rules::NodeId;
-use status::Finding;
+use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
 use super::{Observer, store};
 use crate::cluster::{View, rotating_batch};
-use crate::hello::{Records, WitnessReport};
+use crate::hello::{WitnessRecords, WitnessReport};
 
 /// Stores the proofs of other signers, so that a restart doesn't resolve their alert.
 pub(super) const FILE: &str = "other-signers.json";
 
 impl Observer {
     fn report_of(&self, view: &View, id: NodeId) -> Option<WitnessReport> {
-        if view.me != Some(id) {
+        if view.own_id != Some(id) {
             return view.peers.get(&id)?.trusted_extensions()?.witness.clone();
         }
 
         let blind = match self.config.octez_node {
-            Some(_) => self.witness.blind(),
+            Some(_) => self.witness.unmonitored_reason(),
             None => Some("the leader has no `octez_node` in node.toml".to_owned()),
         };
         Some(WitnessReport {
-            records: Records::default(),
+            records: WitnessRecords::default(),
             blind,
             has_heartbeat: self.config.heartbeat_url.is_some(),
         })
     }
 
     /// Returns why the leader can't detect other signers.
-    pub(super) fn not_watched(&self, view: &View) -> Option<String> {
+    pub(super) fn unmonitored_reason(&self, view: &View) -> Option<String> {
         let leader = view.leader?;
         match self.report_of(view, leader) {
             Some(report) => report.blind,
@@ -40,27 +40,27 @@ impl Observer {
     }
 
     /// Merges the peers' records into ours and publishes the next batch. `stored` mirrors the file.
-    pub(super) fn share_records(
+    pub(super) fn exchange_witness_records(
         &self,
         view: &View,
-        stored: &mut BTreeMap<PublicKeyHash, Finding>,
+        stored: &mut BTreeMap<PublicKeyHash, OtherSignerProof>,
         round: usize,
     ) {
-        let Some((replica, me)) = self.cluster.replica().zip(view.me) else {
+        let Some((replica, me)) = self.cluster.replica().zip(view.own_id) else {
             return;
         };
 
-        let on_disk = Records {
+        let on_disk = WitnessRecords {
             findings: stored.clone(),
-            ..Records::default()
+            ..WitnessRecords::default()
         };
         let reports = view.peers.keys().filter_map(|id| self.report_of(view, *id));
         for records in reports.map(|report| report.records).chain([on_disk]) {
             self.witness.merge(records, &replica.state());
         }
 
-        let Records { findings, tallies } = self.witness.records();
-        let records = Records {
+        let WitnessRecords { findings, tallies } = self.witness.records();
+        let records = WitnessRecords {
             findings: rotating_batch(findings.iter(), round)
                 .map(|(key, finding)| (*key, finding.clone()))
                 .collect(),
@@ -73,7 +73,7 @@ impl Observer {
             ..self.report_of(view, me).unwrap_or_default()
         };
         self.cluster
-            .publish(|extensions| extensions.witness = Some(report));
+            .update_hello_extensions(|extensions| extensions.witness = Some(report));
 
         if findings != *stored {
             if let Err(error) = store(&self.config.data_dir.join(FILE), &findings) {

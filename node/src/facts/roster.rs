@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use rules::command::BAKERS_FORMAT;
+use rules::command::REDUNDANT_BAKERS_FORMAT;
 use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
 use serde::{Deserialize, Serialize};
-use status::{Baker, Facts, KeyFacts, NodeReport};
+use status::{Delegate, Facts, KeyFacts, NodeReport};
 use tezos::message::OperationName;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
@@ -24,7 +24,7 @@ pub struct Roster {
     /// The ID of the cluster, in hexadecimal. Version 0.7.0 doesn't report it.
     pub cluster_id: Option<String>,
     /// The voters, starting with the node that sent this roster.
-    pub nodes: Vec<Server>,
+    pub nodes: Vec<RosterNode>,
     /// Whether the signer API requires HTTPS.
     pub https: bool,
     /// The timeout for a signing request.
@@ -40,7 +40,7 @@ pub struct Roster {
 
 /// A node, as a load balancer knows it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Server {
+pub struct RosterNode {
     /// Unique within the roster.
     pub name: NodeName,
     /// The address of the signer API.
@@ -60,7 +60,7 @@ pub struct RosterKey {
     pub role: KeyRole,
     /// The delegate that it signs for, with that delegate's active and pending keys, if the chain
     /// monitor knows them.
-    pub delegate: Option<Baker>,
+    pub delegate: Option<Delegate>,
     /// `None` if the key can sign on any chain.
     pub chains: Option<Vec<ChainId>>,
     /// The keys that can authenticate a request. If empty, no authentication is required.
@@ -84,7 +84,7 @@ pub struct RosterKey {
 impl Roster {
     /// Returns the only key that isn't a companion key. If there are several, the operator has to
     /// say which of them a baker should use.
-    pub fn only_key(&self) -> Option<&RosterKey> {
+    pub fn sole_non_companion_key(&self) -> Option<&RosterKey> {
         let mut candidates = self
             .keys
             .iter()
@@ -98,14 +98,14 @@ impl Roster {
 
 impl RosterKey {
     fn new(facts: &Facts, key: &KeyFacts) -> Self {
-        let mut attested = key.attested.clone();
+        let mut attested = key.attested_levels.clone();
         attested.sort_by(|a, b| b.cmp(a));
         attested.truncate(LEVELS_MAX);
 
         // The replicated state tracks bakers only for a key that has several authorized keys.
-        let last_attestation = key.signed.get(&Kind::Attestation);
-        let mut bakers = key.bakers.clone();
-        if let Some(client) = key.policy.only_client()
+        let last_attestation = key.last_signed.get(&Kind::Attestation);
+        let mut bakers = key.last_level_by_baker.clone();
+        if let Some(client) = key.policy.sole_authorized_key()
             && let Some((level, _)) = last_attestation
         {
             bakers.entry(client).or_insert(*level);
@@ -115,7 +115,7 @@ impl RosterKey {
         Self {
             key: key.hash,
             role: key.policy.role,
-            delegate: key.baker.clone(),
+            delegate: key.delegate.clone(),
             chains: match &key.policy.chains {
                 Chains::Listed(chains) => Some(chains.keys().copied().collect()),
                 Chains::Any { .. } => None,
@@ -177,7 +177,7 @@ impl Observer {
             .cluster
             .replica()
             .map_or(0, |replica| replica.state().format);
-        let on_demand = (active_log_format..=BAKERS_FORMAT)
+        let on_demand = (active_log_format..=REDUNDANT_BAKERS_FORMAT)
             .rfind(|format| self.cluster.supports_format(*format));
 
         Roster {
@@ -196,8 +196,8 @@ impl Observer {
         }
     }
 
-    fn server(&self, node: &NodeReport, name: &str, host: &str) -> Option<Server> {
-        let (signer, ops_port) = match &node.facts.note.ports {
+    fn server(&self, node: &NodeReport, name: &str, host: &str) -> Option<RosterNode> {
+        let (signer, ops_port) = match &node.facts.diagnostics.ports {
             Some(reported) => reported.clone(),
             // A node that is down or runs version 0.6.0 reports no ports, but probably uses ours.
             None => {
@@ -206,11 +206,11 @@ impl Observer {
             }
         };
 
-        Some(Server {
+        Some(RosterNode {
             name: name.parse().ok()?,
             signer,
             ops_port,
-            answers: node.answers(),
+            answers: node.is_responsive(),
             fingerprint: Some(node.fingerprint),
         })
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rules::lost_cluster::Orders;
+use rules::lost_cluster::FencingSignatures;
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
 use rules::state::{Chains, EnrolledKey, State};
@@ -31,7 +31,7 @@ const MESSAGE_LENGTH_MAX: usize = 300;
 /// A node's description of its cluster. Anyone can send one, so only the signatures in it prove
 /// anything.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Card {
+pub struct Announcement {
     /// The cluster ID, or `None` if the sender doesn't belong to a cluster.
     pub cluster: Option<ClusterId>,
     /// The address of the sender's peer port.
@@ -45,7 +45,7 @@ pub struct Card {
     /// reported being fenced too, and the claims cover all of them.
     pub stopped: BTreeSet<Fingerprint>,
     /// The fencing orders that the sender knows, by the ID of the cluster to be fenced.
-    pub orders: BTreeMap<ClusterId, Orders>,
+    pub orders: BTreeMap<ClusterId, FencingSignatures>,
     pub claims: Vec<Claim>,
 }
 
@@ -75,7 +75,7 @@ pub struct LastSigned {
     pub signature: Signature,
 }
 
-impl Card {
+impl Announcement {
     /// Returns whether a received announcement is within the size limits and contains only
     /// addresses that can be connected to.
     pub(crate) fn is_valid(&self) -> bool {
@@ -145,14 +145,14 @@ impl Claim {
             .flat_map(|(hash, key)| {
                 chains(key)
                     .into_iter()
-                    .filter_map(move |chain| Self::of(*hash, key, chain))
+                    .filter_map(move |chain| Self::for_key(*hash, key, chain))
             })
             .take(CLAIMS_MAX)
             .collect()
     }
 
     /// Returns the claim for `key` on `chain`, or `None` if its policy excludes that chain.
-    pub(crate) fn of(
+    pub(crate) fn for_key(
         hash: PublicKeyHash,
         key: &EnrolledKey,
         chain: Option<ChainId>,
@@ -173,7 +173,7 @@ impl Claim {
             chain,
             enabled: key.enabled,
             first,
-            highest: chain.and_then(|chain| Some(key.highest(chain)?.level)),
+            highest: chain.and_then(|chain| Some(key.highest_watermark(chain)?.level)),
             is_new: !has_signed,
             last: None,
         })

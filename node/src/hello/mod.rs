@@ -22,16 +22,16 @@ use std::sync::Arc;
 use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
 use rules::NodeId;
-use status::Note;
+use status::NodeDiagnostics;
 use tezos::PublicKeyHash;
-use tezos::printed::line;
+use tezos::sanitize::single_line;
 
 pub(crate) use self::payloads::{
-    Latency, Records, SignatureRecord, SigningHistory, VerifiedAnnouncement, WitnessReport,
+    Latency, SignatureRecord, SigningHistory, VerifiedAnnouncement, WitnessRecords, WitnessReport,
 };
-use crate::input::foreign;
-use crate::keys::device::Attempt;
-use crate::keys::share::Holdings;
+use crate::input::parse_untrusted_json;
+use crate::keys::device::FailedAttempt;
+use crate::keys::share::HeldSharesByKey;
 
 /// The maximum number of per-key records of one type in a hello.
 const BATCH_SIZE: usize = 32;
@@ -67,13 +67,13 @@ impl From<Tag> for u8 {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
     /// Diagnostics that only the sender knows.
-    pub(crate) note: Option<Note>,
+    pub(crate) diagnostics: Option<NodeDiagnostics>,
     /// The state of the sender's chain monitor.
     pub(crate) witness: Option<WitnessReport>,
     /// The boots that the sender trusts, by node. Versions up to 0.4.0 don't report them.
     pub(crate) trusted_boots: Option<BTreeMap<NodeId, Boot>>,
     /// The sender's shares of threshold keys.
-    pub(crate) shares: Holdings,
+    pub(crate) shares: HeldSharesByKey,
     /// Whether the sender's disk or audit file hangs.
     pub(crate) stuck: bool,
     /// Announcements of competing clusters, relayed so that the leader sees them.
@@ -81,9 +81,9 @@ pub(crate) struct Extensions {
     pub(crate) signing_history: Option<SigningHistory>,
     /// The keys in the sender's devices, each with the consensus message that it failed to sign, if
     /// any.
-    pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
+    pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<FailedAttempt>>,
     /// Whether the sender has no keystore.
-    pub(crate) votes_only: bool,
+    pub(crate) is_voting_only: bool,
     /// Versions up to 0.7.0 don't report their latency.
     pub(crate) latency: Option<Latency>,
     /// The failed device keys that the sender would try again as the leader.
@@ -106,7 +106,7 @@ impl Extensions {
             }
         };
 
-        if let Some(note) = &self.note {
+        if let Some(note) = &self.diagnostics {
             put(Tag::Note, serde_json::to_vec(note).ok());
         }
         if let Some(report) = &self.witness {
@@ -132,7 +132,7 @@ impl Extensions {
         if !self.device_keys.is_empty() {
             put(Tag::DeviceKeys, codec::encode(&self.device_keys).ok());
         }
-        if self.votes_only {
+        if self.is_voting_only {
             put(Tag::VotesOnly, Some(Vec::new()));
         }
         if let Some(latency) = &self.latency {
@@ -158,8 +158,8 @@ impl Extensions {
             errors: DecodeErrors::new(),
         };
         let extensions = Self {
-            note: reader.read(Tag::Note, foreign),
-            witness: reader.read(Tag::Witness, foreign),
+            diagnostics: reader.read(Tag::Note, parse_untrusted_json),
+            witness: reader.read(Tag::Witness, parse_untrusted_json),
             trusted_boots: reader.read(Tag::TrustedBoots, codec::decode),
             shares: reader.read(Tag::Shares, codec::decode).unwrap_or_default(),
             stuck: reader.contains(Tag::Stuck),
@@ -170,7 +170,7 @@ impl Extensions {
             device_keys: reader
                 .read(Tag::DeviceKeys, codec::decode)
                 .unwrap_or_default(),
-            votes_only: reader.contains(Tag::VotesOnly),
+            is_voting_only: reader.contains(Tag::VotesOnly),
             latency: reader.read(Tag::Latency, codec::decode),
             trial_keys: reader
                 .read(Tag::TrialKeys, codec::decode)
@@ -237,7 +237,7 @@ impl Reader<'_> {
             Ok(value) => Some(value),
             Err(error) => {
                 // The error can quote the peer's text.
-                self.errors.insert(tag, line(&error.to_string()));
+                self.errors.insert(tag, single_line(&error.to_string()));
                 None
             }
         }

@@ -8,10 +8,10 @@ use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
-use status::Finding;
+use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
-use super::announcement::{Card, LastSigned};
+use super::announcement::{Announcement, LastSigned};
 use super::tally::Tally;
 
 /// A node's measurements of its own disk, keystore and network links.
@@ -29,7 +29,7 @@ pub(crate) struct Latency {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct WitnessReport {
-    pub(crate) records: Records,
+    pub(crate) records: WitnessRecords,
     /// Why the chain monitor is currently unable to detect another signer.
     pub(crate) blind: Option<String>,
     /// Whether monitoring pings are configured. Only versions up to 0.6.0 read this.
@@ -39,13 +39,13 @@ pub(crate) struct WitnessReport {
 /// What the chain monitor has found and counted for each key.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Records {
+pub(crate) struct WitnessRecords {
     /// Evidence that another signer is using the key.
-    pub(crate) findings: BTreeMap<PublicKeyHash, Finding>,
+    pub(crate) findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
 }
 
-impl Records {
+impl WitnessRecords {
     /// Returns the number of pending denunciations for the baker of a key.
     pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
         self.tallies
@@ -55,7 +55,11 @@ impl Records {
 
     /// Returns the finding that caused a key to be disabled. It expires with the operator's next
     /// change to the key, which starts a new generation.
-    pub(crate) fn finding(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<&Finding> {
+    pub(crate) fn other_signer_proof(
+        &self,
+        hash: PublicKeyHash,
+        key: &EnrolledKey,
+    ) -> Option<&OtherSignerProof> {
         self.findings
             .get(&hash)
             .filter(|finding| !key.enabled && finding.generation == key.generation)
@@ -66,7 +70,7 @@ impl Records {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct VerifiedAnnouncement {
     pub(crate) sender: Fingerprint,
-    pub(crate) content: Card,
+    pub(crate) content: Announcement,
 }
 
 /// The contents of `last-signed.json`. Each hello carries a batch of its records.

@@ -5,7 +5,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::{Baker, RecentMisses};
+use status::{Delegate, RecentMisses};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -28,12 +28,12 @@ pub(crate) struct Tally {
     /// Increases with every change, so that nodes can tell which of two copies is newer.
     pub(crate) version: u64,
     pub(crate) chain: ChainId,
-    pub(crate) day: Day,
+    pub(crate) day: TallyPeriod,
     /// Whether earlier counts of this day were lost, because all nodes were off.
     pub(crate) is_partial: bool,
-    pub(crate) attestations: Count,
+    pub(crate) attestations: LevelCounter,
     /// The key's blocks that made it into the chain or, without an octez-node, those it signed.
-    pub(crate) blocks: Count,
+    pub(crate) blocks: LevelCounter,
     /// The blocks that were due and are not in the chain, if the octez-node lists the rights.
     pub(crate) blocks_missed: Option<u32>,
     /// The baker that this key signs for.
@@ -42,7 +42,7 @@ pub(crate) struct Tally {
     pub(crate) head: Option<Level>,
     /// When `head` was observed.
     pub(crate) head_at_s: u64,
-    pub(crate) missed: Option<Missed>,
+    pub(crate) missed: Option<MissedAttestations>,
     /// The number of pending denunciations against the delegate.
     pub(crate) denunciations: u32,
     /// The time of the last poll before the most recent missed attestation.
@@ -50,7 +50,7 @@ pub(crate) struct Tally {
     #[serde(default)]
     pub(crate) missing: MissStreak,
     /// The delegate's keys and activation status.
-    pub(crate) baker: Option<Baker>,
+    pub(crate) baker: Option<Delegate>,
     /// The protocol that the chain is adopting, and its first level.
     pub(crate) adoption: Option<(String, Level)>,
     /// Versions up to 0.7.0 neither send nor keep this.
@@ -75,7 +75,7 @@ pub(crate) struct MissStreak {
 /// The period that the counts cover. The chain counts by cycle, which lasts a day on Mainnet.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Day {
+pub(crate) enum TallyPeriod {
     Cycle(u32),
     /// Days since the Unix epoch, used while the cycle is unknown.
     Date(u64),
@@ -83,7 +83,7 @@ pub(crate) enum Day {
 
 /// A counter that counts each level at most once.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Count {
+pub(crate) struct LevelCounter {
     pub(crate) count: u32,
     /// The first level that is not counted yet.
     pub(crate) next: u32,
@@ -91,27 +91,27 @@ pub(crate) struct Count {
 
 /// The attestations that the chain counts as missed in this cycle.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Missed {
+pub(crate) struct MissedAttestations {
     pub(crate) levels: u32,
     /// When octez-node reported this.
     pub(crate) at_s: u64,
 }
 
-impl Count {
+impl LevelCounter {
     /// Creates a counter that ignores the levels below `next`.
-    pub(crate) const fn from(next: u32) -> Self {
+    pub(crate) const fn starting_at(next: u32) -> Self {
         Self { count: 0, next }
     }
 
     /// Counts the levels that haven't been seen yet. `levels` must be in ascending order.
     pub(crate) fn add(&mut self, levels: &[Level]) {
         for level in levels {
-            self.pass(*level, true);
+            self.advance_past(*level, true);
         }
     }
 
     /// Advances past `level` if it hasn't been seen yet, and counts it if `should_count` is set.
-    pub(crate) fn pass(&mut self, level: Level, should_count: bool) {
+    pub(crate) fn advance_past(&mut self, level: Level, should_count: bool) {
         if level.get() >= self.next {
             self.count = self.count.saturating_add(should_count.into());
             self.next = level.get().saturating_add(1);
@@ -124,10 +124,10 @@ impl Tally {
         Self {
             version: 0,
             chain,
-            day: Day::Date(now_s / SECONDS_PER_DAY),
+            day: TallyPeriod::Date(now_s / SECONDS_PER_DAY),
             is_partial,
-            attestations: Count::default(),
-            blocks: Count::default(),
+            attestations: LevelCounter::default(),
+            blocks: LevelCounter::default(),
             blocks_missed: None,
             delegate: None,
             head: None,
@@ -148,15 +148,15 @@ impl Tally {
     pub(crate) fn set_time(&mut self, now_s: u64) {
         let today = now_s / SECONDS_PER_DAY;
         let is_over = match self.day {
-            Day::Date(day) => day < today,
-            Day::Cycle(_) => now_s.saturating_sub(self.head_at_s) > SECONDS_PER_DAY,
+            TallyPeriod::Date(day) => day < today,
+            TallyPeriod::Cycle(_) => now_s.saturating_sub(self.head_at_s) > SECONDS_PER_DAY,
         };
         if !is_over {
             return;
         }
 
-        self.is_partial = matches!(self.day, Day::Cycle(_));
-        self.day = Day::Date(today);
+        self.is_partial = matches!(self.day, TallyPeriod::Cycle(_));
+        self.day = TallyPeriod::Date(today);
         self.attestations.count = 0;
         self.blocks.count = 0;
         self.blocks_missed = None;
@@ -179,15 +179,17 @@ impl Tally {
     /// Records the current cycle, and resets the counts if it has changed.
     pub(crate) fn set_cycle(&mut self, cycle: u32, first_level: u32) {
         match self.day {
-            Day::Cycle(previous) if previous == cycle => return,
-            Day::Cycle(_) => self.is_partial = false,
+            TallyPeriod::Cycle(previous) if previous == cycle => return,
+            TallyPeriod::Cycle(_) => self.is_partial = false,
             // The cycle is recounted from the replicated state, which keeps only recent levels.
-            Day::Date(_) => self.is_partial |= self.attestations.count > GRANTED_LEVELS_MAX.into(),
+            TallyPeriod::Date(_) => {
+                self.is_partial |= self.attestations.count > GRANTED_LEVELS_MAX.into()
+            }
         }
 
-        self.day = Day::Cycle(cycle);
-        self.attestations = Count::from(first_level);
-        self.blocks = Count::from(first_level);
+        self.day = TallyPeriod::Cycle(cycle);
+        self.attestations = LevelCounter::starting_at(first_level);
+        self.blocks = LevelCounter::starting_at(first_level);
         self.blocks_missed = None;
         if let Some(missed) = &mut self.missed {
             missed.levels = 0;
@@ -197,7 +199,7 @@ impl Tally {
     /// Records the chain's total of missed attestations, and returns the increase since the last
     /// poll.
     pub(crate) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
-        let previous = self.missed.replace(Missed { levels, at_s });
+        let previous = self.missed.replace(MissedAttestations { levels, at_s });
         let Some(previous) = previous else {
             return 0;
         };
@@ -209,7 +211,7 @@ impl Tally {
     }
 
     /// Updates the streak with the attestations that were missed in the past minute.
-    pub(crate) fn add_missing(&mut self, new_misses: u32) {
+    pub(crate) fn update_miss_streak(&mut self, new_misses: u32) {
         let streak = &mut self.missing;
         let signed = self.attestations.count.abs_diff(streak.attested);
 
@@ -280,7 +282,10 @@ mod tests {
         tally.set_cycle(7, 90);
         tally.attestations.add(&levels(90..99));
         tally.set_time(SECONDS_PER_DAY + 131);
-        assert_eq!((tally.day, tally.attestations.count), (Day::Date(1), 0));
+        assert_eq!(
+            (tally.day, tally.attestations.count),
+            (TallyPeriod::Date(1), 0)
+        );
     }
 
     #[test]
@@ -299,7 +304,7 @@ mod tests {
 
         for (signed, missed, missing) in minutes {
             tally.attestations.count += signed;
-            tally.add_missing(missed);
+            tally.update_miss_streak(missed);
             assert_eq!(
                 tally.missing.count, missing,
                 "{signed} signed, {missed} missed"

@@ -7,11 +7,11 @@ use rules::member::{Fingerprint, Member};
 use rules::{ClusterId, NodeId};
 use tezos::{Curve, Digest, Level, Signature};
 
-use super::announcement::{Card, Claim, LastSigned};
+use super::announcement::{Announcement, Claim, LastSigned};
 use super::baseline::{Baseline, ExpandError};
 use super::*;
-use crate::keys::device::Answer;
-use crate::keys::share::{Holding, ShareReport};
+use crate::keys::device::AttemptOutcome;
+use crate::keys::share::{HeldShares, ShareReport};
 use crate::peers::candidate_filter::tests::hello;
 
 fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
@@ -97,23 +97,23 @@ fn golden_values() -> Extensions {
         is_new: false,
         last: None,
     };
-    let announcement = Card {
+    let announcement = Announcement {
         cluster: Some(ClusterId([7; 16])),
         address: member.address.clone(),
         members: [(NodeId(1), member.clone())].into(),
         majority: [member.fingerprint].into(),
         claims: vec![claim],
-        ..Card::default()
+        ..Announcement::default()
     };
 
     Extensions {
-        note: Some(Note {
+        diagnostics: Some(NodeDiagnostics {
             name: Some("paris".parse().unwrap()),
             trips_ms: [(NodeId(2), 40)].into(),
-            ..Note::default()
+            ..NodeDiagnostics::default()
         }),
         witness: Some(WitnessReport {
-            records: Records::default(),
+            records: WitnessRecords::default(),
             blind: Some("offline".to_owned()),
             has_heartbeat: true,
         }),
@@ -129,7 +129,7 @@ fn golden_values() -> Extensions {
         ),
         shares: [(
             key,
-            Holding {
+            HeldShares {
                 shares: vec![share],
                 has_whole_key: false,
             },
@@ -146,14 +146,14 @@ fn golden_values() -> Extensions {
         }),
         device_keys: [(
             key,
-            Some(Attempt {
+            Some(FailedAttempt {
                 entry: 9,
                 message: digest,
-                answer: Answer::Pending,
+                answer: AttemptOutcome::Pending,
             }),
         )]
         .into(),
-        votes_only: true,
+        is_voting_only: true,
         latency: Some(Latency {
             disk: Duration::from_secs(1),
             keystore: Some(Duration::from_secs(2)),

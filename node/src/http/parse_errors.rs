@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 
-use crate::request::reply::trace_body;
+use crate::request::reply::error_trace_body;
 
 /// Wraps a connection to give hyper's own error responses a JSON body.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ fn with_body(written: &[u8]) -> Option<Bytes> {
 
     let head = std::str::from_utf8(written).ok()?;
     let (before, after) = head.split_once("content-length: 0\r\n")?;
-    let body = format!("{}\n", trace_body(message));
+    let body = format!("{}\n", error_trace_body(message));
     let length = body.len();
     let response = format!(
         "{before}content-type: application/json\r\ncontent-length: {length}\r\n{after}{body}"

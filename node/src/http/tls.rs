@@ -18,7 +18,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use status::Fault;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
@@ -27,7 +27,7 @@ use zeroize::Zeroizing;
 
 use crate::config::TlsFiles;
 use crate::exit::{Exit, ExitError};
-use crate::input::{self, WRITTEN_BYTES_MAX};
+use crate::input::{self, CONFIG_BYTES_MAX};
 use crate::metrics::Faults;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -68,7 +68,7 @@ impl Certificate {
     pub async fn watch(self: Arc<Self>, mut hangup: Signal, faults: Faults, seconds_left: Gauge) {
         let mut ticks = interval(RELOAD_INTERVAL);
         loop {
-            let (remaining_s, warning) = self.ending();
+            let (remaining_s, warning) = self.check_expiry();
             seconds_left.set(remaining_s);
             report(&faults, "certificate", warning);
 
@@ -114,7 +114,7 @@ impl Certificate {
 
     /// Returns the seconds until the certificate expires (negative if it already has), and a
     /// warning if expiry is near.
-    pub fn ending(&self) -> (i64, Option<Fault>) {
+    pub fn check_expiry(&self) -> (i64, Option<Fault>) {
         let now = UnixTime::now().as_secs();
         let expiry = expires_at(&self.current.read());
         let seconds_left = expiry.checked_signed_diff(now).unwrap_or(i64::MAX);
@@ -174,7 +174,7 @@ fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, ExitError> {
 fn read_private_key(key: &Path) -> Result<PrivateKeyDer<'static>, ExitError> {
     let text = read_pem(key)?;
     if text.contains("ENCRYPTED") {
-        let key = shell(key);
+        let key = shell_quote(key);
         return Err(config_error(format!(
             "the key {key} is encrypted, and the node cannot prompt for its password; create an \
              unencrypted copy with `openssl pkey -in {key} -out FILE`, and use that"
@@ -227,7 +227,7 @@ fn config_error(message: String) -> ExitError {
 /// Reads a PEM file, restoring line breaks that were lost or escaped on their way through an
 /// environment variable or YAML.
 fn read_pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
-    let text = input::file(file, WRITTEN_BYTES_MAX).map_err(|error| {
+    let text = input::read_text_file(file, CONFIG_BYTES_MAX).map_err(|error| {
         let advice = "give the node's user access to it, or correct [signer.tls]";
         config_error(format!("{error}; {advice}"))
     })?;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use tezos::typed::is_hidden;
+use tezos::user_input::is_hidden;
 
 /// Formats a file error, and suggests running as root if access was denied. Octez makes its
 /// directories accessible only to their owner.
@@ -15,7 +15,7 @@ pub fn with_advice(error: &io::Error) -> String {
 }
 
 /// Points out a typographic quote or an invisible character on the line of a TOML syntax error.
-pub fn odd_character(text: &str, error: &toml::de::Error) -> Option<String> {
+pub fn suspicious_character_hint(text: &str, error: &toml::de::Error) -> Option<String> {
     let before = text.get(..error.span()?.start)?;
     let start = before.rfind('\n').map_or(0, |end| end.saturating_add(1));
     let line = text.get(start..)?.split(['\r', '\n', '#']).next()?;

@@ -2,10 +2,10 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tezos::printed::line;
+use tezos::sanitize::single_line;
 
 /// Extracts the JSON from an exported file, skipping prompts and messages before and after it.
-pub fn json(text: &str) -> Result<&str, String> {
+pub fn extract_json(text: &str) -> Result<&str, String> {
     let mut json = text.trim();
     while let Some((line, rest)) = json.split_once('\n')
         && is_terminal_output(line)
@@ -44,17 +44,17 @@ fn is_terminal_output(line: &str) -> bool {
 
 /// Parses untrusted JSON, reducing every string to one printable line so that it is safe to
 /// display.
-pub fn foreign<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+pub fn parse_untrusted_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_value(sanitize(serde_json::from_slice(json)?))
 }
 
 fn sanitize(value: Value) -> Value {
     match value {
-        Value::String(text) => line(&text).into(),
+        Value::String(text) => single_line(&text).into(),
         Value::Array(items) => items.into_iter().map(sanitize).collect(),
         Value::Object(fields) => fields
             .into_iter()
-            .map(|(name, value)| (line(&name), sanitize(value)))
+            .map(|(name, value)| (single_line(&name), sanitize(value)))
             .collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) => value,
     }

@@ -20,13 +20,13 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-pub use errors::{odd_character, with_advice};
-pub use json::{foreign, json};
-pub use paths::{argument, path};
+pub use errors::{suspicious_character_hint, with_advice};
+pub use json::{extract_json, parse_untrusted_json};
+pub use paths::{expand_path, expand_path_argument};
 pub use secrets::{check_not_secret, starts_secret_key, without_secrets};
 
 /// The maximum size of a configuration file, a certificate and other files that people write.
-pub const WRITTEN_BYTES_MAX: usize = 1024 * 1024;
+pub const CONFIG_BYTES_MAX: usize = 1024 * 1024;
 
 /// The maximum size of an exported file. A thousand keys on four chains take one mebibyte.
 pub const EXPORT_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -41,15 +41,15 @@ const COMPRESSION_FORMATS: [(&[u8], &str); 5] = [
 ];
 
 /// Reads a text file or a pipe.
-pub fn file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, String> {
+pub fn read_text_file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, String> {
     File::open(path)
         .map_err(|error| format!("cannot be read: {error}"))
-        .and_then(|file| text(&bytes(file, bytes_max)?))
+        .and_then(|file| decode_text(&read_bytes(file, bytes_max)?))
         .map_err(|problem| format!("{}: {problem}", path.display()))
 }
 
 /// Reads to the end without decoding, and fails if there are more than `bytes_max` bytes.
-pub fn bytes(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+pub fn read_bytes(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
     // Allocate up front, because growing the buffer would leave copies of a secret in memory.
     let limit = bytes_max.saturating_add(1);
     let mut bytes = Zeroizing::new(Vec::with_capacity(limit));
@@ -67,8 +67,8 @@ pub fn bytes(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, 
 }
 
 /// Decodes UTF-8 or UTF-16 text.
-pub fn text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
-    let bytes = decode(bytes)?;
+pub fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
+    let bytes = to_utf8(bytes)?;
     std::str::from_utf8(&bytes)
         .map(|text| Zeroizing::new(text.to_owned()))
         .map_err(|error| {
@@ -81,7 +81,7 @@ pub fn text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
 
 /// Converts UTF-16 to UTF-8 and strips any byte order mark. Other input is returned unchanged,
 /// because a password doesn't have to be valid UTF-8.
-pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
+pub fn to_utf8(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
     for (magic, program) in COMPRESSION_FORMATS {
         if bytes.starts_with(magic) {
             return Err(format!("is compressed; run `{program}` on it first"));

@@ -3,10 +3,10 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use tezos::typed::trim;
+use tezos::user_input::trim;
 
 /// Trims a path and expands a leading `~` or `~user`. Rejects unexpanded variables such as `$HOME`.
-pub fn path(typed: &str) -> Result<PathBuf, String> {
+pub fn expand_path(typed: &str) -> Result<PathBuf, String> {
     let text = trim(typed);
     if let Some(name) = find_shell_variable(text) {
         return Err(format!(
@@ -39,8 +39,8 @@ fn home(user: &str) -> Option<PathBuf> {
 
 /// Like [`path`], but for a command-line argument. It accepts an existing file with `$` in its
 /// name.
-pub fn argument(typed: &str) -> Result<PathBuf, String> {
-    match path(typed) {
+pub fn expand_path_argument(typed: &str) -> Result<PathBuf, String> {
+    match expand_path(typed) {
         Ok(_) if typed.is_empty() => {
             Err("the path is empty; check for an unset shell variable".to_owned())
         }

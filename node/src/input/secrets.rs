@@ -3,7 +3,7 @@
 //! Users sometimes paste a key into the wrong place or pass the wrong file, and parsers tend to
 //! echo the input that they reject.
 
-use tezos::typed::is_hidden;
+use tezos::user_input::is_hidden;
 
 /// Shorter words aren't treated as keys, so that a host name such as `spsk.example` is allowed.
 const SECRET_BYTES_MIN: usize = 16;

@@ -18,7 +18,10 @@ fn utf8_and_utf16_are_decoded_with_or_without_a_bom() {
         utf16(clean, u16::to_le_bytes),
         utf16(clean, u16::to_be_bytes),
     ] {
-        assert_eq!(*text(&bytes(&*saved, 100).unwrap()).unwrap(), *clean);
+        assert_eq!(
+            *decode_text(&read_bytes(&*saved, 100).unwrap()).unwrap(),
+            *clean
+        );
     }
 }
 
@@ -34,14 +37,14 @@ fn a_file_that_is_not_text_is_explained() {
     ] {
         let path = dir.path().join("saved");
         raft_store::disk::write_atomically(&path, &[content]).unwrap();
-        let error = file(&path, 100).unwrap_err();
+        let error = read_text_file(&path, 100).unwrap_err();
         assert!(error.contains(expected), "{error}");
         assert!(error.starts_with(&path.display().to_string()), "{error}");
     }
 
-    let error = file(dir.path(), 100).unwrap_err();
+    let error = read_text_file(dir.path(), 100).unwrap_err();
     assert!(error.contains("directory"), "{error}");
-    let error = file(&dir.path().join("none"), 100).unwrap_err();
+    let error = read_text_file(&dir.path().join("none"), 100).unwrap_err();
     assert!(error.contains("cannot be read: No such file"), "{error}");
 }
 
@@ -50,7 +53,10 @@ fn a_pipe_is_read_like_a_file() {
     let (reader, mut writer) = std::io::pipe().unwrap();
     std::io::Write::write_all(&mut writer, b"\xef\xbb\xbfsecret\n").unwrap();
     drop(writer);
-    assert_eq!(*text(&bytes(reader, 100).unwrap()).unwrap(), *"secret\n");
+    assert_eq!(
+        *decode_text(&read_bytes(reader, 100).unwrap()).unwrap(),
+        *"secret\n"
+    );
 }
 
 #[test]
@@ -63,7 +69,7 @@ fn json_is_extracted_from_terminal_output() {
         "[root@n1 ~]# cat keys\n",
     ] {
         let text = format!("{around}{export}\r\nConnection to n1 closed.\r\n");
-        assert_eq!(json(&text), Ok(export));
+        assert_eq!(extract_json(&text), Ok(export));
     }
 
     // A truncated row must never be mistaken for terminal output and dropped.
@@ -71,7 +77,10 @@ fn json_is_extracted_from_terminal_output() {
         "{\"Item\":1}\n{\"Item\":{\"S\":\"Bak",
         "\"S\":2}}\n{\"Item\":1}",
     ] {
-        assert!(json(truncated).is_ok_and(|json| json == truncated) || json(truncated).is_err());
+        assert!(
+            extract_json(truncated).is_ok_and(|json| json == truncated)
+                || extract_json(truncated).is_err()
+        );
     }
 
     for (text, expected) in [
@@ -81,7 +90,7 @@ fn json_is_extracted_from_terminal_output() {
         ("<!DOCTYPE html>\n<p class=\"a\">", "web page"),
         ("Items:\n- sig_type: \"a\"", "not JSON"),
     ] {
-        let error = json(text).unwrap_err();
+        let error = extract_json(text).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
@@ -95,7 +104,7 @@ fn paths_expand_a_tilde_and_reject_variables() {
         ("a~", "a~".to_owned()),
         ("/$5/$", "/$5/$".to_owned()),
     ] {
-        assert_eq!(path(typed), Ok(expected.into()));
+        assert_eq!(expand_path(typed), Ok(expected.into()));
     }
 
     for (typed, name) in [
@@ -104,7 +113,7 @@ fn paths_expand_a_tilde_and_reject_variables() {
         ("$HOST:7101", "$HOST"),
         ("hun$ter2", "a name after `$`"),
     ] {
-        let error = path(typed).unwrap_err();
+        let error = expand_path(typed).unwrap_err();
         assert!(error.starts_with(name), "{error}");
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use zeroize::Zeroizing;
 
 use crate::config::{KeystoreConfig, PasswordSource};
@@ -85,7 +85,7 @@ fn read(name: &str) -> Content {
     let BackingFile { path, encrypted } = backing_file(name);
     let content = match File::open(&path) {
         Ok(_) if encrypted => decrypt(name, &path),
-        Ok(file) => input::bytes(file, BYTES_MAX),
+        Ok(file) => input::read_bytes(file, BYTES_MAX),
         Err(error) => Err(error.to_string()),
     };
 
@@ -95,7 +95,7 @@ fn read(name: &str) -> Content {
              credential is in another file, run it with `systemd-run -Ptd -p \
              LoadCredentialEncrypted={}:FILE --uid=quorate`",
             path.display(),
-            shell(name)
+            shell_quote(name)
         )
     })
 }

@@ -105,7 +105,7 @@ impl Source {
                 spawn_blocking(move || encrypt_file(&path, &password, &receiver_key)).await?
             }
             (Self::Hsm(mut token, name), Receipt::ReadyForHsm(request)) => {
-                match token.send(request, &name).await {
+                match token.wrap_key(request, &name).await {
                     Ok(wrapped) => Ok(Delivery::Hsm(Box::new(wrapped))),
                     Err(error) if !error.is_refusal() => Err(error.into()),
                     Err(error) => Err(format!(
@@ -121,7 +121,7 @@ impl Source {
 }
 
 fn encrypt_file(path: &Path, password: &PasswordSource, receiver_key: &[u8]) -> Result<Delivery> {
-    let secret = password.read()?.open(&file::read(path)?)?;
+    let secret = password.read()?.decrypt_key(&file::read(path)?)?;
 
     let (private_key, public_key) = generate_ephemeral_key()?;
     let encrypted = secret.encrypt(derive_password(private_key, receiver_key)?.as_bytes())?;
@@ -156,7 +156,7 @@ impl Inbox {
             }
             Delivery::OfferHsm => {
                 let mut token = open_destination_token(config).await?;
-                Ok(Receipt::ReadyForHsm(token.request().await?))
+                Ok(Receipt::ReadyForHsm(token.create_copy_request().await?))
             }
             Delivery::File(sender_key, encrypted) => {
                 let private_key = self.offers.remove(&(sender, key)).ok_or(
@@ -166,7 +166,7 @@ impl Inbox {
 
                 spawn_blocking(move || {
                     let secret = derive_password(private_key, &sender_key)?
-                        .open(&encrypted.parse::<EncryptedSecretKey>()?)?;
+                        .decrypt_key(&encrypted.parse::<EncryptedSecretKey>()?)?;
                     if secret.public_key().hash() != key {
                         return Err(WRONG_KEY.into());
                     }
@@ -184,7 +184,7 @@ impl Inbox {
 
                 let name = wrapped.name.clone();
                 let mut token = open_destination_token(config).await?;
-                token.receive(*wrapped, &name).await?;
+                token.unwrap_key(*wrapped, &name).await?;
                 Ok(Receipt::Stored)
             }
         }

@@ -8,9 +8,9 @@ use crate::exit::{Exit, ExitError};
 
 /// A keystore's failure to produce an authorized signature. The high watermark stays raised.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub struct SignError {
-    pub what: String,
+    pub message: String,
     /// Whether the keystore may just be restarting, in which case a retry could succeed.
     pub restarting: bool,
 }
@@ -18,7 +18,7 @@ pub struct SignError {
 impl SignError {
     pub fn new(message: impl Into<String>) -> Self {
         Self {
-            what: message.into(),
+            message: message.into(),
             restarting: false,
         }
     }
@@ -41,7 +41,7 @@ pub(super) fn join(errors: &[ExitError]) -> Result<(), ExitError> {
         return Ok(());
     };
 
-    let lines: Vec<&str> = errors.iter().map(|error| error.what.as_str()).collect();
+    let lines: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
     Err(ExitError::new(exit, lines.join("\n")))
 }
 

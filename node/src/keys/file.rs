@@ -7,8 +7,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raft_store::disk;
-use tezos::printed::shell;
-use tezos::typed::trim;
+use tezos::sanitize::shell_quote;
+use tezos::user_input::trim;
 use tezos::{DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
@@ -43,11 +43,12 @@ pub fn public_keys(dir: &Path, password: &Password) -> Result<Vec<PublicKey>, Ex
 /// Errors never quote the file, because it might contain a plaintext key.
 pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
-    let text = input::text(&bytes).map_err(|reason| damaged(path, &format!("it {reason}")))?;
+    let text =
+        input::decode_text(&bytes).map_err(|reason| damaged(path, &format!("it {reason}")))?;
     let line = trim(&text);
 
     if line.starts_with("unencrypted:") {
-        let path = shell(path);
+        let path = shell_quote(path);
         let message = format!(
             "{path} contains an unencrypted secret key; run `quorate key import < {path}`, then \
              securely delete the file"
@@ -68,9 +69,9 @@ pub(super) fn decrypt(
     encrypted: &EncryptedSecretKey,
     password: &Password,
 ) -> Result<SecretKey, ExitError> {
-    password.open(encrypted).map_err(|error| match error {
+    password.decrypt_key(encrypted).map_err(|error| match error {
         DecryptError::Password(curve) => {
-            let hint = match password.unseen() {
+            let hint = match password.hidden_character_hint() {
                 Some(oddity) => format!(". Note that the password has {oddity}"),
                 None => String::new(),
             };

@@ -19,7 +19,7 @@ pub trait Signer: Send + Sync {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>>;
 
     /// Like [`Self::sign`], but for a generic operation or a proof of possession.
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>>;
+    fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>>;
 
     fn public_key(&self) -> &PublicKey;
 }
@@ -49,7 +49,7 @@ pub trait Keystore: Send + Sync {
     }
 
     /// Forgets rejected PINs and device failures, so that the next [`Self::refresh`] retries them.
-    fn try_again(&self) -> Result<(), String> {
+    fn clear_failures(&self) -> Result<(), String> {
         Ok(())
     }
 

@@ -85,13 +85,13 @@ impl Signer for MemorySigner {
             let grant = Arc::into_inner(grant)
                 .ok_or_else(|| SignError::new("a signing thread is still running"))?;
             grant
-                .into_compared(&public_key, signatures.into())
+                .into_cross_checked(&public_key, signatures.into())
                 .map_err(|_mismatch| SignError::wrong_signature())
         }
         .boxed()
     }
 
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
+    fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         let secret = Arc::clone(&self.secret);
         compute(self.public_key().curve(), move || {
             let signature = if permit.is_possession() {

@@ -43,7 +43,7 @@ pub mod sealed;
 mod sealed_store;
 pub mod share;
 pub mod share_file;
-pub mod shared_keys;
+pub mod threshold_keys;
 mod timing;
 pub mod token;
 
@@ -51,7 +51,7 @@ pub mod token;
 mod tests;
 
 pub use error::SignError;
-pub use keyring::{KeyStatus, Keyring, no_bakers};
+pub use keyring::{KeyStatus, Keyring, no_authorized_key_message};
 pub use keystore::{Keystore, KeystoreProblems, Signer};
-pub use scan::{secret_files, whole_key_files};
+pub use scan::{scan_full_key_files, secret_files};
 pub use timing::KeystoreTiming;

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use tezos::typed::{is_hidden, trim};
+use tezos::user_input::{is_hidden, trim};
 use tezos::{DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
@@ -75,7 +75,7 @@ impl Password {
     }
 
     /// Decrypts `key`, falling back to the legacy form of the password.
-    pub fn open(&self, key: &EncryptedSecretKey) -> Result<SecretKey, DecryptError> {
+    pub fn decrypt_key(&self, key: &EncryptedSecretKey) -> Result<SecretKey, DecryptError> {
         let result = key.decrypt(&self.bytes);
         if result.is_err()
             && let Some(legacy_bytes) = &self.legacy_bytes
@@ -86,7 +86,7 @@ impl Password {
     }
 
     /// Describes anything in the password that is easy to overlook and probably unintended.
-    pub fn unseen(&self) -> Option<&'static str> {
+    pub fn hidden_character_hint(&self) -> Option<&'static str> {
         let text = Zeroizing::new(String::from_utf8_lossy(&self.bytes).into_owned());
         let combining_accents = '\u{300}'..='\u{36f}';
 
@@ -159,7 +159,7 @@ pub fn read_passwords(path: &Path, file: &File) -> Result<Vec<Password>, ExitErr
         check_permissions(path, metadata.permissions().mode(), GROUP_OR_OTHER_ACCESS)?;
     }
 
-    let bytes = input::bytes(file, PASSWORD_BYTES_MAX).map_err(failed)?;
+    let bytes = input::read_bytes(file, PASSWORD_BYTES_MAX).map_err(failed)?;
     Password::all_lines(&bytes, &name)
 }
 
@@ -171,7 +171,7 @@ fn read_file(path: &Path, forbidden: u32) -> Result<Password, ExitError> {
 /// Normalizes the text encoding. A password can be any bytes, so input that doesn't look like text
 /// is returned unchanged.
 fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
-    input::decode(bytes).unwrap_or_else(|_no_text| Zeroizing::new(bytes.to_vec()))
+    input::to_utf8(bytes).unwrap_or_else(|_no_text| Zeroizing::new(bytes.to_vec()))
 }
 
 /// Splits `bytes` at LF and CRLF line endings.

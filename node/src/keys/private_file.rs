@@ -6,7 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use zeroize::Zeroizing;
 
 use super::error::damaged;
@@ -44,7 +44,7 @@ pub(super) fn read(
         return Err(damaged(path, "it is not a regular file"));
     }
 
-    input::bytes(file, bytes_max).map_err(|reason| damaged(path, &format!("it {reason}")))
+    input::read_bytes(file, bytes_max).map_err(|reason| damaged(path, &format!("it {reason}")))
 }
 
 /// Lists the files with the given extension in a key directory, sorted by name.
@@ -72,7 +72,7 @@ pub(super) fn check_permissions(path: &Path, mode: u32, forbidden: u32) -> Resul
         return Ok(());
     }
 
-    let path = shell(path);
+    let path = shell_quote(path);
     let mode = mode & 0o7777;
     let message =
         format!("other users can access {path} (mode {mode:04o}); run `chmod go-rwx {path}`");

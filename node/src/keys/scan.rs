@@ -25,7 +25,7 @@ pub fn secret_files(
 }
 
 /// Like [`secret_files`], but without the shares of threshold keys.
-pub fn whole_key_files(
+pub fn scan_full_key_files(
     keystores: &[KeystoreConfig],
 ) -> impl Iterator<Item = (PublicKeyHash, PathBuf)> {
     secret_files(keystores).filter(|(_, path)| {

@@ -178,7 +178,7 @@ mod tests {
 
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
         let error = Sealed::read(&path).unwrap_err();
-        assert!(error.what.contains("chmod go-rwx"), "{error}");
+        assert!(error.message.contains("chmod go-rwx"), "{error}");
     }
 
     #[test]

@@ -110,7 +110,7 @@ impl Keystore for SealedKeystore {
         self.keys.borrow().problems.clone()
     }
 
-    fn try_again(&self) -> Result<(), String> {
+    fn clear_failures(&self) -> Result<(), String> {
         self.pins.clear_rejected()
     }
 
@@ -187,7 +187,7 @@ impl Unsealer {
         let shares = match shares {
             Ok(shares) => shares,
             Err(error) => {
-                unsealed.problems.errors.push(error.what);
+                unsealed.problems.errors.push(error.message);
                 unsealed.shares.clone_from(&self.keys.borrow().shares);
                 Vec::new()
             }
@@ -414,8 +414,8 @@ mod tests {
             launch: LaunchConfig {
                 program: data_dir.join("missing"),
                 arguments: Vec::new(),
-                set: BTreeMap::new(),
-                remove: BTreeSet::new(),
+                set_env: BTreeMap::new(),
+                remove_env: BTreeSet::new(),
             },
             timeouts: Timeouts {
                 sign: Duration::from_secs(1),

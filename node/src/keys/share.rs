@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use raft_store::replica::PartGrant;
+use raft_store::replica::PartialGrant;
 use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKeyHash, SecretKey, Sharing, Signature};
@@ -16,7 +16,7 @@ use super::mlock::lock_memory;
 
 /// A decrypted share, which is zeroized on drop.
 ///
-/// **Invariant:** a share signs only the message in a [`PartGrant`].
+/// **Invariant:** a share signs only the message in a [`PartialGrant`].
 pub struct Share {
     sharing: Sharing,
     holder: NodeId,
@@ -44,7 +44,7 @@ impl Share {
 
     /// Produces a partial signature, or `None` if the grant is for another key. This takes about
     /// half a millisecond.
-    pub fn sign(&self, grant: &PartGrant) -> Option<Signature> {
+    pub fn sign(&self, grant: &PartialGrant) -> Option<Signature> {
         if grant.key() != self.sharing.public_key() {
             return None;
         }
@@ -60,7 +60,7 @@ impl Share {
     }
 
     /// Returns the full key's proof of possession, which was created when the key was split.
-    pub const fn possession(&self) -> &Signature {
+    pub const fn proof_of_possession(&self) -> &Signature {
         &self.possession
     }
 
@@ -100,28 +100,28 @@ pub(super) fn add(shares: &mut Shares, share: Arc<Share>) {
     shares.entry(key).or_default().push(share);
 }
 
-pub type Holdings = BTreeMap<PublicKeyHash, Holding>;
+pub type HeldSharesByKey = BTreeMap<PublicKeyHash, HeldShares>;
 
 /// The public description of what one node holds of a threshold key.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Holding {
+pub struct HeldShares {
     /// Ordered from oldest to newest.
     pub shares: Vec<ShareReport>,
     /// Whether the node also still has the full key.
     pub has_whole_key: bool,
 }
 
-impl Holding {
+impl HeldShares {
     /// Returns whether this includes `node`'s share from the split `id`.
     #[must_use]
-    pub fn has(&self, node: NodeId, id: Digest) -> bool {
+    pub fn contains_share(&self, node: NodeId, id: Digest) -> bool {
         self.shares
             .iter()
             .any(|share| share.holder == node && share.id == id)
     }
 
     /// Returns the IDs of all splits except the newest.
-    pub fn old(&self) -> BTreeSet<Digest> {
+    pub fn old_split_ids(&self) -> BTreeSet<Digest> {
         let newest = self.shares.last().map(|share| share.id);
         self.shares
             .iter()
@@ -155,7 +155,7 @@ impl ShareReport {
     }
 
     /// Returns how many more holders can fail, or `None` if too few are available to sign.
-    pub fn spare(&self, is_available: impl Fn(NodeId) -> bool) -> Option<usize> {
+    pub fn fault_tolerance(&self, is_available: impl Fn(NodeId) -> bool) -> Option<usize> {
         let available = self.holders.iter().filter(|id| is_available(**id)).count();
         available.checked_sub(self.threshold)
     }
@@ -172,7 +172,7 @@ impl fmt::Display for ShareReport {
 }
 
 /// Returns the command that splits a key again, for these nodes.
-pub fn split_again(nodes: impl IntoIterator<Item = NodeId>) -> String {
+pub fn resplit_command(nodes: impl IntoIterator<Item = NodeId>) -> String {
     let nodes: Vec<_> = nodes.into_iter().map(|id| id.to_string()).collect();
     format!(
         "quorate key split --key whole.key --nodes {}",

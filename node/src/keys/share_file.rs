@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use raft_store::disk;
 use rules::NodeId;
 use serde::{Deserialize, Serialize};
-use tezos::typed::is_hidden;
+use tezos::user_input::is_hidden;
 use tezos::{
     Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Sharing, Signature,
     SplitNumber,
@@ -81,7 +81,7 @@ impl ShareFile {
     ///
     /// A share's secret has the same format as a full key, and must not be imported as one.
     #[must_use]
-    pub fn is_in(text: &str) -> bool {
+    pub fn is_recognized(text: &str) -> bool {
         let has_field = |name| {
             ['"', '”', '“']
                 .iter()
@@ -117,7 +117,7 @@ impl ShareFile {
         }
 
         // Read the format on its own first, because a newer one may have fields that we reject.
-        let text = input::json(text).map_err(|_other| "it is not JSON")?;
+        let text = input::extract_json(text).map_err(|_other| "it is not JSON")?;
         let Header { format } = serde_json::from_str(text).map_err(describe_json_error)?;
         if !(FORMAT_WITHOUT_SPLIT..=FORMAT).contains(&format) {
             return Err(format!(
@@ -132,7 +132,7 @@ impl ShareFile {
             .ok_or("its `id` does not match its coefficients and holders")?;
 
         let is_split_valid = match &json.split {
-            Some(split) => split.id == json.id && split.is_of(sharing.public_key()),
+            Some(split) => split.id == json.id && split.is_certified_by(sharing.public_key()),
             None => format == FORMAT_WITHOUT_SPLIT,
         };
         if !is_split_valid {
@@ -298,7 +298,7 @@ fn read(path: &Path) -> Result<ShareFile, ExitError> {
     };
 
     let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
-    let text = input::text(&bytes).map_err(|reason| invalid(format!("it {reason}")))?;
+    let text = input::decode_text(&bytes).map_err(|reason| invalid(format!("it {reason}")))?;
     let file = ShareFile::parse(&text).map_err(invalid)?;
 
     if file_number(path, file.key()).is_none() {
@@ -313,7 +313,9 @@ fn read(path: &Path) -> Result<ShareFile, ExitError> {
 }
 
 /// Returns the share files of all keystores, skipping any directory that fails to load.
-pub fn stored(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PathBuf, ShareFile)> {
+pub fn read_from_keystores(
+    keystores: &[KeystoreConfig],
+) -> impl Iterator<Item = (PathBuf, ShareFile)> {
     keystores
         .iter()
         .filter_map(KeystoreConfig::dir)

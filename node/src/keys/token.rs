@@ -115,7 +115,7 @@ impl Keystore for TokenKeystore {
         self.problems_from(&self.module.status().borrow())
     }
 
-    fn try_again(&self) -> Result<(), String> {
+    fn clear_failures(&self) -> Result<(), String> {
         self.module.retry_pins()
     }
 
@@ -157,7 +157,7 @@ impl Signer for TokenSigner {
         .boxed()
     }
 
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
+    fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         let module = Arc::clone(&self.module);
         let key = self.public_key.hash();
 
@@ -181,7 +181,7 @@ impl Signer for TokenSigner {
 async fn sign(module: &Module, key: PublicKeyHash, message: &[u8]) -> Result<Signature, SignError> {
     let digest = *Digest::of(message).as_bytes();
     module.sign(key, digest).await.map_err(|error| SignError {
-        what: error.what,
+        message: error.what,
         restarting: module.status().borrow().may_be_restarting(),
     })
 }
@@ -211,8 +211,8 @@ pub fn token_config(
             // This finds the running program even after an upgrade has replaced its file.
             program: PathBuf::from("/proc/self/exe"),
             arguments: vec![OsString::from(COMMAND)],
-            set: token.environment.clone(),
-            remove: NODE_ONLY_VARIABLES
+            set_env: token.environment.clone(),
+            remove_env: NODE_ONLY_VARIABLES
                 .into_iter()
                 .chain(secrets)
                 .map(str::to_owned)

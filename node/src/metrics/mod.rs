@@ -26,8 +26,8 @@ use tokio::time::Instant;
 use self::conflicts::{Conflicts, ConflictsByKey};
 use crate::request::reply::Reply;
 pub use faults::Faults;
-pub use recent::Answer;
-use recent::Recent;
+use recent::RecentActivity;
+pub use recent::RequestOutcome;
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 type Histograms<const N: usize> = Family<Labels<N>, Histogram, fn() -> Histogram>;
@@ -43,15 +43,15 @@ pub struct Metrics {
     responses: Family<[(&'static str, u16); 1], Counter>,
     requests_seconds: Histograms<2>,
     stages_seconds: Histograms<1>,
-    pub(crate) recent: Mutex<Recent>,
+    pub(crate) recent: Mutex<RecentActivity>,
     /// Streams request outcomes to a peer that is running a drill.
-    pub(crate) answers: broadcast::Sender<Answer>,
+    pub(crate) outcomes: broadcast::Sender<RequestOutcome>,
     started: Instant,
 }
 
 /// The path of a request through the cluster, as seen by one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Via {
+pub enum RequestRoute {
     /// The request came to this node, which decided it.
     Here,
     /// Another node forwarded the request to this node, which decided it.
@@ -83,7 +83,7 @@ impl Default for Metrics {
             requests_seconds: Family::new_with_constructor(histogram),
             stages_seconds: Family::new_with_constructor(histogram),
             recent: Mutex::default(),
-            answers: broadcast::Sender::new(1024),
+            outcomes: broadcast::Sender::new(1024),
             started: Instant::now(),
         };
         metrics.register();
@@ -144,11 +144,17 @@ impl Metrics {
     }
 
     /// Counts and times a signing request.
-    pub fn count_reply(&self, kind: &'static str, reply: &Reply, via: Via, took: Duration) {
+    pub fn count_reply(
+        &self,
+        kind: &'static str,
+        reply: &Reply,
+        via: RequestRoute,
+        took: Duration,
+    ) {
         let path = match via {
-            Via::Here => "local",
-            Via::Peer => "for_peer",
-            Via::Leader => "forwarded",
+            RequestRoute::Here => "local",
+            RequestRoute::Peer => "for_peer",
+            RequestRoute::Leader => "forwarded",
         };
 
         let kind = ("kind", kind);
@@ -160,7 +166,7 @@ impl Metrics {
             .observe(took.as_secs_f64());
 
         // The leader counts the reason for a forwarded request, so don't count it twice.
-        if via != Via::Leader
+        if via != RequestRoute::Leader
             && let Some(reason) = reply.reason()
         {
             let reasons = if matches!(reply, Reply::Refused(_)) {
@@ -193,7 +199,7 @@ impl Metrics {
     }
 
     /// Runs `work` and records its duration under `stage`.
-    pub async fn time<T>(&self, stage: Stage, work: impl Future<Output = T>) -> T {
+    pub async fn time_stage<T>(&self, stage: Stage, work: impl Future<Output = T>) -> T {
         let stage = match stage {
             Stage::Commit => "commit",
             Stage::Sign => "sign",
@@ -209,7 +215,7 @@ impl Metrics {
     }
 
     /// Returns all metrics in Prometheus' text format.
-    pub fn text(&self) -> Result<String, std::fmt::Error> {
+    pub fn encode_text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry.lock())?;
         Ok(text)

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use status::{Reason, Speed, Unsigned};
+use status::{Reason, RejectionStats, SigningLatency};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ const DELIVERIES_MAX: usize = 4096;
 
 /// The outcome of one request, as reported to a drill.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Answer {
+pub struct RequestOutcome {
     pub key: PublicKeyHash,
     /// The kind and the level, if it is a consensus message.
     pub place: Option<(Kind, Level)>,
@@ -45,9 +45,9 @@ pub struct Answer {
 /// Statistics about recent signatures and rejections. A rejection is any request that wasn't
 /// signed, whether it was refused or failed.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentActivity {
     /// Signing latency for the last hour, in one-minute buckets with their start times.
-    minutes: VecDeque<(Instant, Speed)>,
+    minutes: VecDeque<(Instant, SigningLatency)>,
     rejections: BTreeMap<RejectionGroup, LastRejection>,
     /// When each host last received a consensus signature from each key.
     deliveries: BTreeMap<(IpAddr, PublicKeyHash), Instant>,
@@ -65,7 +65,7 @@ struct RejectionGroup {
 #[derive(Debug)]
 struct LastRejection {
     at: Instant,
-    stats: Unsigned,
+    stats: RejectionStats,
 }
 
 impl LastRejection {
@@ -74,21 +74,27 @@ impl LastRejection {
     }
 }
 
-impl Recent {
+impl RecentActivity {
     /// Records a signature, which ends any streak of rejections for its key and kind.
-    pub(crate) fn signed(&mut self, key: PublicKeyHash, kind: &'static str, took: Duration) {
+    pub(crate) fn record_signature(
+        &mut self,
+        key: PublicKeyHash,
+        kind: &'static str,
+        took: Duration,
+    ) {
         if self
             .minutes
             .back()
             .is_none_or(|(since, _)| since.elapsed() >= MINUTE)
         {
             self.minutes.retain(|(since, _)| since.elapsed() < HOUR);
-            self.minutes.push_back((Instant::now(), Speed::default()));
+            self.minutes
+                .push_back((Instant::now(), SigningLatency::default()));
         }
 
         if let Some((_, minute)) = self.minutes.back_mut() {
             let latency_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-            *minute = minute.and(Speed {
+            *minute = minute.merge(SigningLatency {
                 signed: 1,
                 total_us: latency_us,
                 slowest_us: latency_us,
@@ -110,7 +116,7 @@ impl Recent {
         }
     }
 
-    pub(crate) fn delivered(&mut self, host: IpAddr, key: PublicKeyHash) {
+    pub(crate) fn record_delivery(&mut self, host: IpAddr, key: PublicKeyHash) {
         // Active bakers reappear with their next request.
         if self.deliveries.len() >= DELIVERIES_MAX {
             self.deliveries.clear();
@@ -128,7 +134,7 @@ impl Recent {
     }
 
     /// Records a rejection, merging it with earlier ones for the same key, kind and reason.
-    pub(crate) fn not_signed(&mut self, kind: &'static str, mut stats: Unsigned) {
+    pub(crate) fn record_rejection(&mut self, kind: &'static str, mut stats: RejectionStats) {
         let group = RejectionGroup {
             key: stats.last.key,
             kind,
@@ -159,16 +165,16 @@ impl Recent {
     }
 
     /// Returns the signing latency over the last hour.
-    pub(crate) fn speed(&self) -> Speed {
+    pub(crate) fn signing_latency(&self) -> SigningLatency {
         self.minutes
             .iter()
             .filter(|(since, _)| since.elapsed() < HOUR)
             .map(|(_, speed)| *speed)
-            .fold(Speed::default(), Speed::and)
+            .fold(SigningLatency::default(), SigningLatency::merge)
     }
 
     /// Returns the latest rejections of the past day, newest first.
-    pub(crate) fn unsigned(&self) -> Vec<Unsigned> {
+    pub(crate) fn rejections(&self) -> Vec<RejectionStats> {
         let mut rejections: Vec<_> = self
             .rejections
             .values()
@@ -201,16 +207,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn latency_covers_only_the_last_hour() {
-        let mut recent = Recent::default();
+        let mut recent = RecentActivity::default();
         let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
         for (ms, minutes) in [(9, 3), (2, 0), (4, 58)] {
-            recent.signed(key, "block", Duration::from_millis(ms));
+            recent.record_signature(key, "block", Duration::from_millis(ms));
             tokio::time::advance(MINUTE * minutes).await;
         }
 
         assert_eq!(
-            recent.speed(),
-            Speed {
+            recent.signing_latency(),
+            SigningLatency {
                 signed: 2,
                 total_us: 6000,
                 slowest_us: 4000

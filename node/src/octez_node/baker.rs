@@ -3,7 +3,7 @@
 use rules::state::KeyRole;
 use serde::Deserialize;
 use serde_json::Value;
-use status::BakerKey;
+use status::DelegateKey;
 use tezos::{Curve, Level, PublicKeyHash};
 
 use super::{OctezError, OctezNode};
@@ -26,8 +26,11 @@ struct Key {
 
 impl OctezNode {
     /// Returns a delegate's consensus keys and then its companion keys, active before pending.
-    pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, OctezError> {
-        let mut keys: Vec<BakerKey> = Vec::new();
+    pub async fn delegate_keys(
+        &self,
+        baker: PublicKeyHash,
+    ) -> Result<Vec<DelegateKey>, OctezError> {
+        let mut keys: Vec<DelegateKey> = Vec::new();
         for (name, role) in [
             ("consensus_key", KeyRole::Consensus),
             ("companion_key", KeyRole::Companion),
@@ -48,7 +51,7 @@ impl OctezNode {
                     role
                 };
                 if keys.iter().all(|known| known.hash != key.pkh) {
-                    keys.push(BakerKey {
+                    keys.push(DelegateKey {
                         hash: key.pkh,
                         role,
                         pending: key.cycle,

@@ -14,14 +14,14 @@ use super::{HEAD, OctezError, OctezNode};
 
 /// The head, and its place in the cycle.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct CyclePosition {
     pub(crate) level: Level,
     pub(crate) cycle: u32,
     /// The number of levels in this cycle before the head.
     cycle_position: u32,
 }
 
-impl Position {
+impl CyclePosition {
     /// Returns the first level of the cycle.
     pub(crate) fn cycle_start(self) -> u32 {
         self.level.get().saturating_sub(self.cycle_position)
@@ -51,7 +51,7 @@ impl OctezNode {
             .await
     }
 
-    pub(crate) async fn position(&self) -> Result<Position, OctezError> {
+    pub(crate) async fn cycle_position(&self) -> Result<CyclePosition, OctezError> {
         self.get(&format!("{HEAD}/helpers/current_level")).await
     }
 
@@ -92,7 +92,7 @@ impl OctezNode {
     }
 
     /// Returns the key that has signed the block at a level.
-    pub(crate) async fn baker_of(&self, level: Level) -> Result<PublicKeyHash, OctezError> {
+    pub(crate) async fn block_signer(&self, level: Level) -> Result<PublicKeyHash, OctezError> {
         let path = format!("/chains/main/blocks/{level}/metadata");
         Ok(self.get::<Metadata>(&path).await?.baker_consensus_key)
     }

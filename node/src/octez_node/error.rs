@@ -6,10 +6,10 @@ use crate::exit::ExitError;
 
 /// Why an RPC produced no usable response, and how to fix that.
 #[derive(Debug, thiserror::Error)]
-#[error("{what}; {fix}")]
+#[error("{message}; {fix}")]
 pub struct OctezError {
     /// The diagnosis, reduced to one printable line.
-    pub what: String,
+    pub message: String,
     /// The HTTP status, if a response arrived but couldn't be used.
     pub status: Option<u16>,
     pub(super) fix: String,
@@ -20,7 +20,7 @@ pub struct OctezError {
 impl OctezError {
     pub(super) fn new(diagnosis: &str, fix: impl Into<String>) -> Self {
         Self {
-            what: tezos::printed::line(diagnosis),
+            message: tezos::sanitize::single_line(diagnosis),
             status: None,
             fix: fix.into(),
             unavailable_chain: None,

@@ -11,7 +11,7 @@ use super::{OctezError, OctezNode};
 
 /// A preattestation whose signature hasn't been verified yet.
 #[derive(Clone, Debug)]
-pub struct Pending {
+pub struct MempoolPreattestation {
     pub message: ConsensusMessage,
     pub signature: Signature,
 }
@@ -39,7 +39,10 @@ const QUERY: &str = "validation_pass=0&refused=false&outdated=false&branch_refus
 
 impl OctezNode {
     /// Returns the preattestations that the octez-node shows for a key.
-    pub(crate) async fn pending(&self, key: PublicKeyHash) -> Result<Vec<Pending>, OctezError> {
+    pub(crate) async fn mempool_preattestations(
+        &self,
+        key: PublicKeyHash,
+    ) -> Result<Vec<MempoolPreattestation>, OctezError> {
         let path = format!("/chains/main/mempool/pending_operations?source={key}&{QUERY}");
         let categories: BTreeMap<String, Vec<Value>> = self.get(&path).await?;
 
@@ -52,7 +55,11 @@ impl OctezNode {
     }
 }
 
-fn parse_preattestation(operation: &Value, curve: Curve, chain: ChainId) -> Option<Pending> {
+fn parse_preattestation(
+    operation: &Value,
+    curve: Curve,
+    chain: ChainId,
+) -> Option<MempoolPreattestation> {
     let operation = Operation::deserialize(operation).ok()?;
     let [content] = &operation.contents;
     let Content::Preattestation {
@@ -68,7 +75,7 @@ fn parse_preattestation(operation: &Value, curve: Curve, chain: ChainId) -> Opti
         level_round: LevelRound::new(*level, *round),
         payload_hash: block_payload_hash,
     };
-    Some(Pending {
+    Some(MempoolPreattestation {
         message: fields.message(curve, chain)?,
         signature: Signature::parse(curve, &operation.signature).ok()?,
     })

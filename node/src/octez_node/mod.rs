@@ -20,7 +20,7 @@ use reqwest::header::LOCATION;
 use rules::names::Address;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tezos::typed::trim;
+use tezos::user_input::trim;
 use tezos::{ChainId, Level};
 use tokio::net::lookup_host;
 
@@ -103,7 +103,7 @@ impl FromStr for OctezNode {
                 node,
                 http: Arc::default(),
             })
-            .filter(|node| Address::typed(&node.name(), DEFAULT_PORT).is_ok())
+            .filter(|node| Address::parse_user_input(&node.name(), DEFAULT_PORT).is_ok())
             .ok_or_else(|| {
                 "this is not the address of an octez-node; expected a URL such as \
                  http://127.0.0.1:8732"
@@ -122,7 +122,7 @@ impl TryFrom<String> for OctezNode {
 
 impl serde::Serialize for OctezNode {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.setting())
+        serializer.serialize_str(&self.to_config_value())
     }
 }
 
@@ -186,7 +186,7 @@ impl OctezNode {
     }
 
     /// Interprets an address that an operator typed, and detects the chain unless it names one.
-    pub async fn find(text: &str) -> Result<Self, ExitError> {
+    pub async fn from_user_input(text: &str) -> Result<Self, ExitError> {
         let text = trim(text);
         let mut last_error = text.parse::<Self>().err().unwrap_or_default();
 
@@ -218,7 +218,7 @@ impl OctezNode {
     fn candidates(text: &str) -> Vec<Self> {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         let is_plain = !text.contains(['=', '@']) && scheme != Some("https");
-        let with_default_port = match Address::typed(text, DEFAULT_PORT) {
+        let with_default_port = match Address::parse_user_input(text, DEFAULT_PORT) {
             Ok(address) if is_plain => format!("http://{address}").parse::<Self>().ok(),
             Ok(_) | Err(_) => None,
         };
@@ -234,7 +234,7 @@ impl OctezNode {
 
     /// Explains how to make octez-node reachable at an address that the operator just typed.
     async fn explain_unreachable(&self) -> String {
-        let address = Address::typed(&self.name(), 80).unwrap_or_default();
+        let address = Address::parse_user_input(&self.name(), 80).unwrap_or_default();
         let resolved = lookup_host(address.to_string())
             .await
             .ok()
@@ -259,7 +259,7 @@ impl OctezNode {
     }
 
     /// Returns the value for `octez_node` and `--head`, which might contain a password.
-    pub fn setting(&self) -> String {
+    pub fn to_config_value(&self) -> String {
         match self.chain {
             ChainId::MAINNET => self.node.to_string(),
             chain => format!("{chain}={}", self.node),
@@ -268,7 +268,7 @@ impl OctezNode {
 
     /// Returns whether the URL has more than a host and a port, such as a password.
     pub fn may_be_secret(&self) -> bool {
-        !self.setting().ends_with(&self.name())
+        !self.to_config_value().ends_with(&self.name())
     }
 
     /// Returns the URL's origin, for messages. The rest might contain a password or an API key.
@@ -341,7 +341,7 @@ impl OctezNode {
 
         let fix = if self.is_https() {
             "start it, or use http:// if that port has no TLS"
-        } else if Address::typed(&node, 80).is_ok_and(|address| address.port() == 80) {
+        } else if Address::parse_user_input(&node, 80).is_ok_and(|address| address.port() == 80) {
             "start it, or add its port, usually :8732"
         } else {
             "start it, and let this machine through its firewall"

@@ -28,7 +28,7 @@ struct UserActivatedUpgrade {
 
 impl OctezNode {
     /// Returns the hash and first level of the protocol that is in its adoption period.
-    pub(crate) async fn adoption(
+    pub(crate) async fn upcoming_protocol(
         &self,
         head: Level,
     ) -> Result<Option<(String, Level)>, OctezError> {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::config::{Config, Times};
-use crate::facts::{Roster, Server, milliseconds};
+use crate::facts::{Roster, RosterNode, milliseconds};
 
 const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../../deploy/nginx.conf");
@@ -13,12 +13,12 @@ const EXAMPLE_NODE: &str = "10.0.0.1:6732";
 const EXAMPLE_ALIAS: &str = "127.0.0.101";
 
 /// Returns instructions for updating the node lists, assuming that all nodes use this node's ports.
-pub fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
+pub fn update_instructions(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
     new_lines(hosts, config.signer.listen, config.ops_listen)
 }
 
 /// Returns a complete HAProxy configuration that starts with `title` as a comment.
-pub fn haproxy(title: &str, roster: &Roster) -> String {
+pub fn haproxy_config(title: &str, roster: &Roster) -> String {
     let timeout =
         |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
     let default_timeout = timeout(milliseconds(Times::default().deadline));
@@ -28,7 +28,7 @@ pub fn haproxy(title: &str, roster: &Roster) -> String {
     with_servers(&format!("# {title}\n{body}"), &roster.nodes)
 }
 
-fn with_servers(file: &str, servers: &[Server]) -> String {
+fn with_servers(file: &str, servers: &[RosterNode]) -> String {
     let lines = servers.iter().map(|server| {
         format!(
             "    server {} {} check port {}\n",
@@ -112,7 +112,7 @@ mod tests {
                  {line}backend mine\n    server a b:1 check port 2\n"
             )
         };
-        let server = Server {
+        let server = RosterNode {
             name: "n4".parse().unwrap(),
             signer: "n4:1".parse().unwrap(),
             ops_port: 2,

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::problems::ProblemMetric;
 
-use self::health::{Check, Facts, Health, Monitor};
+use self::health::{Check, Health, HealthFacts, Monitor};
 use crate::config::Limits;
 use crate::facts::Observer;
 use crate::http::{Handler, serve};
@@ -73,11 +73,11 @@ impl Ops {
             "/livez" => health_response(self.monitor.is_alive(), &health, &[]),
             "/readyz" => {
                 if let Some((observer, client)) = observer.zip(caller) {
-                    observer.notes.lock().record_health_check(client);
+                    observer.diagnostics.lock().record_health_check(client);
                 }
                 health_response(health.is_ready(), &health, &health.failed)
             }
-            "/leader" => health_response(health.leads, &health, &[]),
+            "/leader" => health_response(health.is_ready_leader, &health, &[]),
             "/metrics" => self.metrics(request),
             "/status" => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
             path => {
@@ -95,12 +95,12 @@ impl Ops {
             .headers()
             .contains_key("x-prometheus-scrape-timeout-seconds");
         if is_prometheus && let Some(observer) = &self.observer {
-            observer.notes.lock().scraped_at = Some(Instant::now());
+            observer.diagnostics.lock().scraped_at = Some(Instant::now());
         }
 
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
         // Some collectors read files, and a second scrape waits for the first.
-        match run_blocking(|| self.metrics.text()) {
+        match run_blocking(|| self.metrics.encode_text()) {
             Ok(text) => reply::text(StatusCode::OK, content_type, text),
             Err(_) => reply::empty(StatusCode::INTERNAL_SERVER_ERROR),
         }
@@ -138,7 +138,7 @@ fn membership(
     if let Some(caller) = caller
         && let Some(Ok(name)) = parameter(query, "host").map(str::parse)
     {
-        observer.notes.lock().record_host_name(caller, name);
+        observer.diagnostics.lock().record_host_name(caller, name);
     }
 
     let digits = parameter(query, "nonce").unwrap_or_default();
@@ -189,7 +189,7 @@ fn haproxy(observer: &Observer) -> Response<Full<Bytes>> {
     }
 
     let title = "HAProxy in front of your Quorate nodes. Fetch this file again when they change.";
-    let config = load_balancers::haproxy(title, &roster);
+    let config = load_balancers::haproxy_config(title, &roster);
     reply::text(StatusCode::OK, "text/plain; charset=utf-8", config)
 }
 
@@ -227,7 +227,7 @@ fn health_response(passes: bool, health: &Health, failed: &[Check]) -> Response<
 }
 
 /// Builds the body of `GET /status`. Scripts depend on its fields.
-fn status(facts: &Facts, health: &Health) -> Value {
+fn status(facts: &HealthFacts, health: &Health) -> Value {
     let view = &facts.view;
     let peers = view.peers.iter().map(|(id, peer)| {
         let status = json!({
@@ -239,7 +239,7 @@ fn status(facts: &Facts, health: &Health) -> Value {
 
     json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "node": view.me,
+        "node": view.own_id,
         "role": health.role.name(),
         "ready": health.is_ready(),
         "failed": health.failed.iter().map(|check| check.name()).collect::<Vec<_>>(),

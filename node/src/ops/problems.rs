@@ -35,7 +35,7 @@ fn encode_baker_levels(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> 
         .values()
         .filter(|key| key.enabled && !status.shared_keys.contains(&key.hash))
         .flat_map(|key| {
-            key.bakers.iter().map(|(baker, level)| {
+            key.last_level_by_baker.iter().map(|(baker, level)| {
                 let labels = vec![("key", key.hash.to_string()), ("baker", baker.to_string())];
                 (labels, level.get())
             })

@@ -24,12 +24,12 @@ use tokio_rustls::server::TlsStream;
 use super::addresses::Addresses;
 use super::connection::{self, set_socket_options};
 use super::drill;
-use super::guests::{self, Host, SharedHost};
+use super::join_protocol::{self, OperatorService, SharedOperatorService};
 use super::pins::PinSet;
-use super::stranger::StrangerService;
 use super::tls::{self, ALPN_DISCOVERY, ALPN_DRILL, ALPN_JOIN, HANDSHAKE_TIMEOUT, OwnKey};
 use super::transport::{Peer, PeerService};
-use crate::admission::{Admission, Admitted};
+use super::unpinned::UnpinnedService;
+use crate::admission::{Admission, AdmissionPermit};
 use crate::http_client::describe;
 
 /// The limit on connections per member, and separately on handshakes per member address. A member
@@ -58,7 +58,7 @@ pub struct ServerConfigs {
     join: Arc<ServerConfig>,
     drill: Arc<ServerConfig>,
     /// The handler for the join and drill protocols, which are unavailable until it is set.
-    pub(super) host: SharedHost,
+    pub(super) operator: SharedOperatorService,
 }
 
 impl ServerConfigs {
@@ -68,7 +68,7 @@ impl ServerConfigs {
             discovery: Arc::new(tls::discovery_server_config(own_key)?),
             join: Arc::new(tls::join_server_config(own_key)?),
             drill: Arc::new(tls::drill_server_config(own_key, pins)?),
-            host: SharedHost::default(),
+            operator: SharedOperatorService::default(),
         })
     }
 
@@ -84,9 +84,9 @@ impl ServerConfigs {
             return (&self.discovery, Protocol::Discovery);
         }
 
-        if let Some(host) = self.host.get().and_then(Weak::upgrade) {
+        if let Some(host) = self.operator.get().and_then(Weak::upgrade) {
             // The join protocol is available only while an invitation is valid.
-            if offers(ALPN_JOIN) && host.code().is_some() {
+            if offers(ALPN_JOIN) && host.invitation_code().is_some() {
                 return (&self.join, Protocol::Join(host));
             }
             if offers(ALPN_DRILL) {
@@ -100,14 +100,14 @@ impl ServerConfigs {
 
 enum Protocol {
     Discovery,
-    Join(Arc<dyn Host>),
+    Join(Arc<dyn OperatorService>),
     Member(MemberProtocol),
 }
 
 /// The protocols that require a pinned key.
 enum MemberProtocol {
     Cluster,
-    Drill(Arc<dyn Host>),
+    Drill(Arc<dyn OperatorService>),
 }
 
 /// Serves the peer port. Dropping the future closes all of its connections.
@@ -187,7 +187,7 @@ impl Acceptor {
         &self,
         tcp: TcpStream,
         remote_ip: IpAddr,
-        handshake_slot: Admitted<IpAddr>,
+        handshake_slot: AdmissionPermit<IpAddr>,
     ) -> Result<(), BoxError> {
         set_socket_options(&tcp)?;
         let (stream, protocol) = timeout(HANDSHAKE_TIMEOUT, self.handshake(tcp))
@@ -196,10 +196,10 @@ impl Acceptor {
         let key = tls::peer_fingerprint(stream.get_ref().1).ok_or("the client presented no key")?;
 
         match protocol {
-            Protocol::Join(host) => guests::serve(stream, host).await?,
+            Protocol::Join(host) => join_protocol::serve(stream, host).await?,
             Protocol::Discovery => {
-                let service = StrangerService::new(Arc::clone(&self.service), remote_ip);
-                let serving = connection::serve(stream, Peer::stranger(key), &service);
+                let service = UnpinnedService::new(Arc::clone(&self.service), remote_ip);
+                let serving = connection::serve(stream, Peer::unpinned(key), &service);
 
                 // Probes are frequent, and how they disconnect isn't worth logging.
                 drop(timeout(HANDSHAKE_TIMEOUT, serving).await);
@@ -249,7 +249,9 @@ impl Acceptor {
                     connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?;
                 }
                 MemberProtocol::Drill(host) => {
-                    let replies = host.answers().ok_or("another drill is already running")?;
+                    let replies = host
+                        .subscribe_to_outcomes()
+                        .ok_or("another drill is already running")?;
                     drill::serve(stream, replies).await?;
                 }
             }

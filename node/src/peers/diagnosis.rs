@@ -6,7 +6,7 @@
 use std::io;
 
 use rustls::AlertDescription;
-use status::Silence;
+use status::UnreachableReason;
 
 use super::pins::WRONG_SERVER;
 
@@ -25,13 +25,13 @@ pub(super) fn describe(error: &io::Error) -> String {
 }
 
 /// Recovers the reason that a peer is unreachable from the text of a call error.
-pub(crate) fn silence(error: &str) -> Option<Silence> {
+pub(crate) fn unreachable_reason(error: &str) -> Option<UnreachableReason> {
     if error.contains(OTHER_VERSION) {
-        Some(Silence::OtherVersion)
+        Some(UnreachableReason::OtherVersion)
     } else if error.contains(KEY_REJECTED) {
-        Some(Silence::Stranger)
+        Some(UnreachableReason::Stranger)
     } else if error.contains(WRONG_SERVER) {
-        Some(Silence::OtherNode)
+        Some(UnreachableReason::OtherNode)
     } else {
         None
     }

@@ -20,7 +20,7 @@ use super::dial::connect;
 use super::json_frame;
 use super::resolver::Resolver;
 use super::tls::{OwnKey, drill_client_config};
-use crate::metrics::Answer;
+use crate::metrics::RequestOutcome;
 
 /// How often a node with nothing to report sends an empty message.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(200);
@@ -31,7 +31,7 @@ const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Reports each reply that this node gives its clients, until the command disconnects.
 pub(super) async fn serve(
     mut stream: server::TlsStream<TcpStream>,
-    mut replies: Receiver<Answer>,
+    mut replies: Receiver<RequestOutcome>,
 ) -> io::Result<()> {
     loop {
         let reply = match timeout(KEEPALIVE_INTERVAL, replies.recv()).await {
@@ -51,11 +51,11 @@ pub(super) async fn serve(
 
 /// A subscription to the replies that one node gives its clients.
 #[derive(Debug)]
-pub struct Answers(client::TlsStream<TcpStream>);
+pub struct OutcomeSubscription(client::TlsStream<TcpStream>);
 
-impl Answers {
+impl OutcomeSubscription {
     /// Connects to `node`. Every reply that it gives after this returns will be reported.
-    pub async fn of(node: &NodeReport, own_key: &NodeKey) -> io::Result<Self> {
+    pub async fn connect(node: &NodeReport, own_key: &NodeKey) -> io::Result<Self> {
         let config = OwnKey::new(own_key)
             .and_then(|key| drill_client_config(&key, node.id, node.fingerprint))
             .map(Arc::new)
@@ -72,7 +72,7 @@ impl Answers {
     /// Returns the next reply, or `None` for a keepalive.
     ///
     /// This isn't cancel safe: dropping the future can lose part of a message.
-    pub async fn next(&mut self) -> io::Result<Option<Answer>> {
+    pub async fn next(&mut self) -> io::Result<Option<RequestOutcome>> {
         timeout(IO_TIMEOUT, json_frame::read(&mut self.0)).await?
     }
 }

@@ -133,7 +133,7 @@ impl Header {
         }
 
         // The text ends up in our log, so reduce it to one printable line.
-        let text = tezos::printed::line(&String::from_utf8_lossy(&body));
+        let text = tezos::sanitize::single_line(&String::from_utf8_lossy(&body));
         let error = match self.code {
             NOT_HANDLED => CallError::NotHandled(text),
             _ => CallError::Unknown(text),

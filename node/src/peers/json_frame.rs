@@ -27,5 +27,6 @@ pub(super) async fn read<T: DeserializeOwned>(
     let mut json = vec![0; length.into()];
     stream.read_exact(&mut json).await?;
 
-    crate::input::foreign(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
+    crate::input::parse_untrusted_json(&json)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }

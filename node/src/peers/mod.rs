@@ -20,8 +20,8 @@ mod diagnosis;
 mod dial;
 pub mod drill;
 mod frame;
-pub mod guests;
 pub mod invitation;
+pub mod join_protocol;
 mod json_frame;
 pub mod link;
 mod peer_client;
@@ -29,11 +29,11 @@ pub mod peer_table;
 pub mod pins;
 mod probe;
 pub mod resolver;
-mod stranger;
 pub mod tls;
 pub mod tls_transport;
 pub mod transport;
 pub mod trust;
+mod unpinned;
 
 #[cfg(test)]
 mod tests;

@@ -43,7 +43,7 @@ pub(super) async fn call(
         Ok(stream) => stream,
         // A node that predates the discovery protocol can still be identified by its key.
         Err(error) if is_other_version(&error) => {
-            let key = key_at(address).await?;
+            let key = fetch_fingerprint(address).await?;
             return Some((key, Err(CallError::NotHandled(OTHER_VERSION.to_owned()))));
         }
         Err(_) => return None,
@@ -62,7 +62,7 @@ pub(super) async fn call(
 
 /// Sends one discovery request with a throwaway key, for callers that aren't nodes. Returns the
 /// responding node's key and its response, or `None` if no Quorate node is at `address`.
-pub async fn call_as_nobody(
+pub async fn call_anonymously(
     address: &str,
     kind: RequestKind,
     body: Vec<u8>,
@@ -81,7 +81,7 @@ pub async fn call_as_nobody(
 }
 
 /// Returns the key of the node that listens at `address`, if any.
-pub async fn key_at(address: &str) -> Option<Fingerprint> {
+pub async fn fetch_fingerprint(address: &str) -> Option<Fingerprint> {
     let own_key = throwaway_key()?;
     let config = Arc::new(unpinned_client_config(&own_key).ok()?);
     let resolver = Resolver::shared(address).ok()?;

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::accept::{ServerConfigs, serve};
 use super::addresses::Addresses;
-use super::guests::SharedHost;
+use super::join_protocol::SharedOperatorService;
 use super::pins::PinSet;
 use super::probe::{self, Timeouts};
 use super::tls::OwnKey;
@@ -22,9 +22,9 @@ use super::transport::{
     CallError, PeerMessage, PeerRequest, PeerService, Transport, TransportError,
 };
 
-pub(crate) use super::diagnosis::silence;
+pub(crate) use super::diagnosis::unreachable_reason;
 pub(crate) use super::peer_client::PeerClient;
-pub use super::probe::{call_as_nobody, key_at};
+pub use super::probe::{call_anonymously, fetch_fingerprint};
 
 /// How long a discovery probe tries to connect. A competing node can start at any moment, and a
 /// short timeout ensures that a fresh probe reaches it soon afterward.
@@ -40,7 +40,7 @@ pub struct TlsTransport {
     clients: Mutex<BTreeMap<(NodeId, Member), Arc<PeerClient>>>,
     member_addresses: Addresses,
     /// Serves `quorate join` and `quorate drill`, once the node has started.
-    pub(crate) host: SharedHost,
+    pub(crate) operator_service: SharedOperatorService,
 }
 
 impl TlsTransport {
@@ -50,7 +50,7 @@ impl TlsTransport {
             listener: Mutex::new(Some(listener)),
             clients: Mutex::default(),
             member_addresses: Addresses::default(),
-            host: SharedHost::default(),
+            operator_service: SharedOperatorService::default(),
         }))
     }
 
@@ -80,7 +80,7 @@ impl Transport for TlsTransport {
         let listener = slot.take().ok_or("the peer port is already being served")?;
 
         let mut tls = ServerConfigs::new(&self.key, &pins)?;
-        tls.host = Arc::clone(&self.host);
+        tls.operator = Arc::clone(&self.operator_service);
 
         let addresses = self.member_addresses.clone();
         Ok(Box::pin(serve(listener, tls, pins, addresses, service)))
@@ -96,7 +96,7 @@ impl Transport for TlsTransport {
         Box::pin(async move { self.client(to, member)?.call(request, timeout).await })
     }
 
-    fn call_stranger<'a>(
+    fn call_unpinned<'a>(
         &'a self,
         address: &'a str,
         request: PeerRequest,

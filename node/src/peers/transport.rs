@@ -47,7 +47,7 @@ pub trait Transport: Debug + Send + Sync + 'static {
 
     /// Sends one request to whichever Quorate node listens at `address`, regardless of its cluster.
     /// Returns that node's key and response, or `None` if no Quorate node is there.
-    fn call_stranger<'a>(
+    fn call_unpinned<'a>(
         &'a self,
         address: &'a str,
         request: PeerRequest,
@@ -77,7 +77,7 @@ pub trait PeerService: Debug + Send + Sync + 'static {
 
     /// Handles a discovery request from a *stranger*: a node that may belong to another cluster,
     /// and is known only by its key and source address.
-    fn meet(
+    fn handle_discovery(
         &self,
         stranger: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
@@ -94,11 +94,11 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub(super) const fn stranger(key: Fingerprint) -> Self {
+    pub(super) const fn unpinned(key: Fingerprint) -> Self {
         Self { id: NodeId(0), key }
     }
 
-    pub(super) fn is_stranger(self) -> bool {
+    pub(super) fn is_unpinned(self) -> bool {
         self.id == NodeId(0)
     }
 }

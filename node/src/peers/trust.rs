@@ -7,7 +7,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tezos::printed::read_line;
+use tezos::sanitize::deserialize_line;
 use tokio::time::Instant;
 
 /// Whether a node trusts the process that sent a hello, and if not, why.
@@ -19,11 +19,11 @@ pub enum PeerTrust {
     ///
     /// This verdict is provisional, so it is also used for an outdated hello that may just have
     /// been delayed.
-    Duplicate(#[serde(deserialize_with = "read_line")] String),
+    Duplicate(#[serde(deserialize_with = "deserialize_line")] String),
     /// The sender belongs to another cluster, or claims a key other than the one it connected with.
-    Foreign(#[serde(deserialize_with = "read_line")] String),
+    Foreign(#[serde(deserialize_with = "deserialize_line")] String),
     /// The sender has lost data that it previously reported or acknowledged.
-    RolledBack(#[serde(deserialize_with = "read_line")] String),
+    RolledBack(#[serde(deserialize_with = "deserialize_line")] String),
     /// The sender was removed from the cluster.
     Removed,
 }
@@ -52,7 +52,7 @@ pub struct ReportedTrust {
 impl ReportedTrust {
     /// Records a verdict that has just arrived. It continues `previous` if that was the same
     /// verdict and is less than `gap_max` old.
-    pub fn now(trust: PeerTrust, previous: Option<Self>, gap_max: Duration) -> Self {
+    pub fn record(trust: PeerTrust, previous: Option<Self>, gap_max: Duration) -> Self {
         let now = Instant::now();
 
         // Compare only the variants, because the reasons contain timings that keep changing.
@@ -96,7 +96,7 @@ mod tests {
 
     fn duplicate(before: Option<ReportedTrust>) -> ReportedTrust {
         let trust = PeerTrust::Duplicate("of another".to_owned());
-        ReportedTrust::now(trust, before, TIMEOUT)
+        ReportedTrust::record(trust, before, TIMEOUT)
     }
 
     #[tokio::test(start_paused = true)]
@@ -119,7 +119,7 @@ mod tests {
     async fn a_different_verdict_resets_the_duration() {
         let first = duplicate(None);
         advance(TIMEOUT / 2).await;
-        let trusted = ReportedTrust::now(PeerTrust::Trusted, Some(first), TIMEOUT);
+        let trusted = ReportedTrust::record(PeerTrust::Trusted, Some(first), TIMEOUT);
         assert_eq!(trusted.duration(), Duration::ZERO);
     }
 }

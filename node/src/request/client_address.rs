@@ -19,7 +19,7 @@ pub struct ClientAddress {
 
 impl ClientAddress {
     /// Reads `X-Forwarded-For` and the socket address that the HTTP server attaches to a request.
-    pub fn of<B>(request: &Request<B>) -> Self {
+    pub fn from_request<B>(request: &Request<B>) -> Self {
         Self {
             connection: request.extensions().get().map(SocketAddr::ip),
             reported: forwarded_for(request.headers()),
@@ -79,7 +79,7 @@ mod tests {
             let address: SocketAddr = address.parse().unwrap();
             request.extensions_mut().insert(address);
         }
-        ClientAddress::of(&request).to_string()
+        ClientAddress::from_request(&request).to_string()
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub use client_address::ClientAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use rules::policy::{ProveRequest, StopRequest};
+use rules::policy::{FencingRequest, PossessionRequest};
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKeyHash, Signature};
 
@@ -21,9 +21,9 @@ pub enum SignerRequest {
     /// `POST /keys/<pkh>`
     Sign(SignRequest),
     /// `GET /bls_prove_possession/<pkh>`
-    Prove(ProveRequest),
+    Prove(PossessionRequest),
     /// A fencing order for a cluster that was replaced by a recovery. Only nodes request these.
-    Stop(StopRequest),
+    Stop(FencingRequest),
 }
 
 /// A request to sign a message.
@@ -43,7 +43,7 @@ pub struct SignRequest {
 
 /// A leader's request for a shareholder's partial signatures with a threshold key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartRequest {
+pub struct PartialSignRequest {
     /// The baker's original request, which the shareholder authenticates for itself.
     pub request: SignRequest,
     /// The index of the log entry that granted the message.
@@ -54,7 +54,7 @@ pub struct PartRequest {
 }
 
 /// One node's partial signatures, keyed by split ID.
-pub type Parts = BTreeMap<Digest, Signature>;
+pub type PartialsBySplit = BTreeMap<Digest, Signature>;
 
 impl SignerRequest {
     pub const fn key(&self) -> PublicKeyHash {

@@ -92,7 +92,7 @@ const SLOW_FSYNCS: u32 = 5;
 
 impl DiskSpeed {
     fn observe(&mut self, view: &View, heartbeat: Duration) {
-        let sample = (view.last_log, view.last_fsync);
+        let sample = (view.last_log_index, view.last_fsync);
         if sample == self.last_sample {
             return;
         }
@@ -116,18 +116,18 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
         // The only voter keeps serving until another one takes its place.
         draining: draining || (view.is_leaving() && view.voters.len() > 1),
         disk,
-        votes_only: keyring.votes_only(),
+        is_voting_only: keyring.is_voting_only(),
         ..Capabilities::default()
     };
 
     if let Some(replica) = cluster.replica() {
-        keyring.follow(replica, &[]);
+        keyring.sync_trust_state(replica, &[]);
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
-            let holding = keyring.usable_holding(hash, &key.policy);
+            let holding = keyring.usable_held_shares(hash, &key.policy);
             let can_sign = match &holding {
                 // A share of a threshold key is only useful if enough peers hold the others.
-                Some(holding) if !holding.has_whole_key => view.has_partners(hash, holding),
+                Some(holding) if !holding.has_whole_key => view.has_enough_cosigners(hash, holding),
                 _ => keyring.signer(hash, key.policy.signatures).is_ok(),
             };
             capabilities.can_sign.insert(*hash, can_sign);
@@ -150,7 +150,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
         .filter(|(_, failure)| failure.is_some())
         .map(|(key, _)| *key)
         .collect();
-    if !failed.is_empty() && cluster.leaves_failed_keys(&capabilities) {
+    if !failed.is_empty() && cluster.should_withdraw_failed_keys(&capabilities) {
         for key in failed {
             capabilities.can_sign.insert(key, false);
         }
@@ -188,7 +188,7 @@ mod tests {
         let mut disk = DiskSpeed::default();
         let mut fsync = |entry, ms| {
             let view = View {
-                last_log: Some(entry),
+                last_log_index: Some(entry),
                 last_fsync: Duration::from_millis(ms),
                 ..View::default()
             };

@@ -46,7 +46,7 @@ impl Drain {
 
     /// Becomes true once the last request has finished, so that the health and admin servers can
     /// stop.
-    pub fn ended(&self) -> watch::Receiver<bool> {
+    pub fn finished(&self) -> watch::Receiver<bool> {
         self.ended.subscribe()
     }
 
@@ -61,12 +61,12 @@ impl Drain {
         self.stop_signing.send_replace(true);
         let mut in_progress = self.in_progress.subscribe();
         let finished = in_progress.wait_for(|in_progress| !*in_progress);
-        if timeout(cluster.deadline(), finished).await.is_err() {
+        if timeout(cluster.request_timeout(), finished).await.is_err() {
             tracing::warn!("requests were still in progress at their deadline");
         }
 
         self.ended.send_replace(true);
-        cluster.end().await;
+        cluster.shutdown().await;
     }
 }
 
@@ -78,7 +78,7 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
     let now = Instant::now();
     let timeout = cluster.plus_round_trips(times.election_max.saturating_mul(2), 4);
     let deadline = now.checked_add(timeout).unwrap_or(now);
-    match cluster.transfer(deadline).await {
+    match cluster.transfer_leadership(deadline).await {
         Ok(leader) => tracing::info!(leader = leader.0, "transferred leadership"),
         Err(TransferError::NotLeader) => {}
         Err(error) => tracing::warn!(%error, "stopping without transferring leadership"),

@@ -14,7 +14,7 @@ use crate::cluster::Ticker;
 use crate::config::{Config, KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
-use crate::keys::device::listeners::open_to_others;
+use crate::keys::device::listeners::diagnose_exposure;
 use crate::metrics::Faults;
 
 /// How often to check whether the keystores' files have appeared or been replaced.
@@ -48,10 +48,10 @@ impl LateKeys {
             // systemd passes credentials only at startup, so exit with a code that causes a
             // restart.
             Err(error) if systemd::is_supervisor() && lacks_credential(config) => {
-                return Err(ExitError::io(error.what));
+                return Err(ExitError::io(error.message));
             }
             Err(error) if systemd::is_supervisor() && is_transient(&error, config) => {
-                Some(error.what)
+                Some(error.message)
             }
             Err(error) => return Err(error),
         };
@@ -61,7 +61,7 @@ impl LateKeys {
 
         Ok(Self {
             config: config.into(),
-            keyring: Arc::new(keyring.with_records(node)?),
+            keyring: Arc::new(keyring.with_trust_state(node)?),
             files,
             error,
         })
@@ -96,7 +96,7 @@ impl LateKeys {
             else {
                 return;
             };
-            let error = opened.err().map(|error| error.what);
+            let error = opened.err().map(|error| error.message);
             match &error {
                 None => tracing::info!("opened all keystores"),
                 Some(text) if error != self.error => {
@@ -125,7 +125,7 @@ fn is_transient(error: &ExitError, config: &[KeystoreConfig]) -> bool {
 fn find_exposed_signer(config: &[KeystoreConfig]) -> Option<Fault> {
     let (problem, advice) = config
         .iter()
-        .find_map(|keystore| open_to_others(&keystore.device()?.address))?;
+        .find_map(|keystore| diagnose_exposure(&keystore.device()?.address))?;
     Some(Fault::OpenSigner {
         error: format!("{problem}. {advice}"),
     })

@@ -49,9 +49,9 @@ use crate::exit::{Exit, ExitError};
 use crate::facts::Observer;
 use crate::http::tls::Certificate;
 use crate::metrics::Metrics;
-use crate::ops::health::{Facts, Monitor};
+use crate::ops::health::{HealthFacts, Monitor};
 use crate::ops::{Ops, ProblemMetric, heartbeat_url, serve_ops};
-use crate::peers::guests::SharedHost;
+use crate::peers::join_protocol::SharedOperatorService;
 use crate::peers::tls_transport::TlsTransport;
 use crate::run::audit::{AuditFile, reopen_audit};
 use crate::run::power::PowerGauges;
@@ -71,7 +71,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Runs the node configured in `file` until it is stopped, removed from its cluster or fails.
 pub fn node(file: &Path) -> Result<(), ExitError> {
     // `systemctl status` keeps showing this message after the process has exited.
-    start(file).inspect_err(|error| systemd::notify(&systemd::status(&error.what)))
+    start(file).inspect_err(|error| systemd::notify(&systemd::status(&error.message)))
 }
 
 fn start(file: &Path) -> Result<(), ExitError> {
@@ -126,9 +126,9 @@ impl Resources {
 
         // The keystores may be inside the data directory. Open that first, so that a missing
         // directory is reported as such (R9).
-        let data_dir = retry(|| open_data_dir(config), DataDirError::may_pass)?;
+        let data_dir = retry(|| open_data_dir(config), DataDirError::is_transient)?;
         // Opening the keystores and reading the database take about 20 ms each, so overlap them.
-        let keys = data_dir.read_ahead(|| LateKeys::open(config))?;
+        let keys = data_dir.preopen_store_during(|| LateKeys::open(config))?;
         let listeners = retry(
             || runtime.block_on(Listeners::bind(config)),
             |error| error.exit == Exit::Io,
@@ -176,7 +176,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let metrics = Arc::new(Metrics::default());
     if let Some(audit) = audit {
         let help = "Audit events that could not be written";
-        metrics.register_one("audit_lines_lost", help, audit.lost());
+        metrics.register_one("audit_lines_lost", help, audit.lost_lines());
     }
     let observer = Observer::new(
         &config,
@@ -188,7 +188,11 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let faults = observer.faults.clone();
     faults.set_source("log.level", config.log.level.clone().err());
 
-    let monitor = Monitor::start(Facts::source(&cluster), &config.times, cluster.ticker());
+    let monitor = Monitor::start(
+        HealthFacts::source(&cluster),
+        &config.times,
+        cluster.ticker(),
+    );
     let admin = Admin::new(Arc::clone(&observer));
     host.set(Arc::<Admin>::downgrade(&admin)).ok();
     let ops = Ops::new(
@@ -220,7 +224,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         tasks.spawn(power::watch(source, power, gauges, faults.clone()));
     }
 
-    tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
+    tasks.spawn(serve_ops(listeners.ops, ops, drain.finished()));
     tasks.spawn(systemd::run_watchdog(monitor.clone(), faults.clone()));
     tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
 
@@ -237,12 +241,12 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         tasks.spawn(certificate.watch(hangup, faults.clone(), gauge));
     }
 
-    tasks.spawn(Arc::clone(&observer).share());
+    tasks.spawn(Arc::clone(&observer).exchange_diagnostics());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
     let head = watch_chain(&observer, &mut tasks);
 
-    let ended = drain.ended();
+    let ended = drain.finished();
     tasks.spawn(async move {
         if let Err(error) = admin::serve(listeners.admin, admin, ended).await {
             tracing::error!(%error, "the admin socket failed");
@@ -288,12 +292,12 @@ async fn wait_and_drain(
     // wake up whenever the view changes.
     let mut removal = JoinSet::new();
     let watched = cluster.clone();
-    removal.spawn(async move { watched.left().await });
+    removal.spawn(async move { watched.wait_until_removed().await });
 
     let cause = tokio::select! {
         signal = signals.next() => StopCause::Signal(signal),
         Some(Ok(())) = removal.join_next() => StopCause::Removed,
-        error = cluster.must_stop() => return Err(error),
+        error = cluster.wait_for_fatal_error() => return Err(error),
     };
     removal.shutdown().await;
 
@@ -309,7 +313,7 @@ async fn wait_and_drain(
 
     tokio::select! {
         () = drain.run(cluster) => Ok(cause),
-        error = cluster.must_stop() => Err(error),
+        error = cluster.wait_for_fatal_error() => Err(error),
         signal = signals.next() => {
             Err(ExitError::failed(format!("got {signal} again; stopped without draining")))
         }
@@ -327,12 +331,12 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
     tasks.spawn(
         witness
             .clone()
-            .count(cluster.clone(), config.clone(), head.clone()),
+            .maintain_tallies(cluster.clone(), config.clone(), head.clone()),
     );
     tasks.spawn(
         witness
             .clone()
-            .read_cards(cluster.clone(), config.times.clone()),
+            .watch_announcements(cluster.clone(), config.times.clone()),
     );
 
     if let Some(node) = &config.octez_node {
@@ -344,7 +348,11 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
                 .watch(node.clone(), times.clone(), metrics, faults),
         );
         let mempool = (node.clone(), head.clone());
-        tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
+        tasks.spawn(
+            witness
+                .clone()
+                .watch_mempool(cluster.clone(), mempool, times),
+        );
     }
 
     if let Some(url) = config.heartbeat_url.clone() {
@@ -360,12 +368,12 @@ async fn join(
     data_dir: DataDir,
     listener: TcpListener,
     audit: Option<Arc<AuditFile>>,
-) -> Result<(Cluster, SharedHost), ExitError> {
+) -> Result<(Cluster, SharedOperatorService), ExitError> {
     let transport = TlsTransport::new(data_dir.identity().key(), listener).map_err(|error| {
         let text = format!("this node's key cannot be used for TLS: {error}");
         ExitError::new(Exit::Damaged, text)
     })?;
-    let host = Arc::clone(&transport.host);
+    let host = Arc::clone(&transport.operator_service);
 
     let setup = Setup {
         data_dir,

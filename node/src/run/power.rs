@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use rules::member::Power;
-use tezos::typed::trim;
+use tezos::user_input::trim;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
@@ -139,7 +139,7 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
         return read_supplies(Path::new(SYSFS_DIR));
     };
 
-    let text = input::file(path, FILE_BYTES_MAX)?;
+    let text = input::read_text_file(path, FILE_BYTES_MAX)?;
     match trim(&text).to_lowercase().as_str() {
         "mains" => Ok(Power::Mains),
         "battery" => Ok(Power::Battery),

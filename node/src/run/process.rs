@@ -11,7 +11,7 @@ use rustix::process::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::config::{Limits, PARENT_PID};
+use crate::config::{Limits, PARENT_PID_VARIABLE};
 use crate::exit::{Exit, ExitError};
 use crate::{ops, peers};
 
@@ -22,7 +22,7 @@ const OTHER_FILES_MAX: usize = 96;
 /// Makes the kernel kill this process when the thread that started it ends, if `quorate dev` or a
 /// test started it. Call this before anything is opened.
 pub fn die_with_parent() -> io::Result<()> {
-    let Ok(expected) = env::var(PARENT_PID) else {
+    let Ok(expected) = env::var(PARENT_PID_VARIABLE) else {
         return Ok(());
     };
 
@@ -33,7 +33,7 @@ pub fn die_with_parent() -> io::Result<()> {
     match getppid() {
         Some(parent) if parent.as_raw_nonzero().to_string() == expected => Ok(()),
         _ => Err(io::Error::other(format!(
-            "exiting because parent process {expected}, named in {PARENT_PID}, is no longer \
+            "exiting because parent process {expected}, named in {PARENT_PID_VARIABLE}, is no longer \
              running"
         ))),
     }

@@ -69,7 +69,7 @@ impl ChainHead {
 
     /// Returns a refusal if `message` is implausibly far above the head.
     #[must_use]
-    pub fn refuses(
+    pub fn refusal_for(
         &self,
         message: &ConsensusMessage,
         key: Option<&EnrolledKey>,

@@ -4,7 +4,7 @@ use raft_store::audit::{AuditEvent, AuditedWatermark, Auditor};
 use raft_store::replica::Released;
 use raft_store::types::EntryId;
 use rules::command::Refusal;
-use rules::lost_cluster::StopOrder;
+use rules::lost_cluster::FencingOrder;
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;
@@ -114,7 +114,7 @@ impl<'request> RequestContext<'request> {
                 }
             }
             SignerRequest::Stop(request) => {
-                let order = StopOrder::new(request.cluster);
+                let order = FencingOrder::new(request.cluster);
                 auditor.emit(|| released_event(order.bytes()));
                 Reply::Proven {
                     proof: signature.clone(),

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_store::replica::CommitError;
-use raft_store::runtime::within;
+use raft_store::runtime::in_current_process;
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use tokio::sync::Semaphore;
@@ -42,7 +42,7 @@ impl Forwarder {
     pub(super) fn new(cluster: Cluster, wait_max: Duration) -> Self {
         let leaderless = Arc::new(AtomicBool::new(false));
         let mut watcher = JoinSet::new();
-        watcher.spawn(within(watch_for_leader(
+        watcher.spawn(in_current_process(watch_for_leader(
             cluster.clone(),
             Arc::clone(&leaderless),
         )));
@@ -84,7 +84,11 @@ impl Forwarder {
 
         // Cut the pause short if another node takes over, or if the leader starts to trust this
         // node. After a restart, it rejects our requests until we have exchanged status messages.
-        let mutual_trust = |view: &View| view.peers.get(&leader).and_then(|peer| peer.answered);
+        let mutual_trust = |view: &View| {
+            view.peers
+                .get(&leader)
+                .and_then(|peer| peer.mutually_trusted_boot)
+        };
         let initial_trust = mutual_trust(&self.cluster.view().borrow());
         let changed = wait_for_view(&self.cluster, |view| {
             has_other_leader(view, leader) || mutual_trust(view) != initial_trust

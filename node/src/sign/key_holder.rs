@@ -11,20 +11,22 @@ use tokio::time::Instant;
 
 use super::SignPath;
 use super::origin::Origin;
-use crate::cluster::{Forwarded, KeyHolder, NodeShares};
+use crate::cluster::{ForwardContext, KeyHolder, NodeShares};
 use crate::keys::KeyStatus;
 use crate::request::reply::Reply;
-use crate::request::{PartRequest, Parts, SignerRequest};
+use crate::request::{PartialSignRequest, PartialsBySplit, SignerRequest};
 
 impl KeyHolder for SignPath {
     fn sign(
         self: Arc<Self>,
         request: SignerRequest,
-        forwarded: Option<Forwarded>,
+        forwarded: Option<ForwardContext>,
     ) -> BoxFuture<'static, Reply> {
-        let timeout_max = self.cluster.deadline();
+        let timeout_max = self.cluster.request_timeout();
         let (origin, timeout) = match forwarded {
-            Some(Forwarded { from, remaining }) => (Origin::Node(from), remaining.min(timeout_max)),
+            Some(ForwardContext { from, remaining }) => {
+                (Origin::Node(from), remaining.min(timeout_max))
+            }
             None => (Origin::default(), timeout_max),
         };
 
@@ -35,12 +37,12 @@ impl KeyHolder for SignPath {
         self.keyring.status(keys, Some(&self.replica.state()))
     }
 
-    fn parts(
+    fn sign_partial(
         self: Arc<Self>,
         from: NodeId,
-        request: PartRequest,
+        request: PartialSignRequest,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<Parts, String>> {
+    ) -> BoxFuture<'static, Result<PartialsBySplit, String>> {
         async move { self.threshold.sign_for_peer(from, request, deadline).await }.boxed()
     }
 

@@ -41,7 +41,7 @@ use raft_store::runtime;
 use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
-use rules::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
+use rules::policy::{self, AllowedConsensus, AllowedNonConsensus, PolicyDecision};
 use rules::state::State;
 use tezos::PublicKeyHash;
 use tezos::message::SignableMessage;
@@ -59,7 +59,7 @@ use crate::admission::Admission;
 use crate::cluster::{Cluster, LastSigned, StateCheck};
 use crate::config::{Limits, Times};
 use crate::keys::Keyring;
-use crate::metrics::{Metrics, Stage, Via};
+use crate::metrics::{Metrics, RequestRoute, Stage};
 use crate::request::reply::{Failed, Reply};
 use crate::request::{ClientAddress, SignRequest, SignerRequest};
 
@@ -120,23 +120,28 @@ impl SignPath {
     }
 
     /// Returns whether this node knows `key` to be a threshold key.
-    pub(crate) fn is_shared(&self, key: &PublicKeyHash) -> bool {
-        self.keyring.knows_as_shared(key)
+    pub(crate) fn is_threshold_key(&self, key: &PublicKeyHash) -> bool {
+        self.keyring.is_threshold_key(key)
     }
 
     /// Handles a request that has no client address.
-    pub async fn request(self: &Arc<Self>, request: SignerRequest) -> Reply {
-        self.request_of(ClientAddress::default(), request).await
+    pub async fn handle_request(self: &Arc<Self>, request: SignerRequest) -> Reply {
+        self.handle_client_request(ClientAddress::default(), request)
+            .await
     }
 
     /// Handles a request that `client` sent to this node's signer API.
-    pub async fn request_of(
+    pub async fn handle_client_request(
         self: &Arc<Self>,
         client: ClientAddress,
         request: SignerRequest,
     ) -> Reply {
-        self.run(request, Origin::Client(client), self.cluster.deadline())
-            .await
+        self.run(
+            request,
+            Origin::Client(client),
+            self.cluster.request_timeout(),
+        )
+        .await
     }
 
     /// Admits and starts a request, and waits up to `timeout` for its reply.
@@ -184,7 +189,7 @@ impl SignPath {
             if let SignerRequest::Sign(request) = request
                 && let Reply::Signed { signature, .. } = reply
             {
-                path.cluster.note_signed(LastSigned {
+                path.cluster.record_last_signed(LastSigned {
                     key: request.key,
                     bytes: request.bytes,
                     signature,
@@ -248,7 +253,7 @@ impl SignPath {
 
         // The leader audits and logs its own decision, so this node only counts it.
         if !should_retry(&reply) {
-            self.count(context, &reply, Via::Leader);
+            self.count(context, &reply, RequestRoute::Leader);
         }
         reply
     }
@@ -281,7 +286,7 @@ impl SignPath {
 
     /// Checks a request against its key's policy, and signs it if the cluster authorizes it.
     async fn decide(&self, context: &mut RequestContext<'_>) -> Result<Reply, Failed> {
-        if let StateCheck::Unclear { node, entry } = self.cluster.view().borrow().state_check {
+        if let StateCheck::Inconclusive { node, entry } = self.cluster.view().borrow().state_check {
             return Err(Failed::StatesDiffer { node, entry });
         }
         if self.threshold.needs_full_key(context.request) {
@@ -304,14 +309,17 @@ impl SignPath {
                     .await?
             }
             SignerRequest::Stop(request) => {
-                self.check_policy(|state| policy::allow_stop_order(state, request), deadline)
-                    .await?
+                self.check_policy(
+                    |state| policy::allow_fencing_order(state, request),
+                    deadline,
+                )
+                .await?
             }
         };
 
         match decision {
             PolicyDecision::Consensus(allowed) => self.sign_consensus(allowed, context).await,
-            PolicyDecision::Other(allowed) => self.sign_other(allowed, context).await,
+            PolicyDecision::NonConsensus(allowed) => self.sign_other(allowed, context).await,
             PolicyDecision::Refused(refusal) => Ok(context.refuse(refusal)),
         }
     }
@@ -332,7 +340,7 @@ impl SignPath {
         // A refusal is final, but a deposed or newly elected leader may be behind. Confirm with a
         // quorum that the state is current, and evaluate again (R13, R20, P4).
         self.forwarder
-            .while_leading(self.replica.confirm(deadline))
+            .while_leading(self.replica.read_barrier(deadline))
             .await?;
         Ok(evaluate(&self.replica.state()))
     }
@@ -349,7 +357,7 @@ impl SignPath {
         // A watermark can never be lowered, so look for reasons not to sign before raising it.
         let refusal = self
             .head
-            .refuses(message, self.replica.state().keys.get(&key));
+            .refusal_for(message, self.replica.state().keys.get(&key));
         if let Some(refusal) = refusal {
             return Ok(context.refuse(refusal));
         }
@@ -375,12 +383,12 @@ impl SignPath {
 
         // Commit the watermark. This is the step that prevents double signing.
         let mode = self.signers.proposed_mode(&key);
-        let commit = self.forwarder.while_leading(self.replica.advance_proposing(
+        let commit = self.forwarder.while_leading(self.replica.advance_with_mode(
             allowed,
             mode,
             context.deadline,
         ));
-        let grant = match self.metrics.time(Stage::Commit, commit).await? {
+        let grant = match self.metrics.time_stage(Stage::Commit, commit).await? {
             GrantDecision::Grant(grant) => grant,
             GrantDecision::Replay(released) => {
                 return Ok(context.replay(&released, self.replica.auditor()));
@@ -401,7 +409,7 @@ impl SignPath {
 
         // From here on, a failure leaves the level and round reserved for this message.
         let signing = self.sign_grant(grant, threshold_request, context);
-        let signed = match self.metrics.time(Stage::Sign, signing).await {
+        let signed = match self.metrics.time_stage(Stage::Sign, signing).await {
             Ok(signed) => signed,
             Err(reply) => return Ok(reply),
         };
@@ -409,7 +417,7 @@ impl SignPath {
         let release =
             self.forwarder
                 .while_leading(self.recorder.release(signed, grant_entry, context));
-        let decision = self.metrics.time(Stage::Release, release).await?;
+        let decision = self.metrics.time_stage(Stage::Release, release).await?;
         Ok(self.reply_with(decision, context))
     }
 
@@ -452,7 +460,7 @@ impl SignPath {
     /// watermark, but still require a committed entry.
     async fn sign_other(
         &self,
-        allowed: AllowedOther,
+        allowed: AllowedNonConsensus,
         context: &mut RequestContext<'_>,
     ) -> Result<Reply, Failed> {
         context.digest = Some(allowed.subject().digest());
@@ -460,14 +468,14 @@ impl SignPath {
         let commit = self
             .forwarder
             .while_leading(self.replica.permit(allowed, context.deadline));
-        let permit = match self.metrics.time(Stage::Commit, commit).await? {
+        let permit = match self.metrics.time_stage(Stage::Commit, commit).await? {
             PermitDecision::Permit(permit) => permit,
             PermitDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
         context.entry = Some(permit.entry());
 
         let signing = self.signers.sign_permit(context.request.key(), permit);
-        let released = self.metrics.time(Stage::Sign, signing).await?;
+        let released = self.metrics.time_stage(Stage::Sign, signing).await?;
         Ok(context.release(&released, self.replica.auditor()))
     }
 
@@ -480,7 +488,7 @@ impl SignPath {
         reply
     }
 
-    fn count(&self, context: &RequestContext<'_>, reply: &Reply, via: Via) {
+    fn count(&self, context: &RequestContext<'_>, reply: &Reply, via: RequestRoute) {
         statistics::record(context, reply, via, &self.replica.state(), &self.metrics);
     }
 }
@@ -497,7 +505,7 @@ fn decode(request: &SignRequest) -> Result<policy::Request, Refusal> {
         }),
         Err(error) => {
             let mut reason = error.to_string();
-            if error.may_be_new() {
+            if error.may_need_newer_protocol() {
                 reason.push_str("; if the Tezos protocol has changed, upgrade Quorate");
             }
             Err(Refusal::Malformed { reason })

@@ -2,7 +2,7 @@
 
 use rules::NodeId;
 
-use crate::metrics::Via;
+use crate::metrics::RequestRoute;
 use crate::request::ClientAddress;
 
 #[derive(Clone, Copy, Debug)]
@@ -21,10 +21,10 @@ impl Default for Origin {
 
 impl Origin {
     /// Returns the metrics label to use if this node decides the request.
-    pub(super) const fn via(self) -> Via {
+    pub(super) const fn via(self) -> RequestRoute {
         match self {
-            Self::Client(_) => Via::Here,
-            Self::Node(_) => Via::Peer,
+            Self::Client(_) => RequestRoute::Here,
+            Self::Node(_) => RequestRoute::Peer,
         }
     }
 

@@ -86,14 +86,14 @@ impl Signers {
         key: PublicKeyHash,
         permit: Permit,
     ) -> Result<Released, Failed> {
-        if self.keyring.is_shared(&key) {
+        if self.keyring.has_only_share(&key) {
             return self.release_stored_proof(key, permit);
         }
 
         // Nothing is recorded for a permit. `Recorded` is just the mode that accepts any keystore.
         let result = self
             .signer(key, SignatureMode::Recorded)?
-            .permit(permit)
+            .sign_with_permit(permit)
             .await;
         result.map_err(|error| {
             if self.keyring.device_keys().contains_key(&key) {
@@ -115,7 +115,11 @@ impl Signers {
             .pop();
 
         newest_share
-            .and_then(|share| permit.into_released(share.possession().clone()).ok())
+            .and_then(|share| {
+                permit
+                    .into_released(share.proof_of_possession().clone())
+                    .ok()
+            })
             .ok_or_else(|| self.cannot_sign(key, &SignError::wrong_signature()))
     }
 
@@ -131,7 +135,7 @@ impl Signers {
                 && self.is_automatic(&key)
                 && self.keyring.signer(&key, SignatureMode::Recorded).is_ok()
             {
-                error.what =
+                error.message =
                     "the key moved to an HSM or a device after this message was granted".to_owned();
             }
             self.cannot_sign(key, &error)
@@ -156,7 +160,7 @@ impl Signers {
         capabilities.add_devices(&self.keyring);
 
         let is_due_for_trial = capabilities.trial_keys.contains(key);
-        if is_due_for_trial || !self.cluster.leaves_failed_keys(&capabilities) {
+        if is_due_for_trial || !self.cluster.should_withdraw_failed_keys(&capabilities) {
             return None;
         }
         Some(SignError {

@@ -4,21 +4,21 @@
 use std::time::Duration;
 
 use rules::state::{EnrolledKey, State};
-use status::{Reason, Unsigned, UnsignedRequest};
+use status::{Reason, RejectedRequest, RejectionStats};
 use tezos::message::SignableMessage;
 use tezos::{Kind, Level};
 
 use super::context::RequestContext;
 use super::origin::Origin;
-use crate::metrics::{Answer, Metrics, Via};
-use crate::request::reply::{ErrorDescription, Known, Reply};
+use crate::metrics::{Metrics, RequestOutcome, RequestRoute};
+use crate::request::reply::{ErrorDescription, RefusalContext, Reply};
 use crate::request::{ClientAddress, SignerRequest};
 
 /// Records a final reply. For a forwarded request, both the follower and the leader call this.
 pub(super) fn record(
     context: &RequestContext<'_>,
     reply: &Reply,
-    via: Via,
+    via: RequestRoute,
     state: &State,
     metrics: &Metrics,
 ) {
@@ -28,14 +28,14 @@ pub(super) fn record(
 
     let key = request.key();
     let enrolled = state.keys.get(&key);
-    let error = reply.describe_error(Known {
+    let error = reply.describe_error(RefusalContext {
         enrolled,
-        ..Known::default()
+        ..RefusalContext::default()
     });
     let reason = error.as_ref().map(|error| error.reason);
 
     // Count each conflict once, on the node that decided it.
-    if reason == Some(Reason::Conflict) && via != Via::Leader {
+    if reason == Some(Reason::Conflict) && via != RequestRoute::Leader {
         metrics.count_conflict(&key);
     }
 
@@ -49,15 +49,15 @@ pub(super) fn record(
         return;
     };
 
-    let is_drill_running = metrics.answers.receiver_count() > 0;
+    let is_drill_running = metrics.outcomes.receiver_count() > 0;
     if is_drill_running {
-        let answer = Answer {
+        let answer = RequestOutcome {
             key,
             place: decode_kind_and_level(request),
             took: elapsed,
             error: error.as_ref().map(|error| error.text.clone()),
         };
-        metrics.answers.send(answer).ok();
+        metrics.outcomes.send(answer).ok();
     }
 
     match error {
@@ -79,9 +79,9 @@ fn record_signature(
     if consensus_kind(request).is_some()
         && let Some(host) = client.host()
     {
-        recent.delivered(host, request.key());
+        recent.record_delivery(host, request.key());
     }
-    recent.signed(request.key(), request.label(), elapsed);
+    recent.record_signature(request.key(), request.label(), elapsed);
 }
 
 fn record_error(
@@ -102,8 +102,8 @@ fn record_error(
         decode_kind_and_level(request).map(|(_, level)| level)
     };
 
-    let unsigned = Unsigned {
-        last: UnsignedRequest {
+    let unsigned = RejectionStats {
+        last: RejectedRequest {
             reason: error.reason,
             kind: request.label().to_owned(),
             key: enrolled.map(|_| request.key()),
@@ -118,7 +118,10 @@ fn record_error(
         in_a_row: 1,
         levels: level.into_iter().collect(),
     };
-    metrics.recent.lock().not_signed(request.label(), unsigned);
+    metrics
+        .recent
+        .lock()
+        .record_rejection(request.label(), unsigned);
 }
 
 /// Returns the message type that the magic byte indicates, even if the rest is malformed.

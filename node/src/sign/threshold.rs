@@ -5,15 +5,15 @@
 //! node holds shares from two splits while the shares are being replaced, and signs with both.
 //!
 //! **Invariant:** every partial signature, including the leader's, comes from [`sign_with_shares`]
-//! and so requires a [`PartGrant`]. Otherwise, a compromised follower could forward a forged
+//! and so requires a [`PartialGrant`]. Otherwise, a compromised follower could forward a forged
 //! request to an honest leader, and supply the second partial signature itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::replica::{BakerRequest, Grant, PartGrant, Replica, Signed};
-use raft_store::runtime::within;
+use raft_store::replica::{AuthenticatedRequest, Grant, PartialGrant, Replica, Signed};
+use raft_store::runtime::in_current_process;
 use raft_store::state_machine::run_blocking;
 use rules::NodeId;
 use rules::command::Refusal;
@@ -30,7 +30,7 @@ use crate::keys::share::Share;
 use crate::keys::{Keyring, SignError};
 use crate::peers::FORWARDED_MAX;
 use crate::request::reply::Reply;
-use crate::request::{PartRequest, Parts, SignRequest, SignerRequest};
+use crate::request::{PartialSignRequest, PartialsBySplit, SignRequest, SignerRequest};
 
 /// Implements both the leader's and the shareholder's side of threshold signing.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub(super) struct ThresholdSigner {
 pub(super) struct ThresholdRequest<'request> {
     /// The request as the baker sent it, which each shareholder authenticates for itself.
     original: &'request SignRequest,
-    authenticated: BakerRequest,
+    authenticated: AuthenticatedRequest,
     shares: Vec<Arc<Share>>,
 }
 
@@ -85,7 +85,7 @@ impl ThresholdSigner {
         };
 
         is_unsupported
-            && self.keyring.is_shared(&key)
+            && self.keyring.has_only_share(&key)
             && self.replica.state().keys.contains_key(&key)
     }
 
@@ -98,7 +98,7 @@ impl ThresholdSigner {
         let SignerRequest::Sign(request) = context.request else {
             return Ok(None);
         };
-        if !self.keyring.is_shared(&request.key) {
+        if !self.keyring.has_only_share(&request.key) {
             return Ok(None);
         }
 
@@ -128,7 +128,7 @@ impl ThresholdSigner {
         let shares = request.shares;
         let own_grant = self
             .replica
-            .grant_part(request.authenticated, own_id)
+            .grant_partial(request.authenticated, own_id)
             .map_err(|refusal| context.refuse(refusal))?;
 
         // Start the requests first, so that our own computation overlaps with the round trip.
@@ -170,11 +170,11 @@ impl ThresholdSigner {
         shares: &[Arc<Share>],
         request: &SignRequest,
         entry: u64,
-    ) -> JoinSet<(NodeId, Result<Parts, String>)> {
+    ) -> JoinSet<(NodeId, Result<PartialsBySplit, String>)> {
         // They can't sign until they have applied the entry, so tell them now that it is committed.
-        self.cluster.announce(entry);
+        self.cluster.broadcast_commit(entry);
 
-        let request = PartRequest {
+        let request = PartialSignRequest {
             request: request.clone(),
             entry,
             splits: shares.iter().map(|share| share.sharing().id()).collect(),
@@ -192,8 +192,13 @@ impl ThresholdSigner {
         for node in holders {
             let cluster = self.cluster.clone();
             let request = request.clone();
-            responses.spawn(within(async move {
-                (node, cluster.parts(node, request, timeout).await)
+            responses.spawn(in_current_process(async move {
+                (
+                    node,
+                    cluster
+                        .request_partial_signatures(node, request, timeout)
+                        .await,
+                )
             }));
         }
         responses
@@ -206,10 +211,10 @@ impl ThresholdSigner {
     pub(super) async fn sign_for_peer(
         &self,
         peer: NodeId,
-        request: PartRequest,
+        request: PartialSignRequest,
         deadline: Instant,
-    ) -> Result<Parts, String> {
-        let PartRequest {
+    ) -> Result<PartialsBySplit, String> {
+        let PartialSignRequest {
             request,
             entry,
             splits,
@@ -218,7 +223,7 @@ impl ThresholdSigner {
         let mut shares = self
             .keyring
             .shares(&request.key)
-            .map_err(|error| error.what)?;
+            .map_err(|error| error.message)?;
         shares.retain(|share| splits.contains(&share.sharing().id()));
         if shares.is_empty() {
             return Err("its share is from a different split of the key".to_owned());
@@ -235,7 +240,7 @@ impl ThresholdSigner {
 
         let grant = self
             .replica
-            .grant_part(authenticated, peer)
+            .grant_partial(authenticated, peer)
             .map_err(|refusal| refusal.to_string())?;
         Ok(sign_with_shares(&shares, &grant))
     }
@@ -253,7 +258,7 @@ impl ThresholdSigner {
             return Ok(());
         }
 
-        let is_applied = self.replica.applied(entry, deadline).await;
+        let is_applied = self.replica.wait_until_applied(entry, deadline).await;
         if !is_applied {
             return Err(format!("it has not applied entry {entry} yet"));
         }
@@ -266,11 +271,11 @@ impl ThresholdSigner {
         &self,
         shares: &[Arc<Share>],
         request: &SignRequest,
-    ) -> Result<BakerRequest, Refusal> {
+    ) -> Result<AuthenticatedRequest, Refusal> {
         let share = shares.first().ok_or(Refusal::UnknownKey)?;
-        let trusted_bakers = self.keyring.bakers(&request.key);
+        let trusted_bakers = self.keyring.share_authorized_keys(&request.key);
 
-        self.replica.check_baker(
+        self.replica.authenticate_request(
             &trusted_bakers,
             share.sharing().public_key(),
             &request.bytes,
@@ -279,7 +284,7 @@ impl ThresholdSigner {
     }
 }
 
-fn sign_with_shares(shares: &[Arc<Share>], grant: &PartGrant) -> Parts {
+fn sign_with_shares(shares: &[Arc<Share>], grant: &PartialGrant) -> PartialsBySplit {
     run_blocking(|| {
         shares
             .iter()
@@ -298,7 +303,7 @@ struct PartialSignatures {
 }
 
 impl PartialSignatures {
-    fn add(&mut self, node: NodeId, response: Result<Parts, String>) {
+    fn add(&mut self, node: NodeId, response: Result<PartialsBySplit, String>) {
         match response {
             Ok(partials) => {
                 for (split, partial) in partials {
@@ -359,7 +364,7 @@ impl PartialSignatures {
             .join("; ");
 
         SignError {
-            what: format!("not enough partial signatures ({details})"),
+            message: format!("not enough partial signatures ({details})"),
             restarting: true,
         }
     }

@@ -17,7 +17,7 @@ use super::misses::MissTracker;
 use super::poll::{CycleCache, KeyActivity, Poll};
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::hello::tally::{Day, Tally};
+use crate::hello::tally::{Tally, TallyPeriod};
 use crate::octez_node::OctezNode;
 use crate::sign::chain_head::ChainHead;
 
@@ -25,7 +25,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Witness {
     /// Updates the tallies whenever this node is the leader, until aborted.
-    pub(crate) async fn count(self, cluster: Cluster, config: Config, head: ChainHead) {
+    pub(crate) async fn maintain_tallies(self, cluster: Cluster, config: Config, head: ChainHead) {
         let mut counter = Counter {
             witness: self,
             cluster: &cluster,
@@ -86,7 +86,7 @@ impl<'a> Counter<'a> {
 
         let node = self.synced_node()?;
         self.polled_at = Some(Instant::now());
-        let position = node.position().await.ok()?;
+        let position = node.cycle_position().await.ok()?;
         Some(Poll {
             node,
             baker: self.config.baker,
@@ -118,7 +118,7 @@ impl<'a> Counter<'a> {
 
         // Once the chain is visible, the poll counts only the blocks that were actually included.
         tally.attestations.add(&key.attestations);
-        if self.config.octez_node.is_none() || matches!(tally.day, Day::Date(_)) {
+        if self.config.octez_node.is_none() || matches!(tally.day, TallyPeriod::Date(_)) {
             tally.blocks.add(&key.blocks);
         }
 
@@ -234,7 +234,7 @@ fn highest_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
         .get(&(chain, Kind::Attestation))
         .filter(|watermark| watermark.granted().0.is_some())
         .map(|watermark| watermark.level_round)
-        .or_else(|| key.highest(chain))
+        .or_else(|| key.highest_watermark(chain))
         .map(|highest| highest.level)
 }
 

@@ -56,7 +56,7 @@ impl Collector for WitnessMetrics {
         for (hash, key) in &replica.state().keys {
             witness.0.missed.count(*hash, 0);
 
-            let finding = records.finding(*hash, key);
+            let finding = records.other_signer_proof(*hash, key);
             let level = finding.map_or(0, |finding| finding.level.get());
             levels.get_or_create(&label(*hash)).set(level.into());
 
@@ -78,7 +78,7 @@ impl Collector for WitnessMetrics {
         encode("missed_attestations", help, &witness.0.missed.0)?;
 
         let help = "1 if this node is the leader and cannot detect other signers";
-        let blind = ConstGauge::new(i64::from(witness.blind().is_some()));
+        let blind = ConstGauge::new(i64::from(witness.unmonitored_reason().is_some()));
         encode("witness_blind", help, &blind)
     }
 }

@@ -83,7 +83,10 @@ impl MissTracker {
         let patience = witness_interval.mul_f64(3.5);
         let should_read = tally.missed.is_some() && self.head_read_at.elapsed() >= patience;
         let head = if polled_head.is_none() && should_read {
-            node.position().await.ok().map(|position| position.level)
+            node.cycle_position()
+                .await
+                .ok()
+                .map(|position| position.level)
         } else {
             polled_head
         };
@@ -140,7 +143,7 @@ impl MissTracker {
 
     /// Hands the misses since the last regular poll to the tally, which judges whole minutes.
     pub(super) fn finish_minute(&mut self, tally: &mut Tally) {
-        tally.add_missing(std::mem::take(&mut self.missed_this_minute));
+        tally.update_miss_streak(std::mem::take(&mut self.missed_this_minute));
     }
 }
 
@@ -156,7 +159,7 @@ async fn refresh(
 
     // The count also changes with a new cycle, or if our octez-node lags behind the last leader's.
     if tally.missed.is_some_and(|missed| missed.levels != count) {
-        let position = node.position().await.ok()?;
+        let position = node.cycle_position().await.ok()?;
         let is_current = tally.set_head(position.level, now_s);
         if !is_current {
             return None;

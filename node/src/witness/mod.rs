@@ -19,7 +19,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rules::state::State;
 
-use crate::hello::Records;
+use crate::hello::WitnessRecords;
 pub use watching::Mempool;
 
 /// A shared handle to the chain monitor's state.
@@ -28,7 +28,7 @@ pub struct Witness(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    records: Mutex<Records>,
+    records: Mutex<WitnessRecords>,
     /// Why this node can't detect other signers, if it is the leader.
     blind: Mutex<Option<String>>,
     missed: metrics::Missed,
@@ -36,12 +36,12 @@ struct Inner {
 
 impl Witness {
     /// Returns a copy of the records.
-    pub(crate) fn records(&self) -> Records {
+    pub(crate) fn records(&self) -> WitnessRecords {
         self.0.records.lock().clone()
     }
 
     /// Adopts any newer records, and drops findings for keys that an operator has since changed.
-    pub(crate) fn merge(&self, other: Records, state: &State) {
+    pub(crate) fn merge(&self, other: WitnessRecords, state: &State) {
         let mut own = self.0.records.lock();
         for (key, finding) in other.findings {
             let known = own.findings.get(&key);
@@ -65,7 +65,7 @@ impl Witness {
     }
 
     /// Returns why this node can't detect other signers, if it is the leader.
-    pub(crate) fn blind(&self) -> Option<String> {
+    pub(crate) fn unmonitored_reason(&self) -> Option<String> {
         self.0.blind.lock().clone()
     }
 }

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use status::Baker;
+use status::Delegate;
 use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
 
-use crate::hello::tally::{Count, Tally};
+use crate::hello::tally::{LevelCounter, Tally};
 use crate::octez_node::OctezNode;
-use crate::octez_node::delegate::Position;
+use crate::octez_node::delegate::CyclePosition;
 
 /// A block is final once this many blocks follow it.
 pub(super) const FINALITY_DEPTH: u32 = 2;
@@ -54,7 +54,7 @@ pub(super) struct Poll<'a> {
     pub(super) node: &'a OctezNode,
     /// The delegate that `node.toml` names.
     pub(super) baker: Option<PublicKeyHash>,
-    pub(super) position: Position,
+    pub(super) position: CyclePosition,
     pub(super) now_s: u64,
 }
 
@@ -111,7 +111,7 @@ impl Poll<'_> {
 
     async fn refresh_protocol(&self, tally: &mut Tally) {
         let head = self.position.level;
-        let voted = self.node.adoption(head).await;
+        let voted = self.node.upcoming_protocol(head).await;
         let user_activated = self.node.user_activated_upgrades().await;
 
         // A failed RPC must not clear a warning that it raised earlier.
@@ -134,7 +134,7 @@ impl Poll<'_> {
             return;
         };
 
-        let keys = match self.node.keys_of(address).await {
+        let keys = match self.node.delegate_keys(address).await {
             Ok(keys) => keys,
             Err(_) => tally
                 .baker
@@ -143,7 +143,7 @@ impl Poll<'_> {
                 .unwrap_or_default(),
         };
         let is_deactivated = self.node.is_deactivated(address).await.unwrap_or(false);
-        tally.baker = Some(Baker {
+        tally.baker = Some(Delegate {
             address,
             keys,
             is_deactivated,
@@ -157,7 +157,7 @@ impl Poll<'_> {
         cache: &mut CycleCache,
     ) -> Option<PublicKeyHash> {
         if let Some(baker) = self.baker
-            && let Ok(keys) = self.node.keys_of(baker).await
+            && let Ok(keys) = self.node.delegate_keys(baker).await
             && keys.iter().any(|registered| registered.hash == key.hash)
         {
             return Some(baker);
@@ -194,7 +194,7 @@ impl Poll<'_> {
             tally.blocks_missed = None;
         } else if tally.blocks_missed.is_none() {
             // The rights have just become available, so recount the cycle against them.
-            tally.blocks = Count::from(self.position.cycle_start());
+            tally.blocks = LevelCounter::starting_at(self.position.cycle_start());
             tally.blocks_missed = Some(0);
         }
 
@@ -209,13 +209,15 @@ impl Poll<'_> {
             .collect();
 
         for level in levels.into_iter().take(BLOCK_LOOKUPS_MAX) {
-            let Ok(baker) = self.node.baker_of(level).await else {
+            let Ok(baker) = self.node.block_signer(level).await else {
                 // The block may have been pruned, so rely on our own record rather than get stuck.
-                tally.blocks.pass(level, key.blocks.contains(&level));
+                tally
+                    .blocks
+                    .advance_past(level, key.blocks.contains(&level));
                 return;
             };
 
-            tally.blocks.pass(level, baker == key.hash);
+            tally.blocks.advance_past(level, baker == key.hash);
             if baker != key.hash && rights.is_some_and(|rights| rights.contains(&level)) {
                 tally.blocks_missed = tally.blocks_missed.map(|count| count.saturating_add(1));
             }

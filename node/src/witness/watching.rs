@@ -13,25 +13,25 @@ use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use rules::state::EnrolledKey;
-use status::Finding;
+use status::OtherSignerProof;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::{Witness, rule};
-use crate::cluster::{Cluster, after, proven};
-use crate::config::{INTERVALS_A_MINUTE, Times};
+use crate::cluster::{Cluster, after, verify_other_signer};
+use crate::config::{Times, WITNESS_POLLS_PER_MINUTE};
 use crate::octez_node::OctezNode;
-use crate::octez_node::mempool::Pending;
+use crate::octez_node::mempool::MempoolPreattestation;
 use crate::sign::chain_head::ChainHead;
 
 /// If this many polls fail to show our own preattestations, they wouldn't show anyone else's.
 const UNSEEN_POLLS_MAX: u32 = 10;
 
 /// After this many intervals, any synced head must be newer than the start of monitoring.
-const HEAD_SETTLED_INTERVALS: u32 = 3 * INTERVALS_A_MINUTE;
+const HEAD_SETTLED_INTERVALS: u32 = 3 * WITNESS_POLLS_PER_MINUTE;
 
 /// After this many intervals without a signature, a key is considered unused.
-const UNUSED_INTERVALS: u32 = 60 * INTERVALS_A_MINUTE;
+const UNUSED_INTERVALS: u32 = 60 * WITNESS_POLLS_PER_MINUTE;
 
 /// Block timestamps are rounded to whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub trait Mempool: Sync {
     fn preattestations(
         &self,
         key: PublicKeyHash,
-    ) -> impl Future<Output = Result<Vec<Pending>, String>> + Send;
+    ) -> impl Future<Output = Result<Vec<MempoolPreattestation>, String>> + Send;
 }
 
 impl Mempool for (OctezNode, ChainHead) {
@@ -63,17 +63,23 @@ impl Mempool for (OctezNode, ChainHead) {
     }
 
     async fn head(&self) -> Result<(Level, Duration), String> {
-        self.0.head_and_age().await.map_err(|error| error.what)
+        self.0.head_and_age().await.map_err(|error| error.message)
     }
 
-    async fn preattestations(&self, key: PublicKeyHash) -> Result<Vec<Pending>, String> {
-        self.0.pending(key).await.map_err(|error| error.what)
+    async fn preattestations(
+        &self,
+        key: PublicKeyHash,
+    ) -> Result<Vec<MempoolPreattestation>, String> {
+        self.0
+            .mempool_preattestations(key)
+            .await
+            .map_err(|error| error.message)
     }
 }
 
 impl Witness {
     /// Polls for other signers whenever this node is the leader, until aborted.
-    pub async fn watch(self, cluster: Cluster, mempool: impl Mempool, times: Times) {
+    pub async fn watch_mempool(self, cluster: Cluster, mempool: impl Mempool, times: Times) {
         let mut watches = BTreeMap::<PublicKeyHash, KeyWatch>::new();
         let mut ticks = cluster.ticker().interval(times.witness_interval);
         loop {
@@ -103,7 +109,7 @@ impl Witness {
     }
 
     /// Disables keys whose use is proven by a competing cluster's announcement, until aborted.
-    pub async fn read_cards(self, cluster: Cluster, times: Times) {
+    pub async fn watch_announcements(self, cluster: Cluster, times: Times) {
         let mut ticks = cluster.ticker().interval(times.heartbeat);
         loop {
             ticks.tick().await;
@@ -111,10 +117,10 @@ impl Witness {
                 continue;
             }
 
-            for (address, last) in cluster.proofs() {
+            for (address, last) in cluster.other_signer_evidence() {
                 let find_proof = |key: &EnrolledKey| {
-                    Some(Pending {
-                        message: proven(key, &last)?,
+                    Some(MempoolPreattestation {
+                        message: verify_other_signer(key, &last)?,
                         signature: last.signature.clone(),
                     })
                 };
@@ -149,7 +155,7 @@ impl Witness {
         &self,
         hash: PublicKeyHash,
         shown_by: Option<Address>,
-        find_proof: impl Fn(&EnrolledKey) -> Option<Pending>,
+        find_proof: impl Fn(&EnrolledKey) -> Option<MempoolPreattestation>,
         cluster: &Cluster,
         times: &Times,
     ) -> Option<()> {
@@ -164,12 +170,15 @@ impl Witness {
         // common case. The one that counts follows a quorum's confirmation of our state.
         evaluate()?;
         if !mutant::active(Mutant::OwnSignatureAccused) {
-            replica.confirm(after(cluster.deadline())).await.ok()?;
+            replica
+                .read_barrier(after(cluster.request_timeout()))
+                .await
+                .ok()?;
         }
-        let (Pending { message, signature }, generation) = evaluate()?;
+        let (MempoolPreattestation { message, signature }, generation) = evaluate()?;
 
         let LevelRound { level, round } = message.level_round();
-        let finding = Finding {
+        let finding = OtherSignerProof {
             chain: message.chain(),
             level,
             round,
@@ -305,7 +314,7 @@ impl KeyWatch {
         hash: PublicKeyHash,
         replica: &Replica,
         mempool: &impl Mempool,
-    ) -> Option<Vec<Pending>> {
+    ) -> Option<Vec<MempoolPreattestation>> {
         self.start_head?;
         let key = replica.state().keys.get(&hash).cloned()?;
         if key.generation != self.generation {
@@ -325,7 +334,7 @@ impl KeyWatch {
             self.quiet_intervals.saturating_add(1)
         };
         if is_signing || self.quiet_intervals > UNUSED_INTERVALS {
-            if self.intervals_since_slow_poll < INTERVALS_A_MINUTE {
+            if self.intervals_since_slow_poll < WITNESS_POLLS_PER_MINUTE {
                 return None;
             }
             self.intervals_since_slow_poll = 0;
@@ -347,7 +356,11 @@ impl KeyWatch {
         Some(pending)
     }
 
-    fn find_proof(&self, key: &EnrolledKey, pending: &[Pending]) -> Option<Pending> {
+    fn find_proof(
+        &self,
+        key: &EnrolledKey,
+        pending: &[MempoolPreattestation],
+    ) -> Option<MempoolPreattestation> {
         if key.generation != self.generation {
             return None;
         }

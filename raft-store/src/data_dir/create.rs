@@ -56,7 +56,7 @@ impl DataDir {
     ///
     /// Nothing is deleted. The old node's files move to a subdirectory such as `old-node-1`, whose
     /// path is returned, and its guard mirror is renamed. Key files stay where they are.
-    pub fn create_again(
+    pub fn recreate(
         path: &Path,
         mirror: Option<&Path>,
         cluster: ClusterState,
@@ -70,7 +70,7 @@ impl DataDir {
         {
             let mut prefix = mirror.as_os_str().to_owned();
             prefix.push(".old-");
-            disk::rename(mirror, &disk::free_path(Path::new(&prefix)))?;
+            disk::rename(mirror, &disk::first_unused_path(Path::new(&prefix)))?;
         }
 
         let fingerprint = Self::create_in(&directory, cluster)?;
@@ -146,14 +146,14 @@ fn archive_node(path: &Path) -> io::Result<Option<PathBuf>> {
         .iter()
         .chain(&AUXILIARY_FILES)
         .map(|name| path.join(name))
-        .flat_map(|file| [disk::staged(&file), file])
+        .flat_map(|file| [disk::staging_path(&file), file])
         .filter(|file| file.symlink_metadata().is_ok())
         .collect();
     if files.is_empty() {
         return Ok(None);
     }
 
-    let archive = disk::free_path(&path.join(ARCHIVE_PREFIX));
+    let archive = disk::first_unused_path(&path.join(ARCHIVE_PREFIX));
     disk::create_dir(&archive)?;
     for file in &files {
         disk::rename(file, &archive.join(file.file_name().unwrap_or_default()))?;
@@ -191,7 +191,7 @@ fn prepare(path: &Path) -> Result<(), DataDirError> {
 
     for name in NODE_FILES {
         let file = path.join(name);
-        disk::remove(&disk::staged(&file))?;
+        disk::remove(&disk::staging_path(&file))?;
         disk::remove(&file)?;
     }
     disk::sync_dir(path)?;

@@ -18,7 +18,7 @@ const EXIT_DAMAGED: u8 = 65;
 const EXIT_IDENTITY: u8 = 66;
 
 /// The advice for a host whose node can never sign again.
-pub const CREATE_AGAIN: &str =
+pub const RECREATE_ADVICE: &str =
     "create a new node here with `quorate init --again --join ADDRESS#FINGERPRINT`";
 
 const MUST_NOT_SIGN: &str = "starting this node could lead to double signing. Never restore its \
@@ -49,13 +49,13 @@ pub enum DataDirError {
     UnsuitableFilesystem { path: PathBuf, reason: String },
     #[error(
         "{0}: this node was removed from its cluster and cannot rejoin it; delete it with \
-         `quorate erase`, or {CREATE_AGAIN}"
+         `quorate erase`, or {RECREATE_ADVICE}"
     )]
     RemovedFromCluster(PathBuf),
     /// The node's peers have detected that its data was rolled back.
     #[error(
         "{0}: other nodes have seen newer data from this node, so its directory was restored from \
-         a copy or its disk lost writes; leave the node stopped, or {CREATE_AGAIN}"
+         a copy or its disk lost writes; leave the node stopped, or {RECREATE_ADVICE}"
     )]
     Outdated(PathBuf),
     /// The node belongs to another cluster, or to one with other members.
@@ -80,7 +80,7 @@ pub enum DataDirError {
     #[error("{0}: in use by another process; stop that process first")]
     Locked(PathBuf),
     /// A file is missing or damaged.
-    #[error("{path}: {reason}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
+    #[error("{path}: {reason}; {MUST_NOT_SIGN}, or {RECREATE_ADVICE}")]
     Damaged { path: PathBuf, reason: String },
     /// A newer version wrote the file, so the node has probably been downgraded.
     #[error("{path}: {error}")]
@@ -88,16 +88,16 @@ pub enum DataDirError {
     /// The rollback guard's mirror is missing, possibly because its volume isn't mounted.
     #[error(
         "{0}: the second copy of the rollback guard (`rollback_guard_file`) is missing; mount its \
-         volume. If the file is lost, {CREATE_AGAIN}"
+         volume. If the file is lost, {RECREATE_ADVICE}"
     )]
     MirrorMissing(PathBuf),
     /// The database is missing or damaged.
-    #[error("{0}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
+    #[error("{0}; {MUST_NOT_SIGN}, or {RECREATE_ADVICE}")]
     Store(StoreError),
     /// The database has lost writes that the rollback guard recorded.
     #[error(
         "{path}: the database is older than its rollback guard: {error}; {MUST_NOT_SIGN}, or \
-         {CREATE_AGAIN}"
+         {RECREATE_ADVICE}"
     )]
     RolledBack { path: PathBuf, error: RollbackError },
     #[error(transparent)]
@@ -132,7 +132,7 @@ impl DataDirError {
     ///
     /// This includes any directory without a node, since it could be the mount point of a volume
     /// that isn't mounted yet.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Empty(_)
             | Self::NotADataDir { .. }

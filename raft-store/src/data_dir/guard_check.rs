@@ -53,7 +53,7 @@ fn merge_mirror(guard: RollbackGuard, path: &Path) -> Result<RollbackGuard, Data
             // The mirror has just been configured. It will be written when the store is opened, so
             // only its directory has to exist.
             let dir = path.parent().unwrap_or(path);
-            fs::metadata(dir).map_err(|error| disk::at(dir, error))?;
+            fs::metadata(dir).map_err(|error| disk::with_path_context(dir, error))?;
             return Ok(guard);
         }
         if may_be_unmounted(path) {

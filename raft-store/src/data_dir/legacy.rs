@@ -123,7 +123,9 @@ fn stage_files(
         let log_format = if is_5d0fd31 { 0 } else { 1 };
         state_machine::legacy::convert(&log, log_format)?;
     }
-    for entry in fs::read_dir(&database).map_err(|error| disk::at(&database, error))? {
+    for entry in
+        fs::read_dir(&database).map_err(|error| disk::with_path_context(&database, error))?
+    {
         disk::sync_file(&entry?.path())?;
     }
 

@@ -44,7 +44,7 @@ use rules::member::{DiskHealth, Fingerprint};
 use zeroize::Zeroizing;
 
 use self::directory::Directory;
-pub use self::error::{CREATE_AGAIN, DataDirError};
+pub use self::error::{DataDirError, RECREATE_ADVICE};
 use self::files::Files;
 use self::guard_check::{check_guard, read_guards};
 use self::guard_file::StoredGuard;
@@ -260,7 +260,7 @@ impl DataDir {
 
     /// Runs `work` while another thread opens the database, to shorten a cluster member's startup.
     /// Any error is deferred until [`Self::open_store`].
-    pub fn read_ahead<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn preopen_store_during<T>(&self, work: impl FnOnce() -> T) -> T {
         let open = || {
             let log = self.files.open_database(&self.guard);
             *self.preopened_log.lock() = Some(log);

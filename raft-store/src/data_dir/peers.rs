@@ -39,7 +39,7 @@ impl PeerRecords {
     ///
     /// **Invariant:** every address that is shown or exported comes from here. The Raft membership
     /// only has the address at which a node first joined.
-    pub fn present(&self, peer: NodeId, member: &Member) -> Member {
+    pub fn with_current_address(&self, peer: NodeId, member: &Member) -> Member {
         Member {
             address: self.address(peer).unwrap_or_else(|| member.address.clone()),
             fingerprint: member.fingerprint,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use openraft::LogIdOptionExt as _;
 use rules::mutant::{self, Mutant};
 
-use super::rows::{self, APPLIED, COMMITTED, Family, PURGED, VOTE};
+use super::rows::{self, APPLIED, COMMITTED, ColumnFamilyId, PURGED, VOTE};
 use super::{Database, DurableExtent, StoreError};
 use crate::types::{LogId, Vote, display_or_none};
 
@@ -50,10 +50,10 @@ impl Inventory {
         }
 
         let mut inventory = Self {
-            vote: database.decode_row(Family::Meta, VOTE)?,
-            purged: database.decode_row(Family::Meta, PURGED)?,
-            committed: database.decode_row(Family::Meta, COMMITTED)?,
-            applied: database.decode_row(Family::State, APPLIED)?,
+            vote: database.decode_row(ColumnFamilyId::Meta, VOTE)?,
+            purged: database.decode_row(ColumnFamilyId::Meta, PURGED)?,
+            committed: database.decode_row(ColumnFamilyId::Meta, COMMITTED)?,
+            applied: database.decode_row(ColumnFamilyId::State, APPLIED)?,
             ..Self::default()
         };
         inventory.read_log(database)?;
@@ -65,7 +65,7 @@ impl Inventory {
         let mut last = self.purged;
         let mut first_row = None;
 
-        for row in database.rows(Family::Log, b"")? {
+        for row in database.rows(ColumnFamilyId::Log, b"")? {
             let (key, value) = row?;
             let id = rows::decode_entry(database.path(), &key, &value)?.log_id;
             first_row.get_or_insert(id.index);

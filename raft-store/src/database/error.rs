@@ -57,7 +57,10 @@ impl StoreError {
         if is_missing || matches!(kind, ErrorKind::Corruption | ErrorKind::InvalidArgument) {
             Self::damaged(&damaged_file(path, text), text)
         } else {
-            Self::Io(disk::at(path, io::Error::other(error.to_string())))
+            Self::Io(disk::with_path_context(
+                path,
+                io::Error::other(error.to_string()),
+            ))
         }
     }
 
@@ -88,7 +91,7 @@ impl StoreError {
         if error.kind() == io::ErrorKind::InvalidData {
             Self::damaged(path, error.to_string())
         } else {
-            Self::Io(disk::at(path, error))
+            Self::Io(disk::with_path_context(path, error))
         }
     }
 }

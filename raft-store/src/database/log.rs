@@ -22,8 +22,8 @@ use super::check::Inventory;
 use super::entry_cache::EntryCache;
 use super::progress::{Effect, Waiter};
 use super::rows::{
-    self, APPLIED, Batch, COMMITTED, Family, MEMBERSHIP, PURGED, STATE_ROW_END, STATE_ROW_PREFIX,
-    VOTE,
+    self, APPLIED, Batch, COMMITTED, ColumnFamilyId, MEMBERSHIP, PURGED, STATE_ROW_END,
+    STATE_ROW_PREFIX, VOTE,
 };
 use super::{Database, DurableExtent, Row, StoreError, TornTail};
 use crate::audit::{AuditedEntry, Auditor};
@@ -67,7 +67,7 @@ impl Bounds {
         if committed != self.committed_row
             && let Some(id) = committed
         {
-            batch.put_form(Family::Meta, COMMITTED, &id)?;
+            batch.put_form(ColumnFamilyId::Meta, COMMITTED, &id)?;
             self.committed_row = committed;
         }
         Ok(())
@@ -99,18 +99,18 @@ impl Log {
     }
 
     /// Returns how long the oldest pending write has been waiting for the disk or the audit sink.
-    pub fn delay(&self) -> Duration {
-        self.database.progress().delay()
+    pub fn pending_write_age(&self) -> Duration {
+        self.database.progress().pending_write_age()
     }
 
     /// Waits until an entry after `last` is appended.
-    pub async fn grows_beyond(&self, last: Option<LogId>) {
+    pub async fn wait_for_append_after(&self, last: Option<LogId>) {
         let mut appended = self.appended.subscribe();
         appended.wait_for(|appended| *appended > last).await.ok();
     }
 
     /// Describes the tail of the write-ahead log that was discarded at startup, if any.
-    pub fn torn(&self) -> Option<&TornTail> {
+    pub fn torn_tail(&self) -> Option<&TornTail> {
         self.inventory.torn.as_ref()
     }
 
@@ -235,7 +235,10 @@ impl Log {
 
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
-        for row in self.database.rows(Family::Log, &rows::log_key(start))? {
+        for row in self
+            .database
+            .rows(ColumnFamilyId::Log, &rows::log_key(start))?
+        {
             let (key, value) = row?;
             let entry = rows::decode_entry(path, &key, &value)?;
             let index = entry.log_id.index;
@@ -277,7 +280,7 @@ impl Log {
     pub(crate) fn legacy_rows(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
         let database = self.database.as_ref();
         let mut rows = Vec::new();
-        for row in database.rows(Family::State, STATE_ROW_PREFIX)? {
+        for row in database.rows(ColumnFamilyId::State, STATE_ROW_PREFIX)? {
             let (key, value) = row?;
             if let Some(name) = key.strip_prefix(STATE_ROW_PREFIX) {
                 rows.push((name.to_vec(), value));
@@ -285,9 +288,9 @@ impl Log {
         }
 
         let meta = SnapshotMeta {
-            last_log_id: database.decode_row(Family::State, APPLIED)?,
+            last_log_id: database.decode_row(ColumnFamilyId::State, APPLIED)?,
             last_membership: database
-                .decode_row(Family::State, MEMBERSHIP)?
+                .decode_row(ColumnFamilyId::State, MEMBERSHIP)?
                 .unwrap_or_default(),
         };
         Ok((meta, rows))
@@ -300,11 +303,11 @@ impl Log {
     pub(crate) fn delete_legacy_rows(&self, purged: Option<LogId>) -> io::Result<()> {
         let mut batch = Batch::default();
         // This range spans the entire column family.
-        batch.delete(Family::State, APPLIED, STATE_ROW_END);
+        batch.delete(ColumnFamilyId::State, APPLIED, STATE_ROW_END);
         if let Some(purged) = purged {
-            batch.put_form(Family::Meta, PURGED, &purged)?;
+            batch.put_form(ColumnFamilyId::Meta, PURGED, &purged)?;
             let end = purged.index.saturating_add(1);
-            batch.delete(Family::Log, &rows::log_key(0), &rows::log_key(end));
+            batch.delete(ColumnFamilyId::Log, &rows::log_key(0), &rows::log_key(end));
         }
 
         self.database.write(batch, None)?;
@@ -326,7 +329,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.database.decode_row(Family::Meta, VOTE)?)
+        Ok(self.database.decode_row(ColumnFamilyId::Meta, VOTE)?)
     }
 }
 
@@ -351,7 +354,7 @@ impl RaftLogStorage<Types> for Log {
         }
 
         let mut batch = Batch::default();
-        batch.put_form(Family::Meta, VOTE, vote)?;
+        batch.put_form(ColumnFamilyId::Meta, VOTE, vote)?;
         self.write(batch, Effect::Vote(*vote)).await
     }
 
@@ -382,7 +385,11 @@ impl RaftLogStorage<Types> for Log {
             if is_audited {
                 audited.push(AuditedEntry::new(&entry));
             }
-            let bytes = batch.put_form(Family::Log, &rows::log_key(entry.log_id.index), &entry)?;
+            let bytes = batch.put_form(
+                ColumnFamilyId::Log,
+                &rows::log_key(entry.log_id.index),
+                &entry,
+            )?;
             last = Some(entry.log_id);
             to_cache.push((entry, bytes));
         }
@@ -416,7 +423,11 @@ impl RaftLogStorage<Types> for Log {
             let from = last.next_index();
             let to = bounds.last.next_index();
             if from < to {
-                batch.delete(Family::Log, &rows::log_key(from), &rows::log_key(to));
+                batch.delete(
+                    ColumnFamilyId::Log,
+                    &rows::log_key(from),
+                    &rows::log_key(to),
+                );
             }
             bounds.last = bounds.last.min(last);
             bounds.entry_cache.truncate(last.index());
@@ -428,7 +439,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let mut batch = Batch::default();
-        batch.put_form(Family::Meta, PURGED, &upto)?;
+        batch.put_form(ColumnFamilyId::Meta, PURGED, &upto)?;
 
         {
             let mut bounds = self.bounds.lock();
@@ -436,7 +447,7 @@ impl RaftLogStorage<Types> for Log {
             let is_whole_log = bounds.last <= Some(upto);
             if is_whole_log || end.saturating_sub(bounds.first_row) >= PURGE_BATCH {
                 batch.delete(
-                    Family::Log,
+                    ColumnFamilyId::Log,
                     &rows::log_key(bounds.first_row),
                     &rows::log_key(end),
                 );

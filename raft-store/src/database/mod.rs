@@ -16,7 +16,7 @@ use std::{fmt::Debug, io, path::Path};
 pub use self::{check::TornTail, error::StoreError, log::Log, progress::DurableExtent};
 use self::{
     progress::{Completion, Progress},
-    rows::{Batch, Family},
+    rows::{Batch, ColumnFamilyId},
 };
 use crate::codec::{self, SerdeForm};
 use crate::types::{LogId, SnapshotMeta};
@@ -34,10 +34,10 @@ pub(crate) trait Database: Debug + Send + Sync {
 
     fn progress(&self) -> &Progress;
 
-    fn value(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+    fn value(&self, family: ColumnFamilyId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Iterates over the rows whose key is at least `first`.
-    fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError>;
+    fn rows(&self, family: ColumnFamilyId, first: &[u8]) -> Result<Rows<'_>, StoreError>;
 
     /// Queues a batch, and runs `completion` once the batch has been written and synced.
     ///
@@ -59,7 +59,7 @@ impl dyn Database + '_ {
     /// Reads and decodes a named row, such as the vote.
     fn decode_row<T: SerdeForm>(
         &self,
-        family: Family,
+        family: ColumnFamilyId,
         key: &[u8],
     ) -> Result<Option<T>, StoreError> {
         let Some(frame) = self.value(family, key)? else {
@@ -77,7 +77,7 @@ impl dyn Database + '_ {
     /// Returns the ID of the entry that is stored at `index`.
     pub(crate) fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StoreError> {
         let key = rows::log_key(index);
-        let Some(frame) = self.value(Family::Log, &key)? else {
+        let Some(frame) = self.value(ColumnFamilyId::Log, &key)? else {
             return Ok(None);
         };
 

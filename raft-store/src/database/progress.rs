@@ -100,7 +100,7 @@ impl Progress {
     }
 
     /// Returns the age of the oldest pending write, or zero if there is none.
-    pub(crate) fn delay(&self) -> Duration {
+    pub(crate) fn pending_write_age(&self) -> Duration {
         self.pending_since
             .lock()
             .front()

@@ -11,7 +11,7 @@ use crate::types::Entry;
 
 /// A column family. RocksDB also needs `default`, which is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Family {
+pub(crate) enum ColumnFamilyId {
     /// The vote, the last purged entry and the last committed one.
     Meta,
     /// Log entries, keyed by their index in big-endian so that they sort numerically.
@@ -21,7 +21,7 @@ pub(crate) enum Family {
     State,
 }
 
-impl Family {
+impl ColumnFamilyId {
     pub(crate) const ALL: [Self; 3] = [Self::Meta, Self::Log, Self::State];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -52,13 +52,13 @@ pub(crate) struct Batch(pub(crate) Vec<Write>);
 #[derive(Debug)]
 pub(crate) enum Write {
     Put {
-        family: Family,
+        family: ColumnFamilyId,
         key: Vec<u8>,
         value: Vec<u8>,
     },
     /// Deletes the keys in the half-open range `from..to`.
     Delete {
-        family: Family,
+        family: ColumnFamilyId,
         from: Vec<u8>,
         to: Vec<u8>,
     },
@@ -68,7 +68,7 @@ impl Batch {
     /// Adds a write of an openraft type, and returns the size of its encoding in bytes.
     pub(super) fn put_form<T: SerdeForm>(
         &mut self,
-        family: Family,
+        family: ColumnFamilyId,
         key: &[u8],
         value: &T,
     ) -> io::Result<usize> {
@@ -82,7 +82,7 @@ impl Batch {
         Ok(bytes)
     }
 
-    pub(super) fn delete(&mut self, family: Family, from: &[u8], to: &[u8]) {
+    pub(super) fn delete(&mut self, family: ColumnFamilyId, from: &[u8], to: &[u8]) {
         self.0.push(Write::Delete {
             family,
             from: from.to_vec(),

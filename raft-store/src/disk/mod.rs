@@ -13,7 +13,7 @@ use std::{
 };
 
 use rustix::process::geteuid;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 /// The exit code of a process whose disk failed (`EX_IOERR`).
 pub const EXIT_IO: u8 = 74;
@@ -41,10 +41,11 @@ pub fn exit_on_io_error(operation: &str, path: &Path, error: &dyn std::error::Er
 /// Durably replaces a file with the concatenation of `pieces`, and gives it mode 0600. A crash at
 /// any point leaves either the old or the new contents.
 pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
-    let staged = staged(path);
-    let mut file = create_private(&staged).map_err(|error| at(&staged, error))?;
+    let staged = staging_path(path);
+    let mut file = create_private(&staged).map_err(|error| with_path_context(&staged, error))?;
     for piece in pieces {
-        file.write_all(piece).map_err(|error| at(&staged, error))?;
+        file.write_all(piece)
+            .map_err(|error| with_path_context(&staged, error))?;
     }
 
     sync(&file, &staged);
@@ -82,14 +83,14 @@ pub(crate) fn overwrite(
     };
     let mut found = Vec::new();
     file.read_to_end(&mut found)
-        .map_err(|error| at(path, error))?;
+        .map_err(|error| with_path_context(path, error))?;
     if found != expected {
         return Ok(false);
     }
 
     let offset = u64::try_from(offset).map_err(io::Error::other)?;
     file.write_all_at(bytes, offset)
-        .map_err(|error| at(path, error))?;
+        .map_err(|error| with_path_context(path, error))?;
     if let Err(error) = file.sync_data() {
         exit_on_io_error("fsync", path, &error);
     }
@@ -102,7 +103,7 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
         clippy::disallowed_methods,
         reason = "this is the durable wrapper around `fs::rename`"
     )]
-    fs::rename(from, to).map_err(|error| at(to, error))?;
+    fs::rename(from, to).map_err(|error| with_path_context(to, error))?;
 
     sync_dir(parent(to))?;
     if parent(from) != parent(to) {
@@ -114,7 +115,7 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns whether `path` exists. Unlike [`Path::exists`], this doesn't mistake an error for
 /// absence.
 pub fn exists(path: &Path) -> io::Result<bool> {
-    fs::exists(path).map_err(|error| at(path, error))
+    fs::exists(path).map_err(|error| with_path_context(path, error))
 }
 
 /// Removes a file or a directory tree, and succeeds if it doesn't exist.
@@ -125,25 +126,27 @@ pub fn remove(path: &Path) -> io::Result<()> {
         Err(error) => Err(error),
     };
     match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(path, error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(with_path_context(path, error))
+        }
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
 /// Copies the files in `from` to the new directory `to`, without syncing them.
 pub fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to).map_err(|error| at(to, error))?;
-    for entry in fs::read_dir(from).map_err(|error| at(from, error))? {
+    fs::create_dir(to).map_err(|error| with_path_context(to, error))?;
+    for entry in fs::read_dir(from).map_err(|error| with_path_context(from, error))? {
         let entry = entry?;
         let copy = to.join(entry.file_name());
-        fs::copy(entry.path(), &copy).map_err(|error| at(&copy, error))?;
+        fs::copy(entry.path(), &copy).map_err(|error| with_path_context(&copy, error))?;
     }
     Ok(())
 }
 
 /// Returns the first of `<prefix>1`, `<prefix>2` and so on that doesn't exist.
 #[must_use]
-pub fn free_path(prefix: &Path) -> PathBuf {
+pub fn first_unused_path(prefix: &Path) -> PathBuf {
     let mut number = 0_u64;
     loop {
         number = number.saturating_add(1);
@@ -159,7 +162,10 @@ pub fn free_path(prefix: &Path) -> PathBuf {
 /// Fsyncs an existing file and its directory. Call this before relying on a file that a killed
 /// process could have left only in the page cache.
 pub fn sync_file(path: &Path) -> io::Result<()> {
-    sync(&File::open(path).map_err(|error| at(path, error))?, path);
+    sync(
+        &File::open(path).map_err(|error| with_path_context(path, error))?,
+        path,
+    );
     sync_dir(parent(path))
 }
 
@@ -168,15 +174,19 @@ pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
     let file = OpenOptions::new()
         .write(true)
         .open(path)
-        .map_err(|error| at(path, error))?;
-    file.set_len(length).map_err(|error| at(path, error))?;
+        .map_err(|error| with_path_context(path, error))?;
+    file.set_len(length)
+        .map_err(|error| with_path_context(path, error))?;
     sync(&file, path);
     Ok(())
 }
 
 /// Fsyncs a directory, so that its entries survive a power cut.
 pub fn sync_dir(path: &Path) -> io::Result<()> {
-    sync(&File::open(path).map_err(|error| at(path, error))?, path);
+    sync(
+        &File::open(path).map_err(|error| with_path_context(path, error))?,
+        path,
+    );
     Ok(())
 }
 
@@ -186,16 +196,18 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|error| at(path, error))?;
+        .map_err(|error| with_path_context(path, error))?;
     sync_ancestors(path)
 }
 
 /// Fsyncs a directory and its ancestors, up to the mount point or the first one that this user
 /// can't open. RocksDB, for example, syncs its own directory but not the entry in the parent.
 pub fn sync_ancestors(path: &Path) -> io::Result<()> {
-    let absolute = path.canonicalize().map_err(|error| at(path, error))?;
+    let absolute = path
+        .canonicalize()
+        .map_err(|error| with_path_context(path, error))?;
     let device = fs::metadata(&absolute)
-        .map_err(|error| at(&absolute, error))?
+        .map_err(|error| with_path_context(&absolute, error))?
         .dev();
 
     for dir in absolute.ancestors() {
@@ -205,7 +217,7 @@ pub fn sync_ancestors(path: &Path) -> io::Result<()> {
         match File::open(dir) {
             Ok(file) => sync(&file, dir),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
-            Err(error) => return Err(at(dir, error)),
+            Err(error) => return Err(with_path_context(dir, error)),
         }
     }
     Ok(())
@@ -214,7 +226,7 @@ pub fn sync_ancestors(path: &Path) -> io::Result<()> {
 /// Returns the temporary path that [`write_atomically`] uses. A crash can leave a file there, but
 /// it is never read.
 #[must_use]
-pub fn staged(path: &Path) -> PathBuf {
+pub fn staging_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(".new");
     path.with_file_name(name)
@@ -222,7 +234,7 @@ pub fn staged(path: &Path) -> PathBuf {
 
 /// Adds the path and a suggested fix to a file system error, preserving its kind.
 #[must_use]
-pub fn at(path: &Path, error: io::Error) -> io::Error {
+pub fn with_path_context(path: &Path, error: io::Error) -> io::Error {
     let text = format!(
         "{}: {error}; {}",
         path.display(),
@@ -239,7 +251,7 @@ pub fn at(path: &Path, error: io::Error) -> io::Error {
 fn advice(dir: &Path, kind: io::ErrorKind) -> String {
     match kind {
         io::ErrorKind::PermissionDenied if is_owned_by_current_user(dir) => {
-            let dir = shell(dir);
+            let dir = shell_quote(dir);
             format!("fix its ownership with `sudo chown -R --reference={dir} {dir}`")
         }
         io::ErrorKind::PermissionDenied => "run this as the user who owns it".to_owned(),
@@ -247,7 +259,7 @@ fn advice(dir: &Path, kind: io::ErrorKind) -> String {
             "remount the disk read-write. If it is already writable, systemd is restricting the \
              node's access: run `systemctl edit quorate` and add the lines `[Service]` and \
              `ReadWritePaths=-{}`",
-            shell(dir)
+            shell_quote(dir)
         ),
         io::ErrorKind::NotFound => "check that its disk is mounted".to_owned(),
         io::ErrorKind::StorageFull => "free up space on this disk".to_owned(),
@@ -284,6 +296,6 @@ mod tests {
         write_atomically(&path, &[b"one"]).unwrap();
         write_atomically(&path, &[b"tw", b"o"]).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"two");
-        assert!(!staged(&path).exists());
+        assert!(!staging_path(&path).exists());
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{ENOSPC, MemoryDisk, fail, notify_driver};
 use crate::database::progress::{Completion, Progress};
-use crate::database::rows::{Batch, Family, Write};
+use crate::database::rows::{Batch, ColumnFamilyId, Write};
 use crate::database::{Database, Rows, StoreError};
 use crate::snapshot;
 use crate::types::SnapshotMeta;
@@ -17,7 +17,7 @@ const SNAPSHOT: &str = "snapshot";
 /// A copy of everything on a disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DiskImage {
-    pub(super) rows: BTreeMap<(Family, Vec<u8>), Vec<u8>>,
+    pub(super) rows: BTreeMap<(ColumnFamilyId, Vec<u8>), Vec<u8>>,
     pub(super) files: BTreeMap<&'static str, Vec<u8>>,
 }
 
@@ -62,12 +62,12 @@ impl Database for MemoryDatabase {
         &self.progress
     }
 
-    fn value(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn value(&self, family: ColumnFamilyId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let state = self.disk.lock_for(self.epoch)?;
         Ok(state.live.rows.get(&(family, key.to_vec())).cloned())
     }
 
-    fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError> {
+    fn rows(&self, family: ColumnFamilyId, first: &[u8]) -> Result<Rows<'_>, StoreError> {
         let state = self.disk.lock_for(self.epoch)?;
         let rows = state
             .live

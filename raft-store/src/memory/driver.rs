@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use crate::codec;
-use crate::database::rows::{Batch, Family, PURGED, VOTE, Write};
+use crate::database::rows::{Batch, ColumnFamilyId, PURGED, VOTE, Write};
 use crate::types::{Entry, LogId, Vote};
 
 /// The controller of a [`MemoryDisk`](super::MemoryDisk). The disk is unlocked during these calls,
@@ -47,12 +47,16 @@ impl Synced {
     fn from_write(write: &Write, is_purge: bool) -> Option<Self> {
         match write {
             Write::Put { family, key, value } => match family {
-                Family::Meta if key == VOTE => codec::decode_form(value).map(Self::Vote).ok(),
-                Family::Meta if key == PURGED => codec::decode_form(value).map(Self::Purged).ok(),
-                Family::Log => Some(Self::Entry(Box::new(codec::decode_form(value).ok()?))),
-                Family::Meta | Family::State => None,
+                ColumnFamilyId::Meta if key == VOTE => {
+                    codec::decode_form(value).map(Self::Vote).ok()
+                }
+                ColumnFamilyId::Meta if key == PURGED => {
+                    codec::decode_form(value).map(Self::Purged).ok()
+                }
+                ColumnFamilyId::Log => Some(Self::Entry(Box::new(codec::decode_form(value).ok()?))),
+                ColumnFamilyId::Meta | ColumnFamilyId::State => None,
             },
-            Write::Delete { family, from, .. } if *family == Family::Log && !is_purge => {
+            Write::Delete { family, from, .. } if *family == ColumnFamilyId::Log && !is_purge => {
                 let from = from.as_slice().try_into().ok()?;
                 Some(Self::Truncated(u64::from_be_bytes(from)))
             }

@@ -28,7 +28,7 @@ use self::overwrite::Overwrite;
 use crate::codec;
 use crate::database::check::Inventory;
 use crate::database::progress::{Completion, Progress};
-use crate::database::rows::{Batch, Family, PURGED};
+use crate::database::rows::{Batch, ColumnFamilyId, PURGED};
 use crate::database::{Log, StoreError};
 use crate::types::{Entry, LogId};
 
@@ -205,11 +205,11 @@ impl MemoryDisk {
         let state = self.state.lock();
         let rows = &state.durable.rows;
         let purged = rows
-            .get(&(Family::Meta, PURGED.to_vec()))
+            .get(&(ColumnFamilyId::Meta, PURGED.to_vec()))
             .and_then(|frame| codec::decode_form::<LogId>(frame).ok());
 
         rows.iter()
-            .filter(|((family, _), _)| *family == Family::Log)
+            .filter(|((family, _), _)| *family == ColumnFamilyId::Log)
             .filter_map(|(_, frame)| codec::decode_form::<Entry>(frame).ok())
             .map(|entry| entry.log_id)
             .filter(|id| Some(*id) > purged)

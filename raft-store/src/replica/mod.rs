@@ -18,17 +18,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use grant::{
-    BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision,
-    Released, SignatureError, Signed,
+    AuthenticatedRequest, Grant, GrantDecision, PartialGrant, Permit, PermitDecision,
+    ReleaseDecision, Released, SignatureError, Signed,
 };
 use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
 use rules::NodeId;
 use rules::command::{
-    AUTO_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal,
+    AUTO_MODE_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal,
 };
 use rules::mutant::{self, Mutant};
-use rules::policy::{AllowedConsensus, AllowedOther};
+use rules::policy::{AllowedConsensus, AllowedNonConsensus};
 use rules::state::SignatureMode;
 use tokio::time::Instant;
 
@@ -87,7 +87,7 @@ impl Replica {
         allowed: AllowedConsensus,
         deadline: Instant,
     ) -> Result<GrantDecision, CommitError> {
-        self.advance_proposing(allowed, SignatureMode::Recorded, deadline)
+        self.advance_with_mode(allowed, SignatureMode::Recorded, deadline)
             .await
     }
 
@@ -97,7 +97,7 @@ impl Replica {
     ///
     /// # Errors
     /// Fails if the entry isn't known to be committed, in which case nothing may be signed.
-    pub async fn advance_proposing(
+    pub async fn advance_with_mode(
         &self,
         allowed: AllowedConsensus,
         mode: SignatureMode,
@@ -106,7 +106,7 @@ impl Replica {
         // A node that can't read an entry shuts down, so the format must be agreed before it is
         // used.
         let skips_record =
-            mode == SignatureMode::Deterministic && self.state().format >= AUTO_FORMAT;
+            mode == SignatureMode::Deterministic && self.state().format >= AUTO_MODE_FORMAT;
         let mutant_overrides_mode = mutant::active(Mutant::KeystoreDecidesMode);
         let is_deterministic = skips_record && !mutant_overrides_mode;
 
@@ -137,7 +137,7 @@ impl Replica {
         let advance = Advance::new(allowed.key(), allowed.consensus());
         let baker = allowed
             .baker()
-            .filter(|_| self.state().tells_bakers_apart(&advance.key));
+            .filter(|_| self.state().has_redundant_bakers(&advance.key));
 
         if is_deterministic {
             return Action::AdvanceDeterministic { baker, advance };
@@ -152,8 +152,8 @@ impl Replica {
     ///
     /// An operation or a proof of possession compiles:
     /// ```
-    /// use {raft_store::replica::Replica, rules::policy::AllowedOther};
-    /// async fn request(replica: Replica, allowed: AllowedOther) {
+    /// use {raft_store::replica::Replica, rules::policy::AllowedNonConsensus};
+    /// async fn request(replica: Replica, allowed: AllowedNonConsensus) {
     ///     let _ = replica.permit(allowed, tokio::time::Instant::now()).await;
     /// }
     /// ```
@@ -169,7 +169,7 @@ impl Replica {
     /// Fails if the entry isn't known to be committed, in which case nothing may be signed.
     pub async fn permit(
         &self,
-        allowed: AllowedOther,
+        allowed: AllowedNonConsensus,
         deadline: Instant,
     ) -> Result<PermitDecision, CommitError> {
         let ticket = self.ticket();
@@ -177,7 +177,7 @@ impl Replica {
         let request = PermitRequest {
             key: allowed.key().hash(),
             digest: subject.digest(),
-            subject: subject.permitted(),
+            subject: subject.to_permit_subject(),
         };
 
         let committed = self.commit(Action::Permit(request), deadline).await?;
@@ -228,7 +228,7 @@ impl Replica {
 
     /// Returns a lower bound on the log index of every request that this node could still sign or
     /// release, including uncommitted ones. Returns `None` if no request is in progress.
-    pub fn outstanding(&self) -> Option<u64> {
+    pub fn lowest_outstanding_index(&self) -> Option<u64> {
         self.outstanding.lowest()
     }
 

@@ -9,7 +9,7 @@ use openraft::errors::{
 use rules::NodeId;
 use rules::command::{Action, ApplyOutcome, Proposal};
 use serde::{Deserialize, Serialize};
-use tezos::printed::read_line;
+use tezos::sanitize::deserialize_line;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Replica;
@@ -47,7 +47,7 @@ pub enum CommitError {
     /// Raft has shut down on this node, or produced a result that should be impossible.
     #[error("this node has stopped: {reason}")]
     Stopped {
-        #[serde(deserialize_with = "read_line")]
+        #[serde(deserialize_with = "deserialize_line")]
         reason: String,
     },
 }
@@ -111,7 +111,7 @@ impl Replica {
 
     /// Waits until this node has applied the entry at `index`, which another node committed.
     /// Returns whether it has done so by `deadline`.
-    pub async fn applied(&self, index: u64, deadline: Instant) -> bool {
+    pub async fn wait_until_applied(&self, index: u64, deadline: Instant) -> bool {
         let remaining = deadline.saturating_duration_since(Instant::now());
         self.raft
             .wait(Some(remaining))
@@ -125,7 +125,7 @@ impl Replica {
     ///
     /// A refusal based on the local state must be checked again after this barrier, because that
     /// state could have been stale. A grant needs no barrier, since it comes from a commit.
-    pub async fn confirm(&self, deadline: Instant) -> Result<(), CommitError> {
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), CommitError> {
         let barrier = async {
             loop {
                 match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {

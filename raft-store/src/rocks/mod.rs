@@ -25,7 +25,7 @@ use self::preallocate::Preallocator;
 use self::torn::LogEnd;
 use crate::database::check::Inventory;
 use crate::database::progress::{Completion, Progress};
-use crate::database::rows::{Batch, Family, Write};
+use crate::database::rows::{Batch, ColumnFamilyId, Write};
 use crate::database::{Database, Log, Rows, StoreError};
 use crate::disk;
 use crate::rollback_guard::RollbackGuard;
@@ -132,7 +132,7 @@ fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inventory), Stor
 }
 
 impl Connection {
-    fn family(&self, family: Family) -> Result<&ColumnFamily, StoreError> {
+    fn family(&self, family: ColumnFamilyId) -> Result<&ColumnFamily, StoreError> {
         self.db.cf_handle(family.name()).ok_or_else(|| {
             StoreError::damaged(
                 &self.path,
@@ -210,7 +210,7 @@ impl Database for RocksDatabase {
         &self.connection.progress
     }
 
-    fn value(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn value(&self, family: ColumnFamilyId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let family = self.connection.family(family)?;
         self.connection
             .db
@@ -218,7 +218,7 @@ impl Database for RocksDatabase {
             .map_err(|error| StoreError::from_rocksdb(self.path(), &error))
     }
 
-    fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError> {
+    fn rows(&self, family: ColumnFamilyId, first: &[u8]) -> Result<Rows<'_>, StoreError> {
         let family = self.connection.family(family)?;
         let mode = IteratorMode::From(first, Direction::Forward);
         let rows = self.connection.db.iterator_cf(family, mode);
@@ -250,7 +250,7 @@ impl Database for RocksDatabase {
 
 /// Returns every family with our options, because `DB::open_cf` would use the defaults.
 fn families() -> [ColumnFamilyDescriptor; 3] {
-    Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), options()))
+    ColumnFamilyId::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), options()))
 }
 
 /// Returns the database options. `tests/store/wal_matrix.rs` tests those that affect recovery.

@@ -85,7 +85,7 @@ pub(super) fn read_all(dir: &Path) -> io::Result<Vec<Wal>> {
 /// Returns the paths of all write-ahead logs in a directory, starting with the oldest.
 pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut logs = Vec::new();
-    for entry in fs::read_dir(dir).map_err(|error| disk::at(dir, error))? {
+    for entry in fs::read_dir(dir).map_err(|error| disk::with_path_context(dir, error))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let number = name.strip_suffix(".log").map(str::parse::<u64>);
@@ -99,7 +99,7 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn read(path: PathBuf) -> io::Result<Wal> {
-    let bytes = fs::read(&path).map_err(|error| disk::at(&path, error))?;
+    let bytes = fs::read(&path).map_err(|error| disk::with_path_context(&path, error))?;
     let readable = scan(&bytes);
     let nonzero_end = bytes
         .iter()

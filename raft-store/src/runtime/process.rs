@@ -95,12 +95,12 @@ impl Process {
 
     /// Kills the process, like `SIGKILL`. Each task is dropped the next time that it wakes up.
     /// Crash the node's disk at the same time, so that destructors can't write to it.
-    pub fn end(&self) {
+    pub fn kill(&self) {
         self.set_state(State::Ended);
     }
 
     #[must_use]
-    pub fn has_ended(&self) -> bool {
+    pub fn is_killed(&self) -> bool {
         self.0.lock().state == State::Ended
     }
 
@@ -142,7 +142,9 @@ impl Drop for Current {
 
 /// Attaches `future` to the current process, for use with another spawner such as a `JoinSet`.
 /// Outside the simulator, this simply runs `future`.
-pub fn within<F: Future + Send>(future: F) -> impl Future<Output = F::Output> + Send + use<F> {
+pub fn in_current_process<F: Future + Send>(
+    future: F,
+) -> impl Future<Output = F::Output> + Send + use<F> {
     // Look the process up now, because the future is first polled from a different task.
     let process = CURRENT.with_borrow(Clone::clone);
     async move {
@@ -210,14 +212,14 @@ mod tests {
         let count = spawn_counter(&process);
         sleep(Duration::from_millis(450)).await;
 
-        process.end();
+        process.kill();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(count.load(Ordering::Relaxed), 4);
         assert_eq!(Arc::strong_count(&count), 1, "its tasks are dropped");
-        assert!(process.has_ended());
+        assert!(process.is_killed());
 
         process.resume();
-        assert!(process.has_ended(), "an ended process can't be resumed");
+        assert!(process.is_killed(), "an ended process can't be resumed");
     }
 
     #[tokio::test(start_paused = true)]
@@ -228,7 +230,7 @@ mod tests {
         process.pause();
         sleep(Duration::from_secs(1)).await;
 
-        process.end();
+        process.kill();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(count.load(Ordering::Relaxed), 4);
         assert_eq!(Arc::strong_count(&count), 1);

@@ -15,7 +15,7 @@ thread_local! {
 /// Keeps this thread's seed in effect until it is dropped.
 #[derive(Debug)]
 #[must_use = "the seed is in force until this is dropped"]
-pub struct Seeded {
+pub struct SeedGuard {
     before: Option<u64>,
     // Not `Send`, because the seed belongs to this thread.
     _thread: std::marker::PhantomData<*const ()>,
@@ -23,15 +23,15 @@ pub struct Seeded {
 
 /// Derives openraft's random numbers in this thread from `seed`. They only spread election
 /// timeouts, so the seed need not be secret.
-pub fn seed(seed: u64) -> Seeded {
+pub fn seed(seed: u64) -> SeedGuard {
     let before = NEXT_SEED.replace(Some(seed));
-    Seeded {
+    SeedGuard {
         before,
         _thread: std::marker::PhantomData,
     }
 }
 
-impl Drop for Seeded {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         NEXT_SEED.set(self.before);
     }

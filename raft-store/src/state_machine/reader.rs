@@ -31,7 +31,7 @@ impl StateReader {
     ///
     /// **Invariant:** this is the only way to learn what a node might have signed. After a crash,
     /// the applied state lacks the newest entries until a leader confirms them.
-    pub fn with_whole_log(&self, log: &Log) -> io::Result<(State, u64)> {
+    pub fn state_including_uncommitted(&self, log: &Log) -> io::Result<(State, u64)> {
         let current = self.state();
         let mut state = current.clone();
         let mut next = current.applied().next_index();

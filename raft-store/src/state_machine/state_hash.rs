@@ -43,7 +43,7 @@ impl StateHash {
 
     /// Returns whether two states are equal, or `None` if their hashes have different layouts.
     #[must_use]
-    pub fn same(self, other: Self) -> Option<bool> {
+    pub fn matches(self, other: Self) -> Option<bool> {
         if self.layout != other.layout {
             return None;
         }

@@ -47,7 +47,7 @@ fn data_from_every_released_version_opens_intact_r34() {
                 "{place}"
             );
             for (hash, key) in &state.keys {
-                let highest = key.highest(CHAIN).unwrap();
+                let highest = key.highest_watermark(CHAIN).unwrap();
                 assert!(
                     highest.level >= Level::new(20).unwrap(),
                     "{place}: {hash} {highest}"

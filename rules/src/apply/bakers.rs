@@ -30,7 +30,7 @@ pub(super) fn admit<'a>(
 ) -> Result<AdmittedRequest<'a>, Refusal> {
     // The authorized keys may have changed since the leader authenticated the request.
     let baker = baker.ok_or(Refusal::NotAuthenticated)?;
-    if !key.policy.clients().contains(&baker) {
+    if !key.policy.authorized_key_hashes().contains(&baker) {
         return Err(Refusal::BadAuthentication);
     }
 
@@ -214,7 +214,7 @@ pub(super) fn sync_records(
     hash: PublicKeyHash,
     sole_baker: Option<PublicKeyHash>,
 ) {
-    let has_redundant_bakers = state.tells_bakers_apart(&hash);
+    let has_redundant_bakers = state.has_redundant_bakers(&hash);
     let Some(key) = state.keys.get_mut(&hash) else {
         return;
     };
@@ -234,7 +234,7 @@ pub(super) fn sync_records(
         }
     }
 
-    let authorized = key.policy.clients();
+    let authorized = key.policy.authorized_key_hashes();
     key.bakers
         .retain(|(_, baker), _| authorized.contains(baker));
 }

@@ -100,7 +100,7 @@ pub(super) fn check_room_for_chain(key: &EnrolledKey, chain: ChainId) -> Result<
     }
 
     // Avoid counting if there can't be too many chains, or if this chain isn't new.
-    if key.watermarks.len() < CHAINS_MAX || key.highest(chain).is_some() {
+    if key.watermarks.len() < CHAINS_MAX || key.highest_watermark(chain).is_some() {
         return Ok(());
     }
 

@@ -23,7 +23,7 @@ use crate::mutant::{self, Mutant};
 use crate::policy;
 use crate::state::{EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState};
 
-pub use nodes::{SIZES, apply_membership};
+pub use nodes::{CLUSTER_SIZES, apply_membership};
 
 /// Applies a committed entry to `state`, and returns the decision on it.
 pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
@@ -61,7 +61,7 @@ fn apply_advance(
     proposed_mode: SignatureMode,
     at_s: u64,
 ) -> Result<ApplyOutcome, Refusal> {
-    let has_redundant_bakers = state.tells_bakers_apart(&request.key);
+    let has_redundant_bakers = state.has_redundant_bakers(&request.key);
     let key = state
         .keys
         .get_mut(&request.key)

@@ -13,7 +13,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::{NodeRecord, NodeStatus, State};
 
 /// The supported cluster sizes, in voting nodes.
-pub const SIZES: [usize; 3] = [1, 3, 5];
+pub const CLUSTER_SIZES: [usize; 3] = [1, 3, 5];
 
 /// Marks nodes as joining or leaving. Nodes that already have the requested status are left alone,
 /// so that repeating the command has no effect.
@@ -32,8 +32,11 @@ pub(super) fn change(
         node.status = node.status.max(NodeStatus::Leaving);
     }
 
-    let size = nodes.values().filter(|node| node.status.stays()).count();
-    if nodes != state.nodes && !SIZES.contains(&size) {
+    let size = nodes
+        .values()
+        .filter(|node| node.status.is_in_target_membership())
+        .count();
+    if nodes != state.nodes && !CLUSTER_SIZES.contains(&size) {
         let joining = ids_with_status(&state.nodes, NodeStatus::Joining);
         return Err(Refusal::ClusterSize { size, joining });
     }
@@ -47,7 +50,7 @@ fn add_node(nodes: &mut BTreeMap<NodeId, NodeRecord>, member: &Member) -> Result
         .iter()
         .find(|(_, node)| node.member.fingerprint == member.fingerprint);
     if let Some((id, node)) = existing {
-        if node.status.stays() {
+        if node.status.is_in_target_membership() {
             return Ok(());
         }
         if !mutant::active(Mutant::RemovedKeyJoins) {

@@ -32,7 +32,7 @@ pub(super) fn apply(
     let sole_baker = state
         .keys
         .get(&hash)
-        .and_then(|key| key.policy.only_client());
+        .and_then(|key| key.policy.sole_authorized_key());
     let outcome = execute(state, command, at_s)?;
     bakers::sync_records(state, hash, sole_baker);
     Ok(outcome)
@@ -259,7 +259,7 @@ fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal>
     for chain in known_chains(key) {
         if let Some(old_level) = key.policy.chains.first_level(chain)
             && let Some(first_level) = chains.first_level(chain)
-            && let Some(watermark) = key.highest(chain)
+            && let Some(watermark) = key.highest_watermark(chain)
             && first_level < old_level
             && first_level <= watermark.level
         {

@@ -125,7 +125,7 @@ impl Edit {
     }
 
     /// Builds the policy for a new key on `chains`, using defaults for the fields that aren't set.
-    pub fn of_new_key(self, chains: Chains) -> Policy {
+    pub fn into_new_policy(self, chains: Chains) -> Policy {
         let role = self.role.unwrap_or(KeyRole::Baker);
         let kinds = self.kinds.unwrap_or_else(|| match role {
             KeyRole::Companion => BTreeSet::from([Kind::Attestation]),

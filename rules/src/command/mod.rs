@@ -19,7 +19,7 @@ use tezos::{
     Signature,
 };
 
-pub use crate::format::{AUTO_FORMAT, BAKERS_FORMAT, FORMAT};
+pub use crate::format::{AUTO_MODE_FORMAT, FORMAT, REDUNDANT_BAKERS_FORMAT};
 pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 
@@ -190,8 +190,8 @@ impl Proposal {
     pub fn format(&self) -> u16 {
         match &self.action {
             Action::Advance(_) | Action::Record(_) | Action::Permit(_) => 1,
-            Action::AdvanceFor { .. } => BAKERS_FORMAT,
-            Action::AdvanceDeterministic { .. } => AUTO_FORMAT,
+            Action::AdvanceFor { .. } => REDUNDANT_BAKERS_FORMAT,
+            Action::AdvanceDeterministic { .. } => AUTO_MODE_FORMAT,
             Action::Command(command) => command.format(),
         }
     }
@@ -214,9 +214,11 @@ impl OperatorCommand {
     pub fn format(&self) -> u16 {
         match self {
             Self::Enroll(enrollment) if enrollment.policy.signatures == SignatureMode::Auto => {
-                AUTO_FORMAT
+                AUTO_MODE_FORMAT
             }
-            Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto) => AUTO_FORMAT,
+            Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto) => {
+                AUTO_MODE_FORMAT
+            }
             Self::LostCluster { .. } => 2,
             Self::Enroll(_)
             | Self::Edit { .. }

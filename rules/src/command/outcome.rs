@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tezos::printed::read_line;
+use tezos::sanitize::deserialize_line;
 use tezos::{
     Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKeyHash, Signature,
 };
@@ -167,7 +167,7 @@ pub enum Refusal {
     /// The message cannot be decoded.
     #[error("{reason}")]
     Malformed {
-        #[serde(deserialize_with = "read_line")]
+        #[serde(deserialize_with = "deserialize_line")]
         reason: String,
     },
     /// The client requested a BLS scheme other than the proof-of-possession scheme.

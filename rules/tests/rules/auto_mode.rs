@@ -1,6 +1,6 @@
 //! The automatic signature mode.
 
-use rules::command::{AUTO_FORMAT, Action, ApplyOutcome, OperatorCommand, Refusal};
+use rules::command::{AUTO_MODE_FORMAT, Action, ApplyOutcome, OperatorCommand, Refusal};
 use rules::state::SignatureMode::{self, Auto, Deterministic, Recorded};
 
 use crate::requests::{Cluster, block, enrollment, hash, level_round, message};
@@ -11,7 +11,7 @@ fn enrolled(mode: SignatureMode) -> Cluster {
 
     let mut cluster = Cluster::empty();
     cluster.command(OperatorCommand::Format {
-        format: AUTO_FORMAT,
+        format: AUTO_MODE_FORMAT,
     });
     cluster.command(OperatorCommand::Enroll(Box::new(enrollment)));
     cluster

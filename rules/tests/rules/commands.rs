@@ -26,14 +26,14 @@ fn an_edit_between_two_policies_contains_exactly_their_differences() {
 #[test]
 fn a_new_key_defaults_to_the_consensus_messages_of_its_role() {
     let baker = enrollment().policy;
-    assert_eq!(Edit::default().of_new_key(baker.chains.clone()), baker);
+    assert_eq!(Edit::default().into_new_policy(baker.chains.clone()), baker);
 
     let companion = Edit {
         role: Some(KeyRole::Companion),
         ..Edit::default()
     };
     assert_eq!(
-        companion.of_new_key(baker.chains).kinds,
+        companion.into_new_policy(baker.chains).kinds,
         [Kind::Attestation].into()
     );
 }

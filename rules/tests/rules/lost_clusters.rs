@@ -2,9 +2,9 @@
 
 use proptest::prelude::*;
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
-use rules::fencing::StopOrder;
-use rules::lost_cluster::{LostCluster, ORDERS_MAX};
-use rules::policy::{PolicyDecision, StopRequest, allow_stop_order};
+use rules::fencing::FencingOrder;
+use rules::lost_cluster::{FENCING_SIGNATURES_MAX, LostCluster};
+use rules::policy::{FencingRequest, PolicyDecision, allow_fencing_order};
 use rules::{ClusterId, NodeId};
 use tezos::{Curve, SecretKey};
 
@@ -41,7 +41,7 @@ proptest! {
         }
 
         let lost = &cluster.state.lost_clusters[&ID];
-        let missing: Vec<_> = lost.missing().map(|(id, _)| id).collect();
+        let missing: Vec<_> = lost.unfenced_nodes().map(|(id, _)| id).collect();
         for (node, _) in &reports {
             let has_stopped = reports.contains(&(*node, true));
             prop_assert_eq!(missing.contains(&NodeId(*node)), !has_stopped);
@@ -57,28 +57,28 @@ fn only_a_key_of_the_old_cluster_can_stop_it() {
     let key = enrollment.public_key.hash();
     let old = Cluster::with_key(enrollment);
 
-    let order = StopOrder::new(ID);
+    let order = FencingOrder::new(ID);
     let signed = |secret: &SecretKey| [(key, secret.sign(order.bytes()))].into();
-    assert!(order.is_signed(&old.state, &signed(&secret)));
+    assert!(order.has_valid_signature(&old.state, &signed(&secret)));
 
-    let other = StopOrder::new(ClusterId([8; 16]));
-    assert!(!other.is_signed(&old.state, &signed(&secret)));
+    let other = FencingOrder::new(ClusterId([8; 16]));
+    assert!(!other.has_valid_signature(&old.state, &signed(&secret)));
 
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
-    assert!(!order.is_signed(&old.state, &signed(&stranger)));
-    assert!(!order.is_signed(&Cluster::empty().state, &signed(&secret)));
+    assert!(!order.has_valid_signature(&old.state, &signed(&stranger)));
+    assert!(!order.has_valid_signature(&Cluster::empty().state, &signed(&secret)));
 }
 
 #[test]
 fn a_fencing_order_is_signed_only_for_a_replaced_cluster() {
     let mut cluster = Cluster::with_key(enrollment());
-    let request = StopRequest {
+    let request = FencingRequest {
         key: hash(),
         cluster: ID,
     };
     let allowed = |cluster: &Cluster| {
-        let decision = allow_stop_order(&cluster.state, &request);
-        matches!(decision, PolicyDecision::Other(_))
+        let decision = allow_fencing_order(&cluster.state, &request);
+        matches!(decision, PolicyDecision::NonConsensus(_))
     };
     assert!(!allowed(&cluster));
 
@@ -114,7 +114,7 @@ fn levels_that_an_old_node_has_signed_are_closed() {
 #[test]
 fn the_number_of_fencing_signatures_is_limited() {
     let mut known = LostCluster::default();
-    for _ in 0..=ORDERS_MAX {
+    for _ in 0..=FENCING_SIGNATURES_MAX {
         let secret = SecretKey::generate(Curve::Ed25519).unwrap();
         let key = secret.public_key().hash();
         known.orders.insert(key, secret.sign(b"order"));
@@ -123,5 +123,8 @@ fn the_number_of_fencing_signatures_is_limited() {
     let mut cluster = Cluster::empty();
     cluster.command(OperatorCommand::Format { format: 2 });
     cluster.command(remember(known));
-    assert_eq!(cluster.state.lost_clusters[&ID].orders.len(), ORDERS_MAX);
+    assert_eq!(
+        cluster.state.lost_clusters[&ID].orders.len(),
+        FENCING_SIGNATURES_MAX
+    );
 }

@@ -39,10 +39,10 @@ fn a_typed_address_is_normalized_but_cannot_have_a_path() {
         ("root@10.0.0.1,", "10.0.0.1:7"),
         ("fd00::1/64", "[fd00::1]:7"),
     ] {
-        assert_eq!(Address::typed(typed, 7).as_deref(), Ok(expected));
+        assert_eq!(Address::parse_user_input(typed, 7).as_deref(), Ok(expected));
     }
     assert!(
-        Address::typed("n1/status", 7)
+        Address::parse_user_input("n1/status", 7)
             .unwrap_err()
             .contains("has a path")
     );
@@ -60,8 +60,11 @@ fn an_address_splits_into_host_and_port() {
 
 #[test]
 fn a_short_address_omits_only_the_default_port() {
-    assert_eq!(address("[fd00::1]:7101").short(), "fd00::1");
-    assert_eq!(address("[fd00::1]:7102").short(), "[fd00::1]:7102");
+    assert_eq!(address("[fd00::1]:7101").without_default_port(), "fd00::1");
+    assert_eq!(
+        address("[fd00::1]:7102").without_default_port(),
+        "[fd00::1]:7102"
+    );
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn a_node_name_is_lowercase_and_cannot_be_mistaken_for_an_id_or_address() {
 
 #[test]
 fn a_version_contains_only_semver_characters() {
-    assert_eq!(env!("CARGO_PKG_VERSION").parse(), Ok(Version::own()));
+    assert_eq!(env!("CARGO_PKG_VERSION").parse(), Ok(Version::current()));
     assert!("1.0.0-rc.1+build".parse::<Version>().is_ok());
     assert!("1.0 beta".parse::<Version>().is_err());
 }

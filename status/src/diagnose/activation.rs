@@ -3,8 +3,8 @@
 use rules::state::Chains;
 use tezos::{Kind, Level};
 
-use crate::words::count;
-use crate::{Facts, KeyFacts, LEVEL_S, Reason};
+use crate::phrasing::count_noun;
+use crate::{BLOCK_TIME_S, Facts, KeyFacts, Reason};
 
 /// The length of the observation period, plus a margin for a head that is a minute old.
 const OBSERVED_LEVELS: u32 = 40;
@@ -18,7 +18,7 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     if !key.enabled {
         return None;
     }
-    if let Some(cycle) = key.pending() {
+    if let Some(cycle) = key.activation_cycle() {
         return Some(format!("becomes active in cycle {cycle}"));
     }
 
@@ -26,14 +26,14 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     let notice = format!("starts signing at level {first}");
     let Some((head, age_s)) = highest_level_seen(facts, key) else {
         let is_new = matches!(key.policy.chains, Chains::Listed(_))
-            && key.enrolled_s < facts.minutes(ASSUMED_WAIT_MINUTES);
+            && key.enrollment_age_s < facts.minutes_to_seconds(ASSUMED_WAIT_MINUTES);
         return is_new.then_some(notice);
     };
 
     // Without an octez-node, only the estimated time can tell us that the wait is over.
     let levels_left = first.get().saturating_sub(head.get());
     let left_s = u64::from(levels_left)
-        .saturating_mul(LEVEL_S)
+        .saturating_mul(BLOCK_TIME_S)
         .saturating_sub(age_s);
     if levels_left == 0 || (left_s == 0 && key.head.is_none()) {
         return None;
@@ -46,7 +46,7 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
         SUSPICIOUS_LEVELS.. => "; if that level is wrong, lower it with `quorate key edit`",
         _ => "",
     };
-    let minutes = count(left_s.div_ceil(60).max(1), "minute");
+    let minutes = count_noun(left_s.div_ceil(60).max(1), "minute");
     Some(format!("{notice}, in about {minutes}{remark}"))
 }
 
@@ -58,7 +58,7 @@ fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
         .filter(|other| other.chain == key.chain)
         .flat_map(|other| other.monitored_signatures().values().copied());
     let requested_early = facts
-        .unsigned_for(key.hash)
+        .rejections_for(key.hash)
         .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)
         .filter_map(|requests| Some((key.requested_level(requests)?, requests.last.age_s)));
 

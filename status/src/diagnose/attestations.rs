@@ -7,8 +7,8 @@ use tezos::{Kind, Level};
 
 use super::activation::activation_notice;
 use super::refusals::may_be_foreign;
-use crate::words::duration;
-use crate::{Code, Cost, Facts, KeyFacts, LEVEL_S, Problem, Reason, Unsigned};
+use crate::phrasing::duration;
+use crate::{BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Reason, RejectionStats, Severity};
 
 /// How long a baker can miss its rights before an alert fires. This leaves time for a restart.
 const ALERT_MINUTES: u64 = 5;
@@ -20,7 +20,7 @@ const ALERT_MISSES: u32 = 15;
 /// How long a signature counts as recent.
 const RECENT_S: u64 = 60;
 /// The stricter limit for a key that attests most levels, and for the last poll of the chain.
-pub(crate) const THREE_LEVELS_S: u64 = 3 * LEVEL_S;
+pub(crate) const THREE_LEVELS_S: u64 = 3 * BLOCK_TIME_S;
 
 /// What the evidence says about a key. The headline and the problem list both build on this.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -43,7 +43,7 @@ pub(crate) enum Activity {
 
 impl Activity {
     pub(crate) fn of(facts: &Facts, key: &KeyFacts) -> Self {
-        if !key.bakes() {
+        if !key.is_expected_to_bake() {
             return Self::Inactive;
         }
         if activation_notice(facts, key).is_some() {
@@ -69,9 +69,9 @@ impl Activity {
 }
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    let quiet_s = quiet_s(key);
-    let is_prolonged = quiet_s >= facts.minutes(ALERT_MINUTES);
-    let sees_chain = key.missed.is_some();
+    let quiet_s = attestation_gap_s(key);
+    let is_prolonged = quiet_s >= facts.minutes_to_seconds(ALERT_MINUTES);
+    let sees_chain = key.missed_attestations.is_some();
 
     // Without the chain, a long pause has to be treated as an outage.
     let is_presumed_stopped = !sees_chain && !key.monitored_signatures().is_empty() && is_prolonged;
@@ -87,13 +87,19 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         | Activity::BetweenRights
         | Activity::Unconfirmed => {
             is_presumed_stopped
-                || (!sees_chain && key.attests_most_levels() && quiet_s >= facts.minutes(1))
+                || (!sees_chain
+                    && key.attests_most_levels()
+                    && quiet_s >= facts.minutes_to_seconds(1))
         }
     };
 
-    let misses = if sees_chain { key.missing } else { 0 };
+    let misses = if sees_chain { key.miss_streak } else { 0 };
     let should_alert = misses >= ALERT_MISSES || (has_stopped && is_prolonged);
-    let cost = if should_alert { Cost::Now } else { Cost::Later };
+    let cost = if should_alert {
+        Severity::Now
+    } else {
+        Severity::Later
+    };
 
     if has_stopped {
         return Some(stopped(facts, key, cost));
@@ -103,15 +109,15 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     }
 
     let diagnosis = format!("{} has recently missed {misses} attestations", key.hash);
-    Some(Problem::new(Code::Missed, cost, diagnosis).next(
+    Some(Problem::new(Code::Missed, cost, diagnosis).with_fix(
         "Your baker's requests have been late or intermittent. Read its log, and \
                  check its clock and its octez-node's peers.",
     ))
 }
 
 /// Says how long a key has gone without attesting, and what the chain shows.
-pub(crate) fn describe_pause(key: &KeyFacts) -> String {
-    let evidence = if key.missed.is_some() {
+pub(crate) fn describe_attestation_gap(key: &KeyFacts) -> String {
+    let evidence = if key.missed_attestations.is_some() {
         "the chain shows that it had rights"
     } else {
         "Quorate cannot check its rights on the chain"
@@ -119,39 +125,40 @@ pub(crate) fn describe_pause(key: &KeyFacts) -> String {
     format!(
         "{} has signed no attestations for {}, and {evidence}",
         key.hash,
-        duration(quiet_s(key))
+        duration(attestation_gap_s(key))
     )
 }
 
 /// Returns whether the chain monitor has checked the key's misses in the last three levels.
-pub(crate) fn is_checked(key: &KeyFacts) -> bool {
-    key.checked_s.is_some_and(|age_s| age_s <= THREE_LEVELS_S)
+pub(crate) fn has_recent_miss_check(key: &KeyFacts) -> bool {
+    key.miss_check_age_s
+        .is_some_and(|age_s| age_s <= THREE_LEVELS_S)
 }
 
-fn stopped(facts: &Facts, key: &KeyFacts, cost: Cost) -> Problem {
-    let problem = Problem::new(Code::BakerSilent, cost, describe_pause(key));
+fn stopped(facts: &Facts, key: &KeyFacts, cost: Severity) -> Problem {
+    let problem = Problem::new(Code::BakerSilent, cost, describe_attestation_gap(key));
     if let Some(notice) = activation_notice(facts, key) {
-        return problem.next(format!("The key {notice}."));
+        return problem.with_fix(format!("The key {notice}."));
     }
     if let Some(requests) = unsigned_since_attesting(facts, key).next() {
-        return problem.next(format!("A request was not signed {}", requests.last));
+        return problem.with_fix(format!("A request was not signed {}", requests.last));
     }
 
     // Changing a key hides its earlier refusals, but they still show that the baker is running.
     let has_fresh_refusal = facts
         .nodes
         .iter()
-        .flat_map(|node| &node.facts.note.unsigned)
+        .flat_map(|node| &node.facts.diagnostics.unsigned)
         .any(|requests| {
             requests.asked == key.hash
                 && requests.generation != Some(key.generation)
                 && requests.last.age_s < THREE_LEVELS_S
         });
     if has_fresh_refusal {
-        return problem.next("The key's policy has just changed. Check again in a few levels.");
+        return problem.with_fix("The key's policy has just changed. Check again in a few levels.");
     }
 
-    problem.run(
+    problem.with_command(
         "No attestation requests are arriving. Check that your baker is running and connected \
          to this cluster, or disable the key if you have retired it. On the baker host, run",
         "quorate check",
@@ -174,8 +181,8 @@ fn last_level(key: &KeyFacts) -> Option<Level> {
 }
 
 /// Returns how long a key has gone without attesting.
-pub(crate) fn quiet_s(key: &KeyFacts) -> u64 {
-    last_attestation(key).map_or(key.enrolled_s, |(_, age_s)| age_s)
+pub(crate) fn attestation_gap_s(key: &KeyFacts) -> u64 {
+    last_attestation(key).map_or(key.enrollment_age_s, |(_, age_s)| age_s)
 }
 
 fn has_missed_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
@@ -189,15 +196,15 @@ fn has_missed_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
 /// The fallback for when the leader knows that the count rose, but not at which levels.
 fn count_rose_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
     // A miss that is counted right after the last attestation could be that attestation itself.
-    let margin_s = facts.minutes(1).div_ceil(4);
-    key.missed.is_some()
+    let margin_s = facts.minutes_to_seconds(1).div_ceil(4);
+    key.missed_attestations.is_some()
         && key
-            .missed_s
-            .is_some_and(|missed_s| missed_s.saturating_add(margin_s) < quiet_s(key))
+            .last_miss_age_s
+            .is_some_and(|missed_s| missed_s.saturating_add(margin_s) < attestation_gap_s(key))
 }
 
 fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
-    let has_recent_misses = key.missed.is_some() && key.missing > 0;
+    let has_recent_misses = key.missed_attestations.is_some() && key.miss_streak > 0;
     let was_last_missed = key
         .recent_misses
         .newest()
@@ -212,12 +219,12 @@ fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
 fn unsigned_since_attesting<'a>(
     facts: &'a Facts,
     key: &'a KeyFacts,
-) -> impl Iterator<Item = &'a Unsigned> {
-    facts.unsigned_for(key.hash).filter(|requests| {
+) -> impl Iterator<Item = &'a RejectionStats> {
+    facts.rejections_for(key.hash).filter(|requests| {
         // Compare ages if a request was malformed, implausibly high or possibly for another chain.
         let is_newer = match key.requested_level(requests) {
             Some(level) => Some(level) > last_level(key),
-            None => requests.last.age_s < quiet_s(key).min(RECENT_S),
+            None => requests.last.age_s < attestation_gap_s(key).min(RECENT_S),
         };
         is_newer
             && requests.kind == Some(Kind::Attestation)
@@ -226,7 +233,7 @@ fn unsigned_since_attesting<'a>(
 }
 
 fn is_tracked_since_attesting(key: &KeyFacts) -> bool {
-    is_checked(key)
+    has_recent_miss_check(key)
         && key
             .recent_misses
             .tracked_since

@@ -9,16 +9,16 @@ use rules::state::KeyRole;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-use crate::words::{and, authorizing, count};
-use crate::{Code, Cost, Facts, KeyFacts, LEVEL_S, Problem};
+use crate::phrasing::{authorized_key_options, count_noun, join_with_and};
+use crate::{BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Severity};
 
 /// How many levels a baker can lag before it is reported. This leaves time for a reboot.
-pub const BEHIND_MAX: u32 = 50;
+pub const LAG_LEVELS_MAX: u32 = 50;
 
 /// How well a redundant baker is keeping up. Greater values take precedence across its keys.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Pace {
+pub(crate) enum BakerProgress {
     /// None of the key's bakers has sent a request recently.
     Idle,
     Active,
@@ -38,7 +38,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut worst_lags = BTreeMap::new();
     for key in facts.enrolled.values() {
-        let paces = paces(key);
+        let paces = baker_progress(key);
 
         // A threshold key must have a single baker, so never advise restarting a second one.
         if facts.shared_keys.contains(&key.hash) && !paces.is_empty() {
@@ -47,8 +47,8 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         }
 
         for (baker, pace) in paces {
-            if let Pace::Behind(levels) = pace
-                && levels > BEHIND_MAX
+            if let BakerProgress::Behind(levels) = pace
+                && levels > LAG_LEVELS_MAX
             {
                 let lag = Lag {
                     is_consensus_key: key.policy.role != KeyRole::Companion,
@@ -68,32 +68,36 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
 }
 
 /// Returns each baker's pace, or nothing unless the key is enabled and has several bakers.
-pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
-    if !key.enabled || key.bakers.len() < 2 {
+pub(crate) fn baker_progress(key: &KeyFacts) -> Vec<(PublicKeyHash, BakerProgress)> {
+    if !key.enabled || key.last_level_by_baker.len() < 2 {
         return Vec::new();
     }
 
-    let highest = key.bakers.values().max().map_or(0, |level| level.get());
-    let age_s = key.signed_s().unwrap_or(u64::MAX);
+    let highest = key
+        .last_level_by_baker
+        .values()
+        .max()
+        .map_or(0, |level| level.get());
+    let age_s = key.last_signature_age_s().unwrap_or(u64::MAX);
 
     let mut paces = Vec::new();
-    for (baker, level) in &key.bakers {
+    for (baker, level) in &key.last_level_by_baker {
         // One baker always requests a level first. After a long gap in the rights, the other would
         // briefly look far behind, so give it a level to catch up.
         let skipped = key
-            .attested
+            .attested_levels
             .iter()
             .filter(|attested| *attested > level)
             .count();
-        let had_time = age_s > LEVEL_S || skipped > 1;
+        let had_time = age_s > BLOCK_TIME_S || skipped > 1;
 
         let lag = highest.saturating_sub(level.get());
         let pace = if lag > 0 && had_time {
-            Pace::Behind(lag)
+            BakerProgress::Behind(lag)
         } else if age_s < 60 {
-            Pace::Active
+            BakerProgress::Active
         } else {
-            Pace::Idle
+            BakerProgress::Idle
         };
         paces.push((*baker, pace));
     }
@@ -102,7 +106,7 @@ pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
 
 /// Describes a key's redundant bakers, as a suffix for its summary line.
 pub(crate) fn summary(key: &KeyFacts) -> String {
-    let paces = paces(key);
+    let paces = baker_progress(key);
     if paces.is_empty() {
         return String::new();
     }
@@ -110,15 +114,18 @@ pub(crate) fn summary(key: &KeyFacts) -> String {
     let total = paces.len();
     let mut text = match paces
         .iter()
-        .filter(|(_, pace)| *pace == Pace::Active)
+        .filter(|(_, pace)| *pace == BakerProgress::Active)
         .count()
     {
         0 => format!("; {total} bakers"),
         active => format!("; {active} of {total} bakers active"),
     };
     for (baker, pace) in paces {
-        if let Pace::Behind(levels) = pace {
-            text.push_str(&format!("; {baker} is {} behind", count(levels, "level")));
+        if let BakerProgress::Behind(levels) = pace {
+            text.push_str(&format!(
+                "; {baker} is {} behind",
+                count_noun(levels, "level")
+            ));
         }
     }
     text
@@ -128,15 +135,15 @@ fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
     let Lag { levels, key, .. } = lag;
     let diagnosis =
         format!("The baker with authorized key {baker} is {levels} levels behind on {key}");
-    let problem = Problem::new(Code::BakerBehind, Cost::Later, diagnosis).about(key);
+    let problem = Problem::new(Code::BakerBehind, Severity::Later, diagnosis).with_key(key);
 
     if !lag.is_consensus_key {
-        return problem.next(
+        return problem.with_fix(
             "That is a companion key, so you could lose DAL rewards. Check that baker's \
                  DAL node, and run `quorate check` on its host.",
         );
     }
-    problem.run(
+    problem.with_command(
         "Start it before the next cycle begins: an unrevealed seed nonce costs you that cycle's \
          attestation rewards.\n\
          `quorate check` shows each baker host's authorized key. If both use the same key, stop \
@@ -149,8 +156,9 @@ fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
 fn removal_command(facts: &Facts, baker: PublicKeyHash) -> String {
     let mut commands = Vec::new();
     for key in facts.enrolled.values() {
-        let is_behind = key.bakers.values().max() > key.bakers.get(&baker);
-        if is_behind && key.policy.clients().contains(&baker) {
+        let is_behind =
+            key.last_level_by_baker.values().max() > key.last_level_by_baker.get(&baker);
+        if is_behind && key.policy.authorized_key_hashes().contains(&baker) {
             let others = key
                 .policy
                 .authorized_keys
@@ -159,7 +167,7 @@ fn removal_command(facts: &Facts, baker: PublicKeyHash) -> String {
             commands.push(format!(
                 "quorate key edit {} {}",
                 key.hash,
-                authorizing(others)
+                authorized_key_options(others)
             ));
         }
     }
@@ -170,11 +178,11 @@ fn threshold_key_problem(key: &KeyFacts) -> Problem {
     let diagnosis = format!(
         "The threshold key {} has signed for more than one baker: {}",
         key.hash,
-        and(key.bakers.keys())
+        join_with_and(key.last_level_by_baker.keys())
     );
-    Problem::new(Code::SharedBakers, Cost::Soon, diagnosis)
-        .about(key.hash)
-        .run(
+    Problem::new(Code::SharedBakers, Severity::Soon, diagnosis)
+        .with_key(key.hash)
+        .with_command(
             "With two bakers, a single compromised node can double sign. Stop one baker, then \
              authorize only the other's key",
             format!("quorate key edit {} --authorized-key PUBLIC_KEY", key.hash),

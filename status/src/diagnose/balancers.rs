@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use rules::NodeId;
 
-use crate::words::and;
-use crate::{Code, Cost, Facts, NodeReport, Problem};
+use crate::phrasing::join_with_and;
+use crate::{Code, Facts, NodeReport, Problem, Severity};
 
 /// A client counts as a load balancer once it has sent a node this many health checks.
 const CHECKS_MIN: u32 = 10;
@@ -21,9 +21,9 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
     let balancers = load_balancers(healthy);
     let can_fail_over = balancers.values().any(|checked| checked.len() > 1);
     let cost = if can_fail_over {
-        Cost::Later
+        Severity::Later
     } else {
-        Cost::Soon
+        Severity::Soon
     };
 
     let mut problems = Vec::new();
@@ -40,9 +40,9 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
         let host = facts.describe_host(&host.to_string());
         let diagnosis = format!(
             "The load balancer on {host} is not using {}",
-            and(unchecked)
+            join_with_and(unchecked)
         );
-        problems.push(Problem::new(Code::Balancer, cost, diagnosis).run(
+        problems.push(Problem::new(Code::Balancer, cost, diagnosis).with_command(
             "Baking will stop if the nodes that it does use fail. To update it and test the \
              firewalls, run this on that host",
             connect,
@@ -56,14 +56,14 @@ pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet
     let checked_by = |host: &IpAddr| {
         nodes
             .iter()
-            .filter(|node| node.facts.note.checks.contains_key(host))
+            .filter(|node| node.facts.diagnostics.checks.contains_key(host))
             .map(|node| node.id)
             .collect()
     };
 
     nodes
         .iter()
-        .flat_map(|node| &node.facts.note.checks)
+        .flat_map(|node| &node.facts.diagnostics.checks)
         .filter(|(_, count)| **count >= CHECKS_MIN)
         .map(|(host, _)| (*host, checked_by(host)))
         .collect()

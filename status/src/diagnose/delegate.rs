@@ -4,17 +4,19 @@ use rules::state::{Chains, KeyRole, Policy};
 use tezos::message::is_known_protocol;
 use tezos::{ChainId, OperationName, PublicKeyHash};
 
-use crate::words::{capital, duration};
-use crate::{BakerKey, Code, Cost, Facts, KeyFacts, LEVEL_S, Problem, Rival, Verdict};
+use crate::phrasing::{capitalize, duration};
+use crate::{BLOCK_TIME_S, Code, DelegateKey, Facts, KeyFacts, Problem, Rival, Severity, Verdict};
 
 /// Reports the other keys that this key's delegate needs and the cluster can't use.
 pub(super) fn needed_alongside(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
-    let Some((baker, chain)) = key.baker.as_ref().zip(key.chain) else {
+    let Some((baker, chain)) = key.delegate.as_ref().zip(key.chain) else {
         return Vec::new();
     };
 
     // A manager key that is only here for voting doesn't imply that its delegate bakes here.
-    let is_in_use = key.bakes() || key.pending().is_some() || key.attested_s().is_some();
+    let is_in_use = key.is_expected_to_bake()
+        || key.activation_cycle().is_some()
+        || key.last_attestation_age_s().is_some();
     if !is_in_use || !key.enabled || key.policy.kinds.is_empty() {
         return Vec::new();
     }
@@ -25,14 +27,14 @@ pub(super) fn needed_alongside(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
             .get(&hash)
             .map(|key| (key.enabled, &key.policy))
     };
-    needed_keys(&baker.keys, chain, enrolled, &facts.rivals)
+    diagnose_registered_keys(&baker.keys, chain, enrolled, &facts.rivals)
 }
 
 /// Reports each of a delegate's registered `keys` that can't sign on `chain`.
 ///
 /// `enrolled` looks up whether a key is enabled, and its policy.
-pub fn needed_keys<'a>(
-    keys: &[BakerKey],
+pub fn diagnose_registered_keys<'a>(
+    keys: &[DelegateKey],
     chain: ChainId,
     enrolled: impl Fn(PublicKeyHash) -> Option<(bool, &'a Policy)>,
     rivals: &[Rival],
@@ -51,7 +53,7 @@ pub fn needed_keys<'a>(
 }
 
 fn needed_key(
-    key: &BakerKey,
+    key: &DelegateKey,
     chain: ChainId,
     enrollment: Option<(bool, &Policy)>,
     rivals: &[Rival],
@@ -60,29 +62,31 @@ fn needed_key(
 
     let hash = key.hash;
     let (cost, subject) = match key.pending {
-        None => (Cost::Now, "Your baker".to_owned()),
-        Some(cycle) => (Cost::Soon, format!("From cycle {cycle} on, your baker")),
+        None => (Severity::Now, "Your baker".to_owned()),
+        Some(cycle) => (Severity::Soon, format!("From cycle {cycle} on, your baker")),
     };
     let problem = |state: &str| {
         let diagnosis = format!("{subject} needs {hash}, which {state}");
-        Problem::new(Code::KeyNeeded, cost, diagnosis).about(hash)
+        Problem::new(Code::KeyNeeded, cost, diagnosis).with_key(hash)
     };
 
     let rival = rivals
         .iter()
         .find(|rival| rival.key == hash && rival.verdict <= Verdict::Elsewhere);
     if let Some(rival) = rival {
-        let fix = format!("{}.", capital(&rival.to_string()));
-        return Some(problem("is not enabled here").next(fix));
+        let fix = format!("{}.", capitalize(&rival.to_string()));
+        return Some(problem("is not enabled here").with_fix(fix));
     }
 
     let Some((is_enabled, policy)) = enrollment else {
         let fix = "If you are migrating away from this cluster, disable the old key here \
              afterward. Otherwise, make sure that no other signer has the new key, and run";
-        return Some(problem("is not enrolled").run(fix, "quorate key add"));
+        return Some(problem("is not enrolled").with_command(fix, "quorate key add"));
     };
     if !is_enabled {
-        return Some(problem("is disabled").run(IF_SAFE, format!("quorate key enable {hash}")));
+        return Some(
+            problem("is disabled").with_command(IF_SAFE, format!("quorate key enable {hash}")),
+        );
     }
 
     let Chains::Listed(listed) = &policy.chains else {
@@ -93,12 +97,12 @@ fn needed_key(
     }
 
     let command = format!("quorate key edit {hash} --add-chain {chain}=LEVEL");
-    Some(problem(&format!("is not allowed to sign on {chain}")).run(IF_SAFE, command))
+    Some(problem(&format!("is not allowed to sign on {chain}")).with_command(IF_SAFE, command))
 }
 
 pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
     let address = key
-        .baker
+        .delegate
         .as_ref()
         .filter(|baker| baker.is_deactivated)?
         .address;
@@ -109,30 +113,34 @@ pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
         "octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {address} as \
              delegate"
     );
-    Some(Problem::new(Code::Deactivated, Cost::Now, diagnosis).run(
-        "To reactivate it, run this with the wallet that holds its manager key",
-        command,
-    ))
+    Some(
+        Problem::new(Code::Deactivated, Severity::Now, diagnosis).with_command(
+            "To reactivate it, run this with the wallet that holds its manager key",
+            command,
+        ),
+    )
 }
 
 pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
-    let (protocol, first) = key.adoption.as_ref()?;
+    let (protocol, first) = key.upcoming_protocol.as_ref()?;
     if !key.enabled || is_known_protocol(protocol) {
         return None;
     }
 
     let head = key.head.map_or(0, |(level, _)| level.get());
     let levels_left = first.get().saturating_sub(head);
-    let time_left = duration(u64::from(levels_left).saturating_mul(LEVEL_S));
+    let time_left = duration(u64::from(levels_left).saturating_mul(BLOCK_TIME_S));
 
     let diagnosis = format!(
         "Protocol {protocol:.8} activates at level {first}, in about {time_left}, and \
              this version of Quorate does not recognize it"
     );
-    Some(Problem::new(Code::NewProtocol, Cost::Soon, diagnosis).next(
-        "Signing will stop if the protocol changes the message format. Upgrade \
+    Some(
+        Problem::new(Code::NewProtocol, Severity::Soon, diagnosis).with_fix(
+            "Signing will stop if the protocol changes the message format. Upgrade \
                  Quorate before then, one node at a time.",
-    ))
+        ),
+    )
 }
 
 pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
@@ -144,8 +152,8 @@ pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let command = voting_command(key.hash, &key.policy)?;
     let diagnosis = format!("Your baker {} cannot vote", key.hash);
     Some(
-        Problem::new(Code::CannotVote, Cost::Little, diagnosis)
-            .run("To allow voting and staking, run", command),
+        Problem::new(Code::CannotVote, Severity::Little, diagnosis)
+            .with_command("To allow voting and staking, run", command),
     )
 }
 

@@ -2,8 +2,8 @@
 
 use rules::member::{DiskHealth, Power};
 
-use crate::words::duration;
-use crate::{Code, Cost, Facts, NodeReport, Problem};
+use crate::phrasing::duration;
+use crate::{Code, Facts, NodeReport, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
     let name = &node.name;
@@ -17,18 +17,19 @@ pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
     if matches!(node.power, Power::Battery | Power::LowBattery) {
         let diagnosis = format!("{name} is running on battery power");
         problems.push(
-            warning(Code::Battery, diagnosis).next("Restore power before the battery runs out."),
+            warning(Code::Battery, diagnosis)
+                .with_fix("Restore power before the battery runs out."),
         );
     }
 
-    if let Some(seconds) = node.facts.clock_off_s {
+    if let Some(seconds) = node.facts.clock_skew_s {
         let diagnosis = format!(
             "The clock on {name} differs from the other nodes by {}",
             duration(seconds)
         );
         problems.push(
             warning(Code::Clock, diagnosis)
-                .run(format!("On {name}, run"), "timedatectl set-ntp true"),
+                .with_command(format!("On {name}, run"), "timedatectl set-ntp true"),
         );
     }
     problems
@@ -43,7 +44,7 @@ fn disk(node: &NodeReport) -> Option<Problem> {
                 "The disk on {name} is slow: recent fsyncs took more than half the heartbeat \
                  interval"
             );
-            return Some(warning(Code::DiskSlow, diagnosis).next(
+            return Some(warning(Code::DiskSlow, diagnosis).with_fix(
                 "Use a faster disk, or raise heartbeat_ms and the timeouts that depend on it on \
                  every node.",
             ));
@@ -56,27 +57,30 @@ fn disk(node: &NodeReport) -> Option<Problem> {
         "Free up space before the node shuts down. To see the usage, run this on \
          {name}"
     );
-    Some(warning(Code::DiskFull, format!("The disk on {name} {state}")).run(fix, "df -h; df -i"))
+    Some(
+        warning(Code::DiskFull, format!("The disk on {name} {state}"))
+            .with_command(fix, "df -h; df -i"),
+    )
 }
 
 fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
     // Both ends measure the link. If they agree, only the one with the lower ID reports it.
-    let peer_reports = peer.id <= node.id && peer.facts.note.far.contains(&node.id);
-    if !node.facts.note.far.contains(&peer.id) || peer_reports {
+    let peer_reports = peer.id <= node.id && peer.facts.diagnostics.far.contains(&node.id);
+    if !node.facts.diagnostics.far.contains(&peer.id) || peer_reports {
         return None;
     }
 
-    let rtt_ms = node.facts.note.trips_ms.get(&peer.id).unwrap_or(&0);
+    let rtt_ms = node.facts.diagnostics.trips_ms.get(&peer.id).unwrap_or(&0);
     let diagnosis = format!(
         "The round trip from {} to {} takes {rtt_ms} ms, so requests can fail",
         node.name, peer.name
     );
-    Some(warning(Code::TooFar, diagnosis).next(
+    Some(warning(Code::TooFar, diagnosis).with_fix(
         "Quorate supports up to 300 ms. Check the link for congestion, or move one of \
                  the nodes closer.",
     ))
 }
 
 fn warning(code: Code, diagnosis: String) -> Problem {
-    Problem::new(code, Cost::Later, diagnosis)
+    Problem::new(code, Severity::Later, diagnosis)
 }

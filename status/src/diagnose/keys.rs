@@ -5,7 +5,7 @@ use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
 use super::{attestations, delegate, refusals};
-use crate::{Code, Cost, Facts, KeyFacts, Problem};
+use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
 pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
@@ -38,9 +38,9 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     let mut problems: Vec<_> = keys
         .iter()
         .filter(|key| !is_needed(key.hash))
-        .filter_map(|key| Some(root_cause(facts, key)?.about(key.hash)))
+        .filter_map(|key| Some(root_cause(facts, key)?.with_key(key.hash)))
         .collect();
-    for requests in facts.unsigned() {
+    for requests in facts.rejections() {
         let is_enrolled = requests.generation.is_some();
         if !is_enrolled && !is_needed(requests.asked) && !has_rival(facts, requests.asked) {
             problems.extend(refusals::diagnose(facts, requests));
@@ -61,7 +61,7 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
 
 fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let refusal = facts
-        .unsigned_for(key.hash)
+        .rejections_for(key.hash)
         .filter_map(|requests| refusals::diagnose(facts, requests))
         .min_by_key(|problem| (problem.cost, problem.code));
 
@@ -84,8 +84,8 @@ fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
             key.hash
         );
         return Some(
-            Problem::new(Code::NoKey, Cost::Now, diagnosis)
-                .run("To see your keys, run", "quorate key list"),
+            Problem::new(Code::NoKey, Severity::Now, diagnosis)
+                .with_command("To see your keys, run", "quorate key list"),
         );
     }
 
@@ -99,19 +99,19 @@ fn no_enabled_key(facts: &Facts) -> Problem {
     let last_used = facts
         .enrolled
         .values()
-        .min_by_key(|key| key.signed_s().unwrap_or(u64::MAX));
+        .min_by_key(|key| key.last_signature_age_s().unwrap_or(u64::MAX));
     if let Some(key) = last_used {
-        return disabled(key.hash, Cost::Now);
+        return disabled(key.hash, Severity::Now);
     }
 
-    let problem = Problem::new(Code::NoKey, Cost::Now, "No key is enrolled");
+    let problem = Problem::new(Code::NoKey, Severity::Now, "No key is enrolled");
     if facts.connect.is_some() {
-        return problem.run(
+        return problem.with_command(
             "To finish the setup, run this on the first node",
             "quorate setup",
         );
     }
-    problem.run(
+    problem.with_command(
         "If the keys belong to a lost cluster, see `quorate cluster recover --help`. Otherwise run",
         "quorate key add",
     )
@@ -123,20 +123,20 @@ fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<
         return None;
     }
     if is_requested {
-        return Some(disabled(key.hash, Cost::Now));
+        return Some(disabled(key.hash, Severity::Now));
     }
 
     let was_used = key
-        .signed_s()
-        .is_some_and(|age_s| age_s < facts.minutes(60));
+        .last_signature_age_s()
+        .is_some_and(|age_s| age_s < facts.minutes_to_seconds(60));
     if !was_used || is_replaced(facts, key) {
         return None;
     }
-    Some(disabled(key.hash, Cost::Later))
+    Some(disabled(key.hash, Severity::Later))
 }
 
 fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
-    let Some(baker) = &key.baker else {
+    let Some(baker) = &key.delegate else {
         return false;
     };
     if !baker.signs_with(key.hash) {
@@ -148,20 +148,20 @@ fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
     facts
         .enrolled
         .values()
-        .filter(|other| other.bakes())
-        .filter(|other| other.baker.as_ref().map(|baker| baker.address) == Some(baker.address))
-        .filter_map(KeyFacts::attested_s)
-        .any(|age_s| Some(age_s) < key.signed_s())
+        .filter(|other| other.is_expected_to_bake())
+        .filter(|other| other.delegate.as_ref().map(|baker| baker.address) == Some(baker.address))
+        .filter_map(KeyFacts::last_attestation_age_s)
+        .any(|age_s| Some(age_s) < key.last_signature_age_s())
 }
 
 fn has_rival(facts: &Facts, key: PublicKeyHash) -> bool {
     facts.rivals.iter().any(|rival| rival.key == key)
 }
 
-fn disabled(key: PublicKeyHash, cost: Cost) -> Problem {
+fn disabled(key: PublicKeyHash, cost: Severity) -> Problem {
     Problem::new(Code::KeyDisabled, cost, format!("{key} is disabled"))
-        .about(key)
-        .run(
+        .with_key(key)
+        .with_command(
             "If no other signer has it, run",
             format!("quorate key enable {key}"),
         )
@@ -170,7 +170,7 @@ fn disabled(key: PublicKeyHash, cost: Cost) -> Problem {
 fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
     let problem = Problem::new(
         Code::KeyMissing,
-        Cost::Now,
+        Severity::Now,
         format!("No node can sign with {key}"),
     );
 
@@ -179,31 +179,33 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
         .filter_map(|node| Some(format!("{} reports: {}", node.name, node.keystore_fault()?)))
         .collect();
     if !faults.is_empty() {
-        return problem.next(faults.join(". "));
+        return problem.with_fix(faults.join(". "));
     }
 
     if facts.voters().all(|node| node.votes_only) {
-        return problem.run(
+        return problem.with_command(
             "All nodes are voting-only. Start a hardware signer on one of them (see \
              devices.md), then run this there",
             "quorate setup --signer ADDRESS",
         );
     }
-    problem.run("To see why, run", "quorate key check")
+    problem.with_command("To see why, run", "quorate key check")
 }
 
 fn never_requested(facts: &Facts, keys: &[&KeyFacts]) -> Option<Problem> {
     let are_unused = keys
         .iter()
         .filter(|key| key.enabled)
-        .all(|key| key.signed.is_empty() && activation_notice(facts, key).is_none());
-    if !are_unused || !keys.iter().any(|key| key.bakes()) {
+        .all(|key| key.last_signed.is_empty() && activation_notice(facts, key).is_none());
+    if !are_unused || !keys.iter().any(|key| key.is_expected_to_bake()) {
         return None;
     }
 
     let diagnosis = "Your baker has not requested a signature yet";
-    Some(Problem::new(Code::NotAsked, Cost::Little, diagnosis).run(
-        "Check that it is running and connected to this cluster. On the baker host, run",
-        "quorate check",
-    ))
+    Some(
+        Problem::new(Code::NotAsked, Severity::Little, diagnosis).with_command(
+            "Check that it is running and connected to this cluster. On the baker host, run",
+            "quorate check",
+        ),
+    )
 }

@@ -21,9 +21,9 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::activation::activation_notice;
 pub(crate) use self::balancers::load_balancers;
-pub use self::delegate::{needed_keys, voting_command};
-pub use self::nodes::unknown_to;
-use crate::{Code, Cost, Facts, OldNode, Problem, Verdict};
+pub use self::delegate::{diagnose_registered_keys, voting_command};
+pub use self::nodes::unknown_members_fix;
+use crate::{Code, Facts, OldNode, Problem, Severity, Verdict};
 
 /// Returns all problems, most serious first.
 pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
@@ -48,16 +48,16 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
         .filter(|rival| !explained.contains(&rival.key));
     if other_signers::is_superseded(facts) {
         // Any other advice would help to revive a cluster that must stay off.
-        problems.extend(rivals.map(|rival| other_signers::rival_problem(rival, Cost::Stake)));
+        problems.extend(rivals.map(|rival| other_signers::rival_problem(rival, Severity::Stake)));
         return problems;
     }
 
     // A key that has simply migrated to another cluster isn't a problem while others remain here.
     for rival in rivals.filter(|rival| rival.verdict >= Verdict::Warn) {
         let cost = if rival.is_dangerous() {
-            Cost::Stake
+            Severity::Stake
         } else {
-            Cost::Later
+            Severity::Later
         };
         problems.push(other_signers::rival_problem(rival, cost));
     }
@@ -77,7 +77,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
 
     // Until the cluster can sign, minor problems would only distract from the next step.
     if !facts.has_leader() || problems.iter().any(|problem| problem.code == Code::NoKey) {
-        problems.retain(|problem| problem.cost < Cost::Little);
+        problems.retain(|problem| problem.cost < Severity::Little);
     }
 
     let mut seen = BTreeSet::new();

@@ -1,11 +1,13 @@
 //! Diagnoses a lost quorum, and nodes that don't count toward fault tolerance.
 
 use rules::state::NodeStatus;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use super::{balancers, hosts};
-use crate::words::{NEEDS_DEVICE, and, capital, or};
-use crate::{Code, Cost, Facts, Fault, NodeReport, Problem, Role, Silence, Stuck};
+use crate::phrasing::{NEEDS_DEVICE_ADVICE, capitalize, join_with_and, join_with_or};
+use crate::{
+    Code, Facts, Fault, NodeReport, Problem, Role, Severity, StuckReason, UnreachableReason,
+};
 
 const KEEP_RUNNING: &str = "Keep the other nodes running.";
 
@@ -17,18 +19,22 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     // The cost of a failed node depends on what is left of the cluster.
     let can_commit = can_commit(facts);
     let cost = if !can_commit {
-        Cost::Now
-    } else if facts.has_no_spare() {
-        Cost::Soon
+        Severity::Now
+    } else if facts.has_lost_fault_tolerance() {
+        Severity::Soon
     } else {
-        Cost::Later
+        Severity::Later
     };
 
     let mut problems = Vec::new();
     let mut healthy = Vec::new();
     if !facts.is_connecting {
         // A node that is being removed doesn't need repair.
-        for node in facts.nodes.iter().filter(|node| node.status.stays()) {
+        for node in facts
+            .nodes
+            .iter()
+            .filter(|node| node.status.is_in_target_membership())
+        {
             match root_cause(facts, node, cost) {
                 Some(problem) => problems.push(problem),
                 None if node.votes && !node.draining => healthy.push(node),
@@ -63,7 +69,7 @@ fn can_commit(facts: &Facts) -> bool {
 
 fn no_leader() -> Problem {
     let diagnosis = "The nodes are reachable, but have no working leader";
-    Problem::new(Code::NoLeader, Cost::Now, diagnosis).run(
+    Problem::new(Code::NoLeader, Severity::Now, diagnosis).with_command(
         "An election normally takes about a second. If this persists, read each node's log",
         "journalctl -u quorate",
     )
@@ -72,56 +78,59 @@ fn no_leader() -> Problem {
 fn no_fault_tolerance(facts: &Facts) -> Option<Problem> {
     // A key that no node can use is reported separately.
     let are_keys_usable = facts.enabled_keys().all(|key| facts.can_sign(key.hash));
-    if !facts.has_no_spare() || facts.settling || !are_keys_usable {
+    if !facts.has_lost_fault_tolerance() || facts.settling || !are_keys_usable {
         return None;
     }
 
     let problem = Problem::new(
         Code::NoSpare,
-        Cost::Soon,
+        Severity::Soon,
         "The cluster cannot tolerate a node failure",
     );
     let signers: Vec<_> = facts.voters().filter(|node| !node.votes_only).collect();
     if let [only] = signers.as_slice() {
-        return Some(problem.next(format!(
+        return Some(problem.with_fix(format!(
             "Only {} has keys. Give a second node a keystore too. For a device, run `quorate \
              setup --signer ADDRESS` there.",
             only.name
         )));
     }
-    Some(problem.run(
+    Some(problem.with_command(
         "Keep all nodes running. To see whether a key or a share is missing, run",
         "quorate key check",
     ))
 }
 
 fn no_quorum(facts: &Facts) -> Problem {
-    if let Some(problem) = facts.own().and_then(|own| address_changed(own, Cost::Now)) {
+    if let Some(problem) = facts
+        .local_node()
+        .and_then(|own| address_changed(own, Severity::Now))
+    {
         return problem;
     }
 
     let own_name = facts.own_name();
     let missing: Vec<_> = facts
         .voters()
-        .filter(|node| !node.answers() || node.untrusted_because.is_some())
+        .filter(|node| !node.is_responsive() || node.untrusted_because.is_some())
         .collect();
     let incompatible: Vec<_> = missing
         .iter()
-        .filter(|node| node.silence == Some(Silence::OtherVersion))
+        .filter(|node| node.silence == Some(UnreachableReason::OtherVersion))
         .map(|node| &node.name)
         .collect();
     if !incompatible.is_empty() {
         let diagnosis = format!(
             "The version on {} is incompatible with the version on {own_name}",
-            and(incompatible)
+            join_with_and(incompatible)
         );
-        return Problem::new(Code::OtherVersion, Cost::Now, diagnosis).next(
+        return Problem::new(Code::OtherVersion, Severity::Now, diagnosis).with_fix(
             "Stop all nodes, install the newest version on each, and start them all. No \
                  data will be lost.",
         );
     }
 
-    let missing = or(missing.iter().map(|node| node.describe()));
+    let missing = join_with_or(missing.iter().map(|node| node.describe()));
     let diagnosis = format!("No quorum: {own_name} cannot reach {missing}");
 
     // The fixes go from safest to most dangerous. Recovery is never offered as a command to copy.
@@ -141,20 +150,22 @@ fn no_quorum(facts: &Facts) -> Problem {
          As a last resort, and only if the others are permanently lost, run `quorate recover` \
          here.",
     );
-    Problem::new(Code::NoMajority, Cost::Now, diagnosis).next(fix)
+    Problem::new(Code::NoMajority, Severity::Now, diagnosis).with_fix(fix)
 }
 
 /// Returns the most fundamental reason why a node couldn't take over if another one failed.
-fn root_cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
+fn root_cause(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Problem> {
     if let Some(reason) = distrust_reason(facts, node) {
         let state = format!("is not trusted: {reason}");
         let fix = format!(
             "{KEEP_RUNNING} If the problem persists, run this on {}",
             node.name
         );
-        return Some(node_problem(node, Code::NotTrusted, cost, &state).run(fix, "quorate check"));
+        return Some(
+            node_problem(node, Code::NotTrusted, cost, &state).with_command(fix, "quorate check"),
+        );
     }
-    if !node.answers() {
+    if !node.is_responsive() {
         return Some(unreachable(facts, node, cost));
     }
 
@@ -172,11 +183,11 @@ fn distrust_reason<'a>(facts: &'a Facts, node: &'a NodeReport) -> Option<&'a Str
     facts
         .nodes
         .iter()
-        .filter(|peer| peer.answers())
-        .find_map(|peer| peer.facts.distrusts_us.as_ref())
+        .filter(|peer| peer.is_responsive())
+        .find_map(|peer| peer.facts.distrust_reason.as_ref())
 }
 
-fn address_changed(node: &NodeReport, cost: Cost) -> Option<Problem> {
+fn address_changed(node: &NodeReport, cost: Severity) -> Option<Problem> {
     if !node.faults().contains(&Fault::AddressGone) {
         return None;
     }
@@ -184,24 +195,24 @@ fn address_changed(node: &NodeReport, cost: Cost) -> Option<Problem> {
     let name = &node.name;
     let diagnosis = format!(
         "{name} has a new address, but the other nodes still connect to {}",
-        node.address.short()
+        node.address.without_default_port()
     );
     Some(
         Problem::new(Code::NewAddress, cost, diagnosis)
-            .run(format!("On {name}, run"), "quorate setup"),
+            .with_command(format!("On {name}, run"), "quorate setup"),
     )
 }
 
-fn not_replicating(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
+fn not_replicating(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Problem> {
     if !node.votes {
         return None;
     }
 
     let name = &node.name;
-    if node.facts.stuck == Some(Stuck::Disk) {
+    if node.facts.stuck == Some(StuckReason::Disk) {
         let state = "is reachable, but writes to its disk or audit file are hanging";
         let fix = format!("{KEEP_RUNNING} On {name}, run");
-        return Some(node_problem(node, Code::DiskHangs, cost, state).run(fix, "dmesg"));
+        return Some(node_problem(node, Code::DiskHangs, cost, state).with_command(fix, "dmesg"));
     }
 
     let cut_off: Vec<_> = facts
@@ -212,17 +223,17 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Probl
     if !cut_off.is_empty() {
         let diagnosis = format!(
             "{} cannot reach {name} at {}, although it is running",
-            and(cut_off),
+            join_with_and(cut_off),
             node.address
         );
-        return Some(Problem::new(Code::LinkCut, cost, diagnosis).next(format!(
+        return Some(Problem::new(Code::LinkCut, cost, diagnosis).with_fix(format!(
             "{KEEP_RUNNING} Check the firewalls for this port, and the MTU. If {name} has a new \
              address, run `quorate setup` there."
         )));
     }
 
     // A leader only falls behind because its followers do, so they are the ones to report.
-    if node.facts.stuck != Some(Stuck::Behind) || node.role == Role::Leader {
+    if node.facts.stuck != Some(StuckReason::Behind) || node.role == Role::Leader {
         return None;
     }
 
@@ -232,16 +243,22 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Probl
     if is_outdated {
         let state = "is behind, and runs an older version that may be unable to read the log";
         let fix = format!("{KEEP_RUNNING} Upgrade {name} to the version that they run.");
-        return Some(node_problem(node, Code::NodeBehind, cost, state).next(fix));
+        return Some(node_problem(node, Code::NodeBehind, cost, state).with_fix(fix));
     }
 
     let state = "is reachable, but has fallen behind the leader";
     let fix = format!("{KEEP_RUNNING} If it does not catch up, read the log on {name}");
-    Some(node_problem(node, Code::NodeBehind, cost, state).run(fix, "journalctl -u quorate"))
+    Some(
+        node_problem(node, Code::NodeBehind, cost, state)
+            .with_command(fix, "journalctl -u quorate"),
+    )
 }
 
-fn missing_keys(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
-    let missing = node.lacks().filter(|key| facts.can_sign(*key)).count();
+fn missing_keys(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Problem> {
+    let missing = node
+        .unusable_keys()
+        .filter(|key| facts.can_sign(*key))
+        .count();
     if missing == 0 {
         return None;
     }
@@ -250,22 +267,25 @@ fn missing_keys(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem>
     let problem = node_problem(node, Code::KeyMissing, cost, &state);
 
     if let Some(fault) = node.keystore_fault() {
-        return Some(problem.next(format!("The node reports: {fault}")));
+        return Some(problem.with_fix(format!("The node reports: {fault}")));
     }
-    if node.lacks().any(|key| node.device_keys.contains(&key)) {
-        return Some(problem.run("To see why, run", "quorate key check"));
+    if node
+        .unusable_keys()
+        .any(|key| node.device_keys.contains(&key))
+    {
+        return Some(problem.with_command("To see why, run", "quorate key check"));
     }
-    if node.lacks().any(|key| facts.is_in_device(&key)) {
-        return Some(problem.next(format!("{}.", capital(NEEDS_DEVICE))));
+    if node.unusable_keys().any(|key| facts.is_in_device(&key)) {
+        return Some(problem.with_fix(format!("{}.", capitalize(NEEDS_DEVICE_ADVICE))));
     }
-    Some(problem.run(
+    Some(problem.with_command(
         "`quorate key check` shows why. To copy a missing key (other than a threshold key), run \
          this on a node that has it",
         "quorate key send",
     ))
 }
 
-fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
+fn unreachable(facts: &Facts, node: &NodeReport, cost: Severity) -> Problem {
     let name = &node.name;
     let invite = if node.votes {
         "quorate invite".to_owned()
@@ -274,26 +294,26 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
     };
 
     match node.silence {
-        Some(Silence::OtherVersion) => node_problem(
+        Some(UnreachableReason::OtherVersion) => node_problem(
             node,
             Code::OtherVersion,
             cost,
             "is running an incompatible version",
         )
-        .next("Install the newest version there, and restart it."),
-        Some(Silence::Stranger) if node.status == NodeStatus::Joining => {
+        .with_fix("Install the newest version there, and restart it."),
+        Some(UnreachableReason::Stranger) if node.status == NodeStatus::Joining => {
             node_problem(node, Code::NodeSilent, cost, "does not know this cluster")
-                .next(unknown_to(facts, node))
+                .with_fix(unknown_members_fix(facts, node))
         }
-        Some(Silence::Stranger | Silence::OtherNode) => {
+        Some(UnreachableReason::Stranger | UnreachableReason::OtherNode) => {
             let state = "is unreachable, and a different node is using its address";
             let fix = format!(
                 "If {name} was reinstalled, it must rejoin as a replacement. On a healthy node, run"
             );
-            node_problem(node, Code::NodeSilent, cost, state).run(fix, invite)
+            node_problem(node, Code::NodeSilent, cost, state).with_command(fix, invite)
         }
         // The node's last status message reported the change, which prevents it from restarting.
-        None if let Some(problem) = address_changed(node, cost) => problem.next(format!(
+        None if let Some(problem) = address_changed(node, cost) => problem.with_fix(format!(
             "If it is permanently lost, run `{invite}` on a healthy node. Otherwise, run this \
              on {name}:"
         )),
@@ -307,21 +327,21 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
                 "Start its machine, and run `quorate check` there. If it is permanently lost, \
                  replace it by running this on a healthy node",
             );
-            node_problem(node, Code::NodeSilent, cost, "is unreachable").run(fix, invite)
+            node_problem(node, Code::NodeSilent, cost, "is unreachable").with_command(fix, invite)
         }
     }
 }
 
 /// Returns the fix for a node that was added to the cluster but knows none of its members.
-pub fn unknown_to(facts: &Facts, node: &NodeReport) -> String {
+pub fn unknown_members_fix(facts: &Facts, node: &NodeReport) -> String {
     format!(
         "Run `quorate init --again --join {}` there, then `quorate cluster replace {} MEMBER` \
          here, using the member string that `init` prints.",
-        shell(&facts.member),
+        shell_quote(&facts.member),
         node.id
     )
 }
 
-fn node_problem(node: &NodeReport, code: Code, cost: Cost, state: &str) -> Problem {
+fn node_problem(node: &NodeReport, code: Code, cost: Severity, state: &str) -> Problem {
     Problem::new(code, cost, format!("{} {state}", node.describe()))
 }

@@ -1,7 +1,7 @@
 //! Diagnoses keys that are also in use outside this cluster, which risks double signing.
 
-use crate::words::{capital, duration};
-use crate::{Code, Cost, Facts, Finding, KeyFacts, Problem, Rival, Verdict};
+use crate::phrasing::{capitalize, duration};
+use crate::{Code, Facts, KeyFacts, OtherSignerProof, Problem, Rival, Severity, Verdict};
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     if let Some((finding, age_s)) = &key.other_signer {
@@ -13,9 +13,9 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 
     let diagnosis = format!("The baker of {} was denounced for double signing", key.hash);
     Some(
-        Problem::new(Code::Denounced, Cost::Stake, diagnosis)
-            .next("Find the other signer now, and switch it off.")
-            .about(key.hash),
+        Problem::new(Code::Denounced, Severity::Stake, diagnosis)
+            .with_fix("Find the other signer now, and switch it off.")
+            .with_key(key.hash),
     )
 }
 
@@ -28,17 +28,22 @@ pub(super) fn is_superseded(facts: &Facts) -> bool {
             .any(|rival| facts.enrolled.is_empty() || facts.enrolled.contains_key(&rival.key))
 }
 
-pub(super) fn rival_problem(rival: &Rival, cost: Cost) -> Problem {
-    Problem::new(Code::Rival, cost, capital(&rival.diagnosis()))
-        .next(format!("{}.", rival.fix()))
-        .about(rival.key)
+pub(super) fn rival_problem(rival: &Rival, cost: Severity) -> Problem {
+    Problem::new(Code::Rival, cost, capitalize(&rival.diagnosis()))
+        .with_fix(format!("{}.", rival.fix()))
+        .with_key(rival.key)
 }
 
-fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64) -> Problem {
+fn finding_problem(
+    facts: &Facts,
+    key: &KeyFacts,
+    finding: &OtherSignerProof,
+    age_s: u64,
+) -> Problem {
     let hash = key.hash;
     let disabled_because = |reason| {
         let diagnosis = format!("{hash} is disabled because {reason}");
-        Problem::new(Code::OtherSigner, Cost::Stake, diagnosis).about(hash)
+        Problem::new(Code::OtherSigner, Severity::Stake, diagnosis).with_key(hash)
     };
 
     // Never suggest enabling the key while the other cluster is known to be running.
@@ -47,7 +52,7 @@ fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64)
         .iter()
         .find(|rival| rival.key == hash && rival.verdict == Verdict::Elsewhere);
     if let Some(rival) = running {
-        return disabled_because(rival.diagnosis()).next(format!("{}.", rival.fix()));
+        return disabled_because(rival.diagnosis()).with_fix(format!("{}.", rival.fix()));
     }
 
     let level = finding.level;
@@ -55,9 +60,9 @@ fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64)
     if let Some(address) = &finding.shown_by {
         let reason = format!(
             "the cluster at {} signed level {level} with it",
-            address.short()
+            address.without_default_port()
         );
-        return disabled_because(reason).run(
+        return disabled_because(reason).with_command(
             "To keep that cluster, run `quorate invite` there. To keep this one, switch that \
              one off permanently, then run",
             enable,
@@ -68,5 +73,6 @@ fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64)
         "another signer used it at level {level}, {} ago",
         duration(age_s)
     );
-    disabled_because(reason).run("Shut down the other signer permanently, then run", enable)
+    disabled_because(reason)
+        .with_command("Shut down the other signer permanently, then run", enable)
 }

@@ -2,8 +2,8 @@
 
 use tezos::Kind;
 
-use crate::words::capital;
-use crate::{Code, Cost, Facts, Problem, Reason, Unsigned};
+use crate::phrasing::capitalize;
+use crate::{Code, Facts, Problem, Reason, RejectionStats, Severity};
 
 /// How long a refusal is reported if no signature follows. This leaves time for an alert to fire.
 const REPORTED_MINUTES: u64 = 10;
@@ -12,7 +12,7 @@ const REPEATED: u64 = 3;
 /// The possible error when comparing two ages that were rounded to seconds.
 const ROUNDING_S: u64 = 2;
 
-pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
+pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Problem> {
     let last = &requests.last;
     let key = requests.asked;
 
@@ -20,7 +20,7 @@ pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
         last.reason,
         Reason::BelowFirstLevel | Reason::LostClusterSigns
     );
-    if is_reported_elsewhere || last.age_s >= facts.minutes(REPORTED_MINUTES) {
+    if is_reported_elsewhere || last.age_s >= facts.minutes_to_seconds(REPORTED_MINUTES) {
         return None;
     }
     if last.reason == Reason::Conflict {
@@ -31,9 +31,9 @@ pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
         let kind = requests.kind.map_or("message", Kind::name);
         let diagnosis = format!("Quorate cannot decode the {kind}s for {key}");
         return Some(
-            Problem::new(Code::UnknownMessage, Cost::Now, diagnosis)
-                .about(key)
-                .next(capital(&last.text)),
+            Problem::new(Code::UnknownMessage, Severity::Now, diagnosis)
+                .with_key(key)
+                .with_fix(capitalize(&last.text)),
         );
     }
     if is_resolved(facts, requests) {
@@ -45,20 +45,20 @@ pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
     {
         let diagnosis = format!("Quorate is not signing {kind}s for {key}");
         return Some(
-            Problem::new(Code::Refused, Cost::Now, diagnosis)
-                .about(key)
-                .next(format!("The last reply was: {}", last.text)),
+            Problem::new(Code::Refused, Severity::Now, diagnosis)
+                .with_key(key)
+                .with_fix(format!("The last reply was: {}", last.text)),
         );
     }
     Some(Problem::new(
         Code::NotSigned,
-        Cost::Little,
+        Severity::Little,
         format!("A request got no signature {last}"),
     ))
 }
 
 /// Returns whether the requests could have come from a stranger or a test instead of the baker.
-pub(super) const fn may_be_foreign(requests: &Unsigned) -> bool {
+pub(super) const fn may_be_foreign(requests: &RejectionStats) -> bool {
     matches!(
         requests.last.reason,
         Reason::UnknownKey
@@ -69,13 +69,13 @@ pub(super) const fn may_be_foreign(requests: &Unsigned) -> bool {
 }
 
 /// Blocks are rare and valuable, so losing one is as serious as losing several attestations.
-fn is_serious(requests: &Unsigned) -> bool {
+fn is_serious(requests: &RejectionStats) -> bool {
     requests.in_a_row >= REPEATED
         || (requests.kind == Some(Kind::Block) && !may_be_foreign(requests))
 }
 
 /// Returns whether the key has signed since, possibly through another node.
-fn is_resolved(facts: &Facts, requests: &Unsigned) -> bool {
+fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
     if requests.in_a_row == 0 {
         return true;
     }
@@ -85,9 +85,9 @@ fn is_resolved(facts: &Facts, requests: &Unsigned) -> bool {
 
     // If a stranger might have sent the request, any signature shows that the baker is unaffected.
     let signed_s = if may_be_foreign(requests) {
-        key.signed_s()
+        key.last_signature_age_s()
     } else {
-        key.signed.get(&kind).map(|(_, age_s)| *age_s)
+        key.last_signed.get(&kind).map(|(_, age_s)| *age_s)
     };
     let Some(signed_s) = signed_s else {
         return false;
@@ -102,13 +102,13 @@ fn is_resolved(facts: &Facts, requests: &Unsigned) -> bool {
     signed_s <= last.age_s.saturating_add(ROUNDING_S)
 }
 
-fn suggests_new_protocol(facts: &Facts, requests: &Unsigned) -> bool {
+fn suggests_new_protocol(facts: &Facts, requests: &RejectionStats) -> bool {
     let last = &requests.last;
     if last.reason != Reason::Malformed {
         return false;
     }
 
-    let is_ongoing = last.age_s < facts.minutes(1);
+    let is_ongoing = last.age_s < facts.minutes_to_seconds(1);
     if requests.kind.is_none() {
         return last.kind != "operation" && requests.in_a_row >= REPEATED && is_ongoing;
     }
@@ -118,7 +118,7 @@ fn suggests_new_protocol(facts: &Facts, requests: &Unsigned) -> bool {
         || (is_serious(requests) && !is_resolved(facts, requests))
 }
 
-fn conflict(facts: &Facts, requests: &Unsigned) -> Problem {
+fn conflict(facts: &Facts, requests: &RejectionStats) -> Problem {
     let key = requests.asked;
     let kind = &requests.last.kind;
     let sender = facts.describe_host(&requests.last.sender);
@@ -132,7 +132,7 @@ fn conflict(facts: &Facts, requests: &Unsigned) -> Problem {
         "If your baker has just restarted, ignore this. Otherwise, stop the second baker until \
          it has its own authorized key; see two-bakers.md."
     };
-    Problem::new(Code::Conflict, Cost::Now, diagnosis)
-        .about(key)
-        .next(format!("The request came from {sender}. {fix}"))
+    Problem::new(Code::Conflict, Severity::Now, diagnosis)
+        .with_key(key)
+        .with_fix(format!("The request came from {sender}. {fix}"))
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::words::and;
-use crate::{Code, Cost, Facts, Fault, NodeReport, Problem};
+use crate::phrasing::join_with_and;
+use crate::{Code, Facts, Fault, NodeReport, Problem, Severity};
 
 const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
 
@@ -26,8 +26,8 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
 /// Reports each fault once, naming all the nodes that have it.
 fn faults(facts: &Facts) -> Vec<Problem> {
     let mut nodes_by_fault = BTreeMap::<&Fault, Vec<&str>>::new();
-    for node in facts.nodes.iter().filter(|node| node.answers()) {
-        let lacks_key = node.lacks().next().is_some();
+    for node in facts.nodes.iter().filter(|node| node.is_responsive()) {
+        let lacks_key = node.unusable_keys().next().is_some();
         for fault in node.faults() {
             let is_reported_elsewhere = *fault == Fault::AddressGone
                 || (lacks_key && matches!(fault, Fault::Keystore { .. }));
@@ -44,12 +44,12 @@ fn faults(facts: &Facts) -> Vec<Problem> {
 }
 
 pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
-    let nodes = and(nodes);
+    let nodes = join_with_and(nodes);
     let problem = |code, cost| Problem::new(code, cost, format!("On {nodes}, {fault}"));
 
     match fault {
-        Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Cost::Now),
-        Fault::Certificate { .. } => problem(Code::Certificate, Cost::Later),
+        Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Severity::Now),
+        Fault::Certificate { .. } => problem(Code::Certificate, Severity::Later),
         Fault::Setting { name, .. } => {
             let mut fix =
                 "Correct it in node.toml, or start the service that it refers to.".to_owned();
@@ -59,14 +59,14 @@ pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
                      or missed attestations.",
                 );
             }
-            problem(Code::Setting, Cost::Later).next(fix)
+            problem(Code::Setting, Severity::Later).with_fix(fix)
         }
         Fault::OpenSigner { error } => {
             let diagnosis = format!("On {nodes}, a baker can bypass Quorate");
-            Problem::new(Code::Setting, Cost::Later, diagnosis).next(error)
+            Problem::new(Code::Setting, Severity::Later, diagnosis).with_fix(error)
         }
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {
-            problem(Code::Setting, Cost::Later)
+            problem(Code::Setting, Severity::Later)
         }
     }
 }
@@ -75,7 +75,7 @@ pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
 fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
     let mut settings = BTreeMap::<&str, BTreeMap<&str, Vec<&str>>>::new();
     for node in facts.reachable_voters() {
-        for (name, value) in &node.facts.note.settings {
+        for (name, value) in &node.facts.diagnostics.settings {
             let nodes_by_value = settings.entry(name).or_default();
             nodes_by_value.entry(value).or_default().push(&node.name);
         }
@@ -87,13 +87,13 @@ fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
         let diagnosis = if let Some(nodes) = nodes_by_value.get("") {
             format!(
                 "The setting {name} is missing on {}, but set on other nodes",
-                and(nodes)
+                join_with_and(nodes)
             )
         } else {
-            let groups: Vec<_> = nodes_by_value.values().map(and).collect();
+            let groups: Vec<_> = nodes_by_value.values().map(join_with_and).collect();
             format!("The setting {name} differs: {}", groups.join(" versus "))
         };
-        let problem = Problem::new(Code::SettingsDiffer, Cost::Later, diagnosis).next(
+        let problem = Problem::new(Code::SettingsDiffer, Severity::Later, diagnosis).with_fix(
             "The cluster will behave differently when the leader changes. Use the same \
                  value in every node.toml, then restart the nodes one at a time, waiting for \
                  fault tolerance to recover in between.",
@@ -116,14 +116,16 @@ fn chain_not_monitored(facts: &Facts) -> Option<Problem> {
     let diagnosis = format!("Quorate cannot detect other signers: {reason}");
     if !is_unset_everywhere(facts, "octez_node") {
         return Some(
-            Problem::new(Code::NotWatched, Cost::Later, diagnosis)
-                .next("Check that the leader is up to date and can reach a synced octez-node."),
+            Problem::new(Code::NotWatched, Severity::Later, diagnosis)
+                .with_fix("Check that the leader is up to date and can reach a synced octez-node."),
         );
     }
-    Some(Problem::new(Code::NotWatched, Cost::Little, diagnosis).run(
-        "On each node in turn, run",
-        "quorate setup --octez-node ADDRESS",
-    ))
+    Some(
+        Problem::new(Code::NotWatched, Severity::Little, diagnosis).with_command(
+            "On each node in turn, run",
+            "quorate setup --octez-node ADDRESS",
+        ),
+    )
 }
 
 fn mixed_versions(facts: &Facts) -> Option<Problem> {
@@ -144,10 +146,10 @@ fn mixed_versions(facts: &Facts) -> Option<Problem> {
     Some(
         Problem::new(
             Code::VersionsDiffer,
-            Cost::Later,
+            Severity::Later,
             "The nodes run different versions",
         )
-        .next(fix),
+        .with_fix(fix),
     )
 }
 
@@ -171,8 +173,8 @@ fn single_node(facts: &Facts) -> Option<Problem> {
         "quorate invite"
     };
     Some(
-        Problem::new(Code::OneNode, Cost::Little, diagnosis)
-            .run("To add two more machines, run", command),
+        Problem::new(Code::OneNode, Severity::Little, diagnosis)
+            .with_command("To add two more machines, run", command),
     )
 }
 
@@ -190,29 +192,31 @@ fn no_backup(facts: &Facts) -> Option<Problem> {
     } else {
         "quorate watermarks export --out DIR"
     };
-    Some(Problem::new(Code::NoBackup, Cost::Little, diagnosis).run("Run", command))
+    Some(Problem::new(Code::NoBackup, Severity::Little, diagnosis).with_command("Run", command))
 }
 
 fn no_alerting(facts: &Facts) -> Option<Problem> {
     let is_scraped = facts
         .reachable_voters()
-        .any(|node| node.facts.note.is_scraped);
+        .any(|node| node.facts.diagnostics.is_scraped);
     if is_scraped || !is_unset_everywhere(facts, "heartbeat_url") {
         return None;
     }
 
     let diagnosis = "No alert is set up, so you will not be notified if baking stops";
-    Some(Problem::new(Code::NoAlert, Cost::Nothing, diagnosis).run(
-        "Create a check at healthchecks.io (see watching.md). On each node in turn, run",
-        "quorate setup --heartbeat-url URL",
-    ))
+    Some(
+        Problem::new(Code::NoAlert, Severity::Nothing, diagnosis).with_command(
+            "Create a check at healthchecks.io (see watching.md). On each node in turn, run",
+            "quorate setup --heartbeat-url URL",
+        ),
+    )
 }
 
 /// Older versions don't report their settings, so a setting only counts as unset if it is empty.
 fn is_unset_everywhere(facts: &Facts, name: &str) -> bool {
     facts.reachable_voters().all(|node| {
         node.facts
-            .note
+            .diagnostics
             .settings
             .get(name)
             .is_some_and(String::is_empty)

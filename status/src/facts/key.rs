@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::misses::RecentMisses;
-use crate::{Finding, Unsigned};
+use crate::{OtherSignerProof, RejectionStats};
 
 /// An enrolled key. "Today" means the current cycle, or the UTC day if the cycle is unknown.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct KeyFacts {
     /// Increases with every operator command that affects the key.
     pub generation: u64,
     /// The time since the key's chains were last set.
-    pub enrolled_s: u64,
+    pub enrollment_age_s: u64,
     /// The chain on which the key is used.
     pub chain: Option<ChainId>,
     /// The first level that the key may sign, until its watermark reaches that level.
@@ -26,15 +26,15 @@ pub struct KeyFacts {
     /// The chain head, and how many seconds ago octez-node reported it.
     pub head: Option<(Level, u64)>,
     /// For each kind of message, the last level signed and how many seconds ago.
-    pub signed: BTreeMap<Kind, (Level, u64)>,
+    pub last_signed: BTreeMap<Kind, (Level, u64)>,
     /// The same for `chain` alone, if the key also signs on other chains.
     pub signed_on_chain: Option<BTreeMap<Kind, (Level, u64)>>,
     /// Recently attested levels, in ascending order.
-    pub attested: Vec<Level>,
+    pub attested_levels: Vec<Level>,
     /// The levels of recently signed blocks, in ascending order.
-    pub baked: Vec<Level>,
+    pub baked_levels: Vec<Level>,
     /// With redundant bakers, the last level signed for each baker's authorized key.
-    pub bakers: BTreeMap<PublicKeyHash, Level>,
+    pub last_level_by_baker: BTreeMap<PublicKeyHash, Level>,
     /// The number of attestations today.
     pub attestations: u32,
     /// The number of blocks today.
@@ -42,34 +42,34 @@ pub struct KeyFacts {
     /// The number of blocks that were due today, if octez-node serves baking rights.
     pub blocks_due: Option<u32>,
     /// Whether some of today's counts were lost.
-    pub is_partial: bool,
+    pub has_incomplete_counts: bool,
     /// The chain's count of attestations missed today, if octez-node has reported it recently.
-    pub missed: Option<u32>,
+    pub missed_attestations: Option<u32>,
     /// The time since octez-node reported that count, unless its head has stopped advancing.
-    pub checked_s: Option<u64>,
+    pub miss_check_age_s: Option<u64>,
     pub recent_misses: RecentMisses,
     /// An upper bound on the age of the last missed attestation.
-    pub missed_s: Option<u64>,
+    pub last_miss_age_s: Option<u64>,
     /// The number of attestations missed since the key last had a clean run.
-    pub missing: u32,
+    pub miss_streak: u32,
     /// The number of pending denunciations of the key's delegate.
     pub denunciations: u32,
     /// Proof that another signer uses the key, and the proof's age in seconds.
-    pub other_signer: Option<(Finding, u64)>,
-    pub baker: Option<Baker>,
+    pub other_signer: Option<(OtherSignerProof, u64)>,
+    pub delegate: Option<Delegate>,
     /// The hash and first level of an upcoming protocol.
-    pub adoption: Option<(String, Level)>,
+    pub upcoming_protocol: Option<(String, Level)>,
 }
 
 impl KeyFacts {
     /// Returns the signatures whose levels can be compared with the monitored chain's.
     pub(crate) fn monitored_signatures(&self) -> &BTreeMap<Kind, (Level, u64)> {
-        self.signed_on_chain.as_ref().unwrap_or(&self.signed)
+        self.signed_on_chain.as_ref().unwrap_or(&self.last_signed)
     }
 
     /// Returns the highest level of these requests, unless the key signs on several chains.
     /// Unsigned requests don't record their chain, so the level could then belong to any of them.
-    pub(crate) fn requested_level(&self, requests: &Unsigned) -> Option<Level> {
+    pub(crate) fn requested_level(&self, requests: &RejectionStats) -> Option<Level> {
         if self.signed_on_chain.is_some() {
             return None;
         }
@@ -77,19 +77,21 @@ impl KeyFacts {
     }
 
     /// Returns the seconds since the last consensus signature of any kind.
-    pub(crate) fn signed_s(&self) -> Option<u64> {
-        self.signed.values().map(|(_, age_s)| *age_s).min()
+    pub(crate) fn last_signature_age_s(&self) -> Option<u64> {
+        self.last_signed.values().map(|(_, age_s)| *age_s).min()
     }
 
     /// Returns the seconds since the last attestation.
-    pub(crate) fn attested_s(&self) -> Option<u64> {
-        self.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s)
+    pub(crate) fn last_attestation_age_s(&self) -> Option<u64> {
+        self.last_signed
+            .get(&Kind::Attestation)
+            .map(|(_, age_s)| *age_s)
     }
 
     /// Returns whether the key is expected to sign blocks and attestations now.
-    pub(crate) fn bakes(&self) -> bool {
+    pub(crate) fn is_expected_to_bake(&self) -> bool {
         let is_active = self
-            .baker
+            .delegate
             .as_ref()
             .is_none_or(|baker| baker.signs_with(self.hash))
             || self.has_attested_since_poll();
@@ -101,20 +103,20 @@ impl KeyFacts {
     }
 
     /// Returns the cycle in which a pending key becomes active.
-    pub(crate) fn pending(&self) -> Option<u32> {
+    pub(crate) fn activation_cycle(&self) -> Option<u32> {
         if self.has_attested_since_poll() {
             return None;
         }
 
-        let baker = self.baker.as_ref()?;
+        let baker = self.delegate.as_ref()?;
         baker.keys.iter().find(|key| key.hash == self.hash)?.pending
     }
 
     /// Returns whether the key attested at least 27 of the 30 levels up to its last attestation.
     /// For such a key, a pause is suspicious even without evidence from the chain.
     pub(crate) fn attests_most_levels(&self) -> bool {
-        let last = self.attested.last().map_or(0, |level| level.get());
-        self.attested
+        let last = self.attested_levels.last().map_or(0, |level| level.get());
+        self.attested_levels
             .iter()
             .nth_back(26)
             .is_some_and(|level| level.get() > last.saturating_sub(30))
@@ -122,7 +124,7 @@ impl KeyFacts {
 
     /// An attestation after octez-node's last response shows that the key has since become active.
     fn has_attested_since_poll(&self) -> bool {
-        self.attested_s()
+        self.last_attestation_age_s()
             .zip(self.head)
             .is_some_and(|(attested_s, (_, polled_s))| attested_s < polled_s)
     }
@@ -130,14 +132,14 @@ impl KeyFacts {
 
 /// A delegate, as the chain describes it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Baker {
+pub struct Delegate {
     pub address: PublicKeyHash,
     /// The delegate's active and pending keys. Empty if octez-node doesn't report them.
-    pub keys: Vec<BakerKey>,
+    pub keys: Vec<DelegateKey>,
     pub is_deactivated: bool,
 }
 
-impl Baker {
+impl Delegate {
     /// Returns whether this key is active. If the delegate's keys are unknown, any key might be.
     pub fn signs_with(&self, hash: PublicKeyHash) -> bool {
         self.keys.is_empty()
@@ -150,7 +152,7 @@ impl Baker {
 
 /// A key that a delegate has registered on the chain.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct BakerKey {
+pub struct DelegateKey {
     pub hash: PublicKeyHash,
     pub role: KeyRole,
     /// The cycle in which the key becomes active, or `None` if it already is.

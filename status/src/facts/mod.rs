@@ -16,13 +16,13 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-pub use self::key::{Baker, BakerKey, KeyFacts};
+pub use self::key::{Delegate, DelegateKey, KeyFacts};
 pub use self::misses::RecentMisses;
-pub use self::node::{NodeFacts, NodeReport, Role, Silence, Stuck};
-use crate::{Fault, OldNode, Reason, RemovalReport, Rival, Unsigned};
+pub use self::node::{NodeFacts, NodeReport, Role, StuckReason, UnreachableReason};
+use crate::{Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival};
 
 /// The block time on Mainnet, in seconds.
-pub const LEVEL_S: u64 = 6;
+pub const BLOCK_TIME_S: u64 = 6;
 
 /// One node's view of itself and its cluster.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -97,7 +97,7 @@ pub struct Facts {
 
 impl Facts {
     pub fn own_name(&self) -> &str {
-        self.own().map_or("this node", |node| &node.name)
+        self.local_node().map_or("this node", |node| &node.name)
     }
 
     /// Returns the name of a node, or "node ID" if it isn't known.
@@ -128,7 +128,7 @@ impl Facts {
 
     /// Resolves a node's name, address or ID to its ID. Any number is accepted, because it can
     /// refer to a former member.
-    pub fn find(&self, text: &str) -> Result<NodeId, String> {
+    pub fn resolve_node_id(&self, text: &str) -> Result<NodeId, String> {
         if let Ok(id) = text.parse() {
             return Ok(id);
         }
@@ -138,7 +138,8 @@ impl Facts {
             .iter()
             .filter(|node| {
                 node.name.eq_ignore_ascii_case(text)
-                    || Address::typed(text, node.address.port()).as_ref() == Ok(&node.address)
+                    || Address::parse_user_input(text, node.address.port()).as_ref()
+                        == Ok(&node.address)
             })
             .collect();
         let error = match matches.as_slice() {
@@ -152,7 +153,7 @@ impl Facts {
     /// Returns whether a cluster has started adding this node, but the node can't reach a quorum.
     pub fn is_stuck_joining(&self) -> bool {
         let is_joining = self
-            .own()
+            .local_node()
             .is_some_and(|own| !own.votes && own.status == NodeStatus::Joining);
         is_joining && self.may_fail.is_none() && self.bootstrap_on.is_empty()
     }
@@ -162,7 +163,7 @@ impl Facts {
         self.nodes.iter().any(|node| node.device_keys.contains(key))
     }
 
-    pub(crate) fn own(&self) -> Option<&NodeReport> {
+    pub(crate) fn local_node(&self) -> Option<&NodeReport> {
         self.nodes.iter().find(|node| self.me == Some(node.id))
     }
 
@@ -187,7 +188,7 @@ impl Facts {
     /// Returns the baker hosts that have told a reachable node their name.
     pub(crate) fn baker_hosts(&self) -> BTreeMap<IpAddr, NodeName> {
         self.reachable_voters()
-            .flat_map(|node| node.facts.note.host_names.clone())
+            .flat_map(|node| node.facts.diagnostics.host_names.clone())
             .collect()
     }
 
@@ -196,7 +197,7 @@ impl Facts {
     }
 
     pub(crate) fn reachable_voters(&self) -> impl Iterator<Item = &NodeReport> + Clone {
-        self.voters().filter(|node| node.answers())
+        self.voters().filter(|node| node.is_responsive())
     }
 
     pub(crate) fn enabled_keys(&self) -> impl Iterator<Item = &KeyFacts> {
@@ -217,17 +218,18 @@ impl Facts {
     }
 
     /// Returns whether a multi-node cluster has lost its fault tolerance.
-    pub(crate) fn has_no_spare(&self) -> bool {
+    pub(crate) fn has_lost_fault_tolerance(&self) -> bool {
         self.may_fail == Some(0) && self.voters().count() > 1
     }
 
     /// Returns whether this node has stopped applying entries, which makes its key facts outdated.
     pub(crate) fn is_stale(&self) -> bool {
-        self.own().is_some_and(|own| own.facts.stuck.is_some())
+        self.local_node()
+            .is_some_and(|own| own.facts.stuck.is_some())
     }
 
     /// Converts minutes to seconds.
-    pub(crate) const fn minutes(&self, count: u64) -> u64 {
+    pub(crate) const fn minutes_to_seconds(&self, count: u64) -> u64 {
         self.minute_ms.saturating_mul(count).div_ceil(1000)
     }
 
@@ -235,18 +237,21 @@ impl Facts {
     ///
     /// Requests from before the last change to their key are omitted, because the advice in a
     /// refusal could undo that change. Conflicts carry no such advice, so they remain.
-    pub(crate) fn unsigned(&self) -> impl Iterator<Item = &Unsigned> {
+    pub(crate) fn rejections(&self) -> impl Iterator<Item = &RejectionStats> {
         self.nodes
             .iter()
-            .flat_map(|node| &node.facts.note.unsigned)
+            .flat_map(|node| &node.facts.diagnostics.unsigned)
             .filter(|requests| {
                 let generation = self.enrolled.get(&requests.asked).map(|key| key.generation);
                 generation == requests.generation || requests.last.reason == Reason::Conflict
             })
     }
 
-    pub(crate) fn unsigned_for(&self, key: PublicKeyHash) -> impl Iterator<Item = &Unsigned> {
-        self.unsigned()
+    pub(crate) fn rejections_for(
+        &self,
+        key: PublicKeyHash,
+    ) -> impl Iterator<Item = &RejectionStats> {
+        self.rejections()
             .filter(move |requests| requests.asked == key)
     }
 }

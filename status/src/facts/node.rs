@@ -9,7 +9,7 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-use crate::{Fault, Note};
+use crate::{Fault, NodeDiagnostics};
 
 /// A member of the cluster, as `--json` prints it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -37,7 +37,7 @@ pub struct NodeReport {
     /// Why the node doesn't trust the observer, or why the last request to it failed.
     pub error: Option<String>,
     #[serde(default)]
-    pub silence: Option<Silence>,
+    pub silence: Option<UnreachableReason>,
     /// For each enabled key, whether the node can sign with it.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
     /// The keys that the node accesses through an upstream signer.
@@ -66,16 +66,16 @@ pub struct NodeReport {
 impl NodeReport {
     /// Formats the node as `name (address)`.
     pub fn describe(&self) -> String {
-        format!("{} ({})", self.name, self.address.short())
+        format!("{} ({})", self.name, self.address.without_default_port())
     }
 
     /// Returns whether the node has sent a status message recently.
-    pub fn answers(&self) -> bool {
+    pub fn is_responsive(&self) -> bool {
         self.role != Role::Unknown
     }
 
     /// Returns the enabled keys that the node should be able to sign with but can't.
-    pub fn lacks(&self) -> impl Iterator<Item = PublicKeyHash> {
+    pub fn unusable_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
         self.can_sign
             .iter()
             .filter(|(_, can_sign)| !**can_sign && !self.votes_only)
@@ -83,7 +83,7 @@ impl NodeReport {
     }
 
     /// Describes how many of the enabled keys the node can use.
-    pub(crate) fn keys(&self) -> String {
+    pub(crate) fn describe_usable_keys(&self) -> String {
         if self.votes_only {
             return "voting only".to_owned();
         }
@@ -93,7 +93,7 @@ impl NodeReport {
     }
 
     pub(crate) fn faults(&self) -> &[Fault] {
-        &self.facts.note.faults
+        &self.facts.diagnostics.faults
     }
 
     pub(crate) fn keystore_fault(&self) -> Option<&Fault> {
@@ -115,21 +115,21 @@ pub enum Role {
 /// Details that the diagnosis needs but `--json` doesn't print.
 #[derive(Clone, Debug, Default)]
 pub struct NodeFacts {
-    pub note: Note,
+    pub diagnostics: NodeDiagnostics,
     /// Why the node doesn't trust the observer.
-    pub distrusts_us: Option<String>,
-    pub stuck: Option<Stuck>,
+    pub distrust_reason: Option<String>,
+    pub stuck: Option<StuckReason>,
     /// The peers that the node can't reach.
     pub unreachable: BTreeSet<NodeId>,
     pub disk: DiskHealth,
     /// How far the node's clock is from every other clock, if that exceeds the tolerance.
-    pub clock_off_s: Option<u64>,
+    pub clock_skew_s: Option<u64>,
 }
 
 /// Why a node is unreachable even though something is listening at its address.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Silence {
+pub enum UnreachableReason {
     /// The listener runs an incompatible version.
     OtherVersion,
     /// The listener doesn't know this cluster.
@@ -140,7 +140,7 @@ pub enum Silence {
 
 /// Why a reachable node isn't making progress.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Stuck {
+pub enum StuckReason {
     /// Writes to its disk or audit file hang.
     Disk,
     /// It hasn't applied entries that the leader appended some time ago.

@@ -6,8 +6,8 @@ use rules::state::KeyRole;
 use serde::{Deserialize, Serialize};
 use tezos::{Level, PublicKeyHash};
 
-use crate::words::duration;
-use crate::{Cost, KeyFacts, KeyToday, LEVEL_S, Reason, Status};
+use crate::phrasing::duration;
+use crate::{BLOCK_TIME_S, KeyCycleStats, KeyFacts, Reason, Severity, Status};
 
 const STRIP_LEVELS: u32 = 100;
 /// The page reloads every five seconds, so it has to stay small even with 1,000 keys.
@@ -23,7 +23,7 @@ pub(crate) struct KeyRow {
     pub(crate) needs_attention: bool,
     /// One sentence for each kind of message that the key has signed.
     pub(crate) last_signed: Vec<String>,
-    pub(crate) strip: Option<Strip>,
+    pub(crate) strip: Option<LevelHistory>,
 }
 
 /// Returns the keys that fit on the page, starting with those that need attention.
@@ -31,17 +31,17 @@ pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
     let troubled: BTreeSet<_> = status
         .problems()
         .iter()
-        .filter(|problem| problem.cost <= Cost::Later)
+        .filter(|problem| problem.cost <= Severity::Later)
         .filter_map(|problem| problem.key)
         .collect();
     let needs_attention =
-        |today: &KeyToday| today.problem.is_some() || troubled.contains(&today.key);
+        |today: &KeyCycleStats| today.problem.is_some() || troubled.contains(&today.key);
 
     let mut keys: Vec<_> = status.keys.iter().collect();
     keys.sort_by_cached_key(|today| {
         let rank = status.enrolled.get(&today.key).map(|key| {
             let is_companion = key.policy.role == KeyRole::Companion;
-            (!key.enabled, key.signed.is_empty(), is_companion)
+            (!key.enabled, key.last_signed.is_empty(), is_companion)
         });
         (!needs_attention(today), rank)
     });
@@ -53,7 +53,7 @@ pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
 }
 
 impl KeyRow {
-    fn new(status: &Status, today: &KeyToday, needs_attention: bool) -> Self {
+    fn new(status: &Status, today: &KeyCycleStats, needs_attention: bool) -> Self {
         // The details are missing if the status was decoded from JSON.
         let key = status.enrolled.get(&today.key);
         let role = match key.map(|key| key.policy.role) {
@@ -64,7 +64,7 @@ impl KeyRow {
         };
         let last_signed = key
             .into_iter()
-            .flat_map(|key| &key.signed)
+            .flat_map(|key| &key.last_signed)
             .map(|(kind, (level, age_s))| {
                 format!("Last {kind}: {level}, {} ago.", duration(*age_s))
             })
@@ -74,26 +74,26 @@ impl KeyRow {
             hash: today.key,
             role: role.to_owned(),
             delegate: key
-                .and_then(|key| key.baker.as_ref())
+                .and_then(|key| key.delegate.as_ref())
                 .map(|baker| baker.address)
                 .filter(|address| *address != today.key),
             summary: today.text.clone(),
             needs_attention,
             last_signed,
-            strip: key.and_then(|key| Strip::new(status, key)),
+            strip: key.and_then(|key| LevelHistory::new(status, key)),
         }
     }
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Strip {
+pub(crate) struct LevelHistory {
     /// One mark per level, ending with the head.
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) marks: Vec<LevelOutcome>,
     head: u32,
     is_head_estimated: bool,
 }
 
-impl Strip {
+impl LevelHistory {
     fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
         let missed: BTreeSet<Level> = key.recent_misses.levels().collect();
         let mut unsigned = BTreeSet::<Level>::new();
@@ -103,7 +103,7 @@ impl Strip {
             .copied()
             .chain(key.head)
             .collect();
-        for requests in status.unsigned_for(key.hash) {
+        for requests in status.rejections_for(key.hash) {
             if let Some(level) = key.requested_level(requests) {
                 sightings.push((level, requests.last.age_s));
             }
@@ -121,17 +121,17 @@ impl Strip {
             .filter(|(level, _)| *level == highest)
             .map(|(_, age_s)| *age_s)
             .min()?;
-        let unseen = u32::try_from(age_s / LEVEL_S).ok()?.saturating_sub(1);
+        let unseen = u32::try_from(age_s / BLOCK_TIME_S).ok()?.saturating_sub(1);
         let head = highest.get().saturating_add(unseen);
 
         let marks = (0..STRIP_LEVELS)
             .rev()
             .map(|depth| match head.checked_sub(depth).and_then(Level::new) {
-                Some(level) if missed.contains(&level) => Mark::Missed,
-                Some(level) if key.baked.contains(&level) => Mark::Block,
-                Some(level) if key.attested.contains(&level) => Mark::Attested,
-                Some(level) if unsigned.contains(&level) => Mark::Unsigned,
-                Some(_) | None => Mark::Idle,
+                Some(level) if missed.contains(&level) => LevelOutcome::Missed,
+                Some(level) if key.baked_levels.contains(&level) => LevelOutcome::Block,
+                Some(level) if key.attested_levels.contains(&level) => LevelOutcome::Attested,
+                Some(level) if unsigned.contains(&level) => LevelOutcome::Unsigned,
+                Some(_) | None => LevelOutcome::Idle,
             })
             .collect();
         Some(Self {
@@ -151,7 +151,7 @@ impl Strip {
 /// What happened at one level.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Mark {
+pub(crate) enum LevelOutcome {
     Attested,
     Block,
     /// The delegate had attestation rights, but its attestation isn't on the chain.
@@ -162,7 +162,7 @@ pub(crate) enum Mark {
     Idle,
 }
 
-impl Mark {
+impl LevelOutcome {
     pub(crate) const ALL: [Self; 5] = [
         Self::Attested,
         Self::Block,

@@ -8,10 +8,10 @@ mod nodes;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::keys::{KeyRow, Mark, Strip};
+pub(crate) use self::keys::{KeyRow, LevelHistory, LevelOutcome};
 pub(crate) use self::nodes::{BakerRow, Link, NodeRow};
-use crate::words::duration;
-use crate::{Code, Cost, Headline, NodeReport, Outlook, Problem, Speed, Status};
+use crate::phrasing::duration;
+use crate::{Code, Headline, NodeReport, Outlook, Problem, Severity, SigningLatency, Status};
 
 /// Everything that the status page shows.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -58,7 +58,7 @@ impl Overview {
     pub fn new(status: &Status) -> Self {
         let keys = keys::rows(status);
         let mut problems = status.problems();
-        problems.sort_by_key(Problem::urgency);
+        problems.sort_by_key(Problem::display_severity);
 
         Self {
             headline: status.signing.clone(),
@@ -73,7 +73,7 @@ impl Overview {
             bakers: nodes::bakers(status),
             latency: latency(status),
             unsigned: status
-                .unexpected_unsigned()
+                .unexpected_rejections()
                 .map(|request| request.to_string())
                 .collect(),
             footer: footer(status),
@@ -137,14 +137,14 @@ impl Overview {
     pub fn is_stake_at_risk(&self) -> bool {
         self.problems
             .iter()
-            .any(|problem| problem.cost == Cost::Stake)
+            .any(|problem| problem.cost == Severity::Stake)
     }
 
     /// Adds a problem that the node can't see, and adjusts the headline.
     pub fn add_problem(&mut self, problem: Problem) {
         self.headline.include(&problem);
         self.problems.push(problem);
-        self.problems.sort_by_key(Problem::urgency);
+        self.problems.sort_by_key(Problem::display_severity);
     }
 
     pub(crate) fn reason(&self) -> Option<String> {
@@ -154,9 +154,9 @@ impl Overview {
 
 /// Returns how a problem should look, and a label that says the same without color.
 pub fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
-    match problem.urgency() {
-        Cost::Stake => (Some(Outlook::Bad), "slashing risk"),
-        Cost::Now
+    match problem.display_severity() {
+        Severity::Stake => (Some(Outlook::Bad), "slashing risk"),
+        Severity::Now
             if matches!(
                 problem.code,
                 Code::NoCluster | Code::Starting | Code::Stopping
@@ -164,10 +164,10 @@ pub fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
         {
             (Some(Outlook::Warning), "not ready")
         }
-        Cost::Now => (Some(Outlook::Bad), "urgent"),
-        Cost::Soon => (Some(Outlook::Warning), "fix soon"),
-        Cost::Later => (Some(Outlook::Warning), "warning"),
-        Cost::Little | Cost::Nothing => (None, "note"),
+        Severity::Now => (Some(Outlook::Bad), "urgent"),
+        Severity::Soon => (Some(Outlook::Warning), "fix soon"),
+        Severity::Later => (Some(Outlook::Warning), "warning"),
+        Severity::Little | Severity::Nothing => (None, "note"),
     }
 }
 
@@ -197,7 +197,7 @@ fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {
     };
     Some(FaultTolerance {
         outlook,
-        text: status.summary(),
+        text: status.fault_tolerance_summary(),
     })
 }
 
@@ -205,8 +205,8 @@ fn latency(status: &Status) -> Option<String> {
     let speed = status
         .nodes
         .iter()
-        .map(|node| node.facts.note.speed)
-        .fold(Speed::default(), Speed::and);
+        .map(|node| node.facts.diagnostics.speed)
+        .fold(SigningLatency::default(), SigningLatency::merge);
     let average = nodes::milliseconds(speed.total_us.checked_div(speed.signed)?);
     let slowest = nodes::milliseconds(speed.slowest_us);
 

@@ -8,8 +8,8 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-use crate::diagnose::bakers::{Pace, paces};
-use crate::words::duration;
+use crate::diagnose::bakers::{BakerProgress, baker_progress};
+use crate::phrasing::duration;
 use crate::{Facts, NodeReport, Role};
 
 /// The number of bakers that fit in the page's diagram.
@@ -32,15 +32,15 @@ pub(crate) struct NodeRow {
 impl NodeRow {
     pub(crate) fn new(node: &NodeReport) -> Self {
         // Whatever an unreachable node last reported is outdated.
-        let is_reachable = node.answers();
-        let fsync = match node.facts.note.fsync_us {
+        let is_reachable = node.is_responsive();
+        let fsync = match node.facts.diagnostics.fsync_us {
             Some(fsync_us) if is_reachable => milliseconds(fsync_us),
             Some(_) | None => "-".to_owned(),
         };
 
         Self {
             name: node.name.clone(),
-            address: node.address.short().to_owned(),
+            address: node.address.without_default_port().to_owned(),
             state: state(node).to_owned(),
             downtime: node
                 .hello_ms
@@ -50,9 +50,9 @@ impl NodeRow {
             is_failing: !is_reachable
                 || node.facts.stuck.is_some()
                 || node.untrusted_because.is_some(),
-            lacks_keys: node.lacks().next().is_some(),
+            lacks_keys: node.unusable_keys().next().is_some(),
             keys: if is_reachable {
-                node.keys()
+                node.describe_usable_keys()
             } else {
                 "-".to_owned()
             },
@@ -95,7 +95,7 @@ pub(super) fn links(nodes: &[NodeReport]) -> Vec<Link> {
     let mut links = Vec::new();
     for (to, peer) in nodes.iter().enumerate() {
         for (from, node) in nodes.iter().enumerate().take(to) {
-            let are_reachable = node.answers() && peer.answers();
+            let are_reachable = node.is_responsive() && peer.is_responsive();
             let outbound = !node.facts.unreachable.contains(&peer.id);
             let inbound = !peer.facts.unreachable.contains(&node.id);
 
@@ -117,8 +117,8 @@ pub(super) fn links(nodes: &[NodeReport]) -> Vec<Link> {
 }
 
 fn round_trip(node: &NodeReport, peer: &NodeReport) -> String {
-    let outbound = node.facts.note.trips_ms.get(&peer.id);
-    let inbound = peer.facts.note.trips_ms.get(&node.id);
+    let outbound = node.facts.diagnostics.trips_ms.get(&peer.id);
+    let inbound = peer.facts.diagnostics.trips_ms.get(&node.id);
     match outbound.or(inbound) {
         Some(0) => "<1 ms".to_owned(),
         Some(ms) => format!("{ms} ms"),
@@ -129,13 +129,13 @@ fn round_trip(node: &NodeReport, peer: &NodeReport) -> String {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct BakerRow {
     pub(crate) authorized_key: PublicKeyHash,
-    pub(crate) pace: Pace,
+    pub(crate) pace: BakerProgress,
 }
 
 /// Returns the redundant bakers, keeping those that lag the most if there are too many.
 pub(super) fn bakers(facts: &Facts) -> Vec<BakerRow> {
     let mut worst_paces = BTreeMap::new();
-    for (baker, pace) in facts.enrolled.values().flat_map(paces) {
+    for (baker, pace) in facts.enrolled.values().flat_map(baker_progress) {
         let worst = worst_paces.entry(baker).or_insert(pace);
         *worst = pace.max(*worst);
     }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::markup::with_code;
 use crate::Overview;
-use crate::overview::{KeyRow, Mark, Strip};
+use crate::overview::{KeyRow, LevelHistory, LevelOutcome};
 
 pub(super) fn section(overview: &Overview) -> Markup {
     if overview.keys.is_empty() {
@@ -21,7 +21,7 @@ pub(super) fn section(overview: &Overview) -> Markup {
                 }
             }
             p.legend {
-                @for mark in Mark::ALL {
+                @for mark in LevelOutcome::ALL {
                     span {
                         svg viewBox="-4 0 8 38" preserveAspectRatio="none" aria-hidden="true" {
                             (bars(&[mark], mark))
@@ -51,30 +51,30 @@ fn key(key: &KeyRow) -> Markup {
     }
 }
 
-fn chart(strip: &Strip) -> Markup {
+fn chart(strip: &LevelHistory) -> Markup {
     let missed = strip
         .marks
         .iter()
-        .filter(|mark| **mark == Mark::Missed)
+        .filter(|mark| **mark == LevelOutcome::Missed)
         .count();
     let label = format!("{}, {missed} missed", strip.caption(strip.marks.len()));
 
     html! {
         svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label=(label) {
-            @for mark in Mark::ALL { (bars(&strip.marks, mark)) }
+            @for mark in LevelOutcome::ALL { (bars(&strip.marks, mark)) }
         }
     }
 }
 
 /// Draws all bars of one kind as a single path, which keeps the page small.
-fn bars(marks: &[Mark], kind: Mark) -> Markup {
+fn bars(marks: &[LevelOutcome], kind: LevelOutcome) -> Markup {
     // Good levels stand on the baseline, and bad ones hang from the top.
     let (class, extent) = match kind {
-        Mark::Attested => ("signed", "14V38"),
-        Mark::Block => ("block", "0V38"),
-        Mark::Missed => ("missed", "0V24"),
-        Mark::Unsigned => ("unsigned", "0V10"),
-        Mark::Idle => ("none", "33V38"),
+        LevelOutcome::Attested => ("signed", "14V38"),
+        LevelOutcome::Block => ("block", "0V38"),
+        LevelOutcome::Missed => ("missed", "0V24"),
+        LevelOutcome::Unsigned => ("unsigned", "0V10"),
+        LevelOutcome::Idle => ("none", "33V38"),
     };
 
     let mut path = String::new();

@@ -11,8 +11,8 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use self::markup::with_code;
 use crate::overview::severity;
-use crate::words::capital;
-use crate::{Cost, Outlook, Overview, Problem, Status};
+use crate::phrasing::capitalize;
+use crate::{Outlook, Overview, Problem, Severity, Status};
 
 /// Returns the status page as HTML.
 pub fn page(status: &Status) -> String {
@@ -24,7 +24,7 @@ pub fn page(status: &Status) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="refresh" content="5";
-                title { (capital(&overview.headline.title)) " - Quorate" }
+                title { (capitalize(&overview.headline.title)) " - Quorate" }
                 style { (PreEscaped(include_str!("style.css"))) }
             }
             body {
@@ -43,7 +43,7 @@ fn header(overview: &Overview) -> Markup {
         header class=(class(headline.outlook)) {
             h1 {
                 span aria-hidden="true" { (headline.outlook.symbol()) }
-                (capital(&headline.title))
+                (capitalize(&headline.title))
             }
             @if let Some(reason) = overview.reason() { p { (with_code(&reason)) } }
             @if let Some(tolerance) = &overview.fault_tolerance { p { (tolerance.text) } }
@@ -60,7 +60,7 @@ fn sections(overview: &Overview) -> Markup {
     let (serious, notes): (Vec<_>, Vec<_>) = overview
         .problems
         .iter()
-        .partition(|problem| problem.cost <= Cost::Later);
+        .partition(|problem| problem.cost <= Severity::Later);
     let nodes_first = overview.keys.len() > 4
         || overview
             .nodes
@@ -92,7 +92,7 @@ fn card(problem: &Problem) -> Markup {
     let classes = outlook.map(|outlook| format!("problem {}", class(outlook)));
     html! {
         section class=[classes] {
-            small { (capital(label)) }
+            small { (capitalize(label)) }
             h2 data-code=(problem.code.name()) { (with_code(&problem.what)) }
             @for line in problem.next.lines() { p { (with_code(line)) } }
             @if !problem.commands.is_empty() { pre { (problem.commands.join("\n")) } }

@@ -5,9 +5,9 @@ use std::f64::consts::TAU;
 use maud::{Markup, html};
 
 use crate::Overview;
-use crate::diagnose::bakers::Pace;
+use crate::diagnose::bakers::BakerProgress;
 use crate::overview::{BakerRow, Link, NodeRow};
-use crate::words::count;
+use crate::phrasing::count_noun;
 
 struct Point {
     x: f64,
@@ -70,9 +70,11 @@ fn bakers(bakers: &[BakerRow]) -> Markup {
 fn baker(baker: &BakerRow, x: f64) -> Markup {
     let key = baker.authorized_key.to_string();
     let (class, state) = match baker.pace {
-        Pace::Idle => ("idle", "idle".to_owned()),
-        Pace::Active => ("", "active".to_owned()),
-        Pace::Behind(levels) => ("failing", format!("{} behind", count(levels, "level"))),
+        BakerProgress::Idle => ("idle", "idle".to_owned()),
+        BakerProgress::Active => ("", "active".to_owned()),
+        BakerProgress::Behind(levels) => {
+            ("failing", format!("{} behind", count_noun(levels, "level")))
+        }
     };
 
     html! {

@@ -9,7 +9,7 @@ use anstyle::Style;
 use tabwriter::TabWriter;
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
-use tezos::printed;
+use tezos::sanitize;
 
 /// Stands in for a space at which a line must not break. Escaped text never contains it.
 const GLUE: &str = "\u{a0}";
@@ -23,7 +23,7 @@ pub(crate) struct Span {
 impl Span {
     pub(crate) fn new(text: &str, style: Style) -> Self {
         Self {
-            text: printed::line(text),
+            text: sanitize::single_line(text),
             style,
         }
     }
@@ -73,7 +73,7 @@ impl Layout {
             .word_splitter(WordSplitter::NoHyphenation);
 
         let available = self.width.saturating_sub(indent.len());
-        let glued = glue_commands(&printed::line(text), available);
+        let glued = glue_commands(&sanitize::single_line(text), available);
         for line in textwrap::wrap(&glued, options) {
             self.line(&[Span::new(&line.replace(GLUE, " "), style)]);
         }
@@ -95,8 +95,8 @@ impl Layout {
             .word_splitter(WordSplitter::NoHyphenation)
             .break_words(false);
 
-        let wrapped =
-            textwrap::wrap(&printed::line(command), options).join(&format!("{CONTINUATION}\n"));
+        let wrapped = textwrap::wrap(&sanitize::single_line(command), options)
+            .join(&format!("{CONTINUATION}\n"));
         for line in wrapped.lines() {
             self.line(&[Span::new(line, style)]);
         }

@@ -7,8 +7,8 @@ pub(crate) mod layout;
 use anstyle::{AnsiColor, Style};
 
 use self::layout::{Layout, Span};
-use crate::overview::{Internals, KeyRow, Mark, NodeRow, Strip, severity};
-use crate::words::{capital, duration};
+use crate::overview::{Internals, KeyRow, LevelHistory, LevelOutcome, NodeRow, severity};
+use crate::phrasing::{capitalize, duration};
 use crate::{Outlook, Overview, Problem};
 
 /// A remote node can send any number of marks, and padding to a width above 65,535 panics.
@@ -60,7 +60,7 @@ impl Overview {
 
 fn header(out: &mut Layout, overview: &Overview) {
     let outlook = overview.headline.outlook;
-    let title = capital(&overview.headline.title);
+    let title = capitalize(&overview.headline.title);
     out.paragraph(
         &format!("{} ", outlook.symbol()),
         &title,
@@ -126,7 +126,7 @@ fn keys(out: &mut Layout, overview: &Overview) {
     }
 
     if overview.keys.iter().any(|key| key.strip.is_some()) {
-        let legend = Mark::ALL.map(|mark| format!("{} {}", glyph(mark).0, mark.label()));
+        let legend = LevelOutcome::ALL.map(|mark| format!("{} {}", glyph(mark).0, mark.label()));
         out.paragraph(INDENT, &legend.join("  "), DIM);
     }
     if overview.omitted_keys > 0 {
@@ -144,7 +144,11 @@ fn key(out: &mut Layout, key: &KeyRow) {
     if let Some(delegate) = key.delegate {
         out.paragraph(INDENT, &format!("For baker {delegate}"), PLAIN);
     }
-    out.paragraph(INDENT, &capital(&key.summary), red_if(key.needs_attention));
+    out.paragraph(
+        INDENT,
+        &capitalize(&key.summary),
+        red_if(key.needs_attention),
+    );
     for sentence in &key.last_signed {
         out.paragraph(INDENT, sentence, PLAIN);
     }
@@ -154,7 +158,7 @@ fn key(out: &mut Layout, key: &KeyRow) {
     }
 }
 
-fn strip(out: &mut Layout, strip: &Strip) {
+fn strip(out: &mut Layout, strip: &LevelHistory) {
     let room = out.width().saturating_sub(INDENT.len()).min(MARKS_MAX);
     let (_, marks) = strip.marks.split_at(strip.marks.len().saturating_sub(room));
 
@@ -263,13 +267,13 @@ fn optional(value: Option<impl ToString>) -> Span {
     }
 }
 
-const fn glyph(mark: Mark) -> (&'static str, Style) {
+const fn glyph(mark: LevelOutcome) -> (&'static str, Style) {
     match mark {
-        Mark::Attested => ("▄", GREEN),
-        Mark::Block => ("█", BLUE),
-        Mark::Missed => ("X", RED.bold()),
-        Mark::Unsigned => ("!", RED.bold()),
-        Mark::Idle => ("·", DIM),
+        LevelOutcome::Attested => ("▄", GREEN),
+        LevelOutcome::Block => ("█", BLUE),
+        LevelOutcome::Missed => ("X", RED.bold()),
+        LevelOutcome::Unsigned => ("!", RED.bold()),
+        LevelOutcome::Idle => ("·", DIM),
     }
 }
 

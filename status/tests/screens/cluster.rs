@@ -4,8 +4,8 @@ use rules::NodeId;
 use rules::member::{Fingerprint, Power};
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Baker, BakerKey, Facts, KeyFacts, NodeFacts, NodeReport, Note, Reason, RecentMisses, Role,
-    Speed, Unsigned, UnsignedRequest,
+    Delegate, DelegateKey, Facts, KeyFacts, NodeDiagnostics, NodeFacts, NodeReport, Reason,
+    RecentMisses, RejectedRequest, RejectionStats, Role, SigningLatency,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -38,43 +38,43 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         enabled: true,
         policy,
         generation: 1,
-        enrolled_s: 1_000_000,
+        enrollment_age_s: 1_000_000,
         chain: Some(ChainId::MAINNET),
         first_level: None,
         head: Some((level(HEAD), 2)),
-        signed: [
+        last_signed: [
             (Kind::Attestation, (level(HEAD), 2)),
             (Kind::Block, (level(HEAD - 9), 56)),
         ]
         .into(),
         signed_on_chain: None,
-        attested: (HEAD - 200..=HEAD)
+        attested_levels: (HEAD - 200..=HEAD)
             .filter(|level| level % 17 != 3)
             .map(level)
             .collect(),
-        baked: vec![level(HEAD - 9)],
-        bakers: [].into(),
+        baked_levels: vec![level(HEAD - 9)],
+        last_level_by_baker: [].into(),
         attestations: 9812,
         blocks: 2,
         blocks_due: Some(2),
-        is_partial: false,
-        missed: Some(3),
-        checked_s: Some(2),
+        has_incomplete_counts: false,
+        missed_attestations: Some(3),
+        miss_check_age_s: Some(2),
         recent_misses: RecentMisses::default(),
-        missed_s: Some(5000),
-        missing: 0,
+        last_miss_age_s: Some(5000),
+        miss_streak: 0,
         denunciations: 0,
         other_signer: None,
-        baker: Some(Baker {
+        delegate: Some(Delegate {
             address: self::hash(5000),
-            keys: vec![BakerKey {
+            keys: vec![DelegateKey {
                 hash,
                 role,
                 pending: None,
             }],
             is_deactivated: false,
         }),
-        adoption: None,
+        upcoming_protocol: None,
     }
 }
 
@@ -85,12 +85,12 @@ pub(crate) fn healthy(size: u8) -> Facts {
             ("heartbeat_url", "1234"),
             ("octez_node", "mainnet"),
         ];
-        let note = Note {
+        let note = NodeDiagnostics {
             checks: [([10, 0, 0, 10].into(), 500)].into(),
             settings: settings
                 .map(|(name, mark)| (name.to_owned(), mark.to_owned()))
                 .into(),
-            speed: Speed {
+            speed: SigningLatency {
                 signed: 400,
                 total_us: 8_400_000,
                 slowest_us: 140_000,
@@ -99,7 +99,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             trips_ms: (1..=5)
                 .map(|other| (NodeId(other), 9 * other * u64::from(number)))
                 .collect(),
-            ..Note::default()
+            ..NodeDiagnostics::default()
         };
         NodeReport {
             id: NodeId(number.into()),
@@ -129,7 +129,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             power: Power::Unknown,
             formats: vec![1, 2],
             facts: NodeFacts {
-                note,
+                diagnostics: note,
                 ..NodeFacts::default()
             },
         }
@@ -179,9 +179,10 @@ pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
     let key = the_key(facts);
     let last = level(HEAD - seconds / 6);
 
-    key.signed.insert(Kind::Attestation, (last, seconds.into()));
-    key.attested.retain(|level| *level <= last);
-    key.missed_s = Some(30);
+    key.last_signed
+        .insert(Kind::Attestation, (last, seconds.into()));
+    key.attested_levels.retain(|level| *level <= last);
+    key.last_miss_age_s = Some(30);
     key.recent_misses
         .record((last.get() + 1..HEAD).map(level), true);
 }
@@ -191,9 +192,9 @@ pub(crate) fn without_rights(facts: &mut Facts, seconds: u32) {
     let key = the_key(facts);
     let last = level(HEAD - seconds / 6);
 
-    key.signed = [(Kind::Attestation, (last, seconds.into()))].into();
-    key.attested = vec![last];
-    key.baked.clear();
+    key.last_signed = [(Kind::Attestation, (last, seconds.into()))].into();
+    key.attested_levels = vec![last];
+    key.baked_levels.clear();
     key.recent_misses.tracked_since = Some(level(1));
 }
 
@@ -203,10 +204,10 @@ pub(crate) fn refuse<'a>(
     reason: Reason,
     count: u32,
     text: &str,
-) -> &'a mut Unsigned {
-    let unsigned = &mut facts.nodes[0].facts.note.unsigned;
-    unsigned.push(Unsigned {
-        last: UnsignedRequest {
+) -> &'a mut RejectionStats {
+    let unsigned = &mut facts.nodes[0].facts.diagnostics.unsigned;
+    unsigned.push(RejectionStats {
+        last: RejectedRequest {
             reason,
             kind: "attestation".to_owned(),
             key: Some(hash(0)),
@@ -231,7 +232,7 @@ pub(crate) fn two_bakers(key: &mut KeyFacts, behind: u32) {
         "edpkuTXkJDGcFd5nh6VvMz8phXxU3Bi7h6hqgywNFi1vZTfQNnS1RV",
     ];
     key.policy.authorized_keys = texts.map(|text| text.parse().unwrap()).into();
-    key.bakers = key
+    key.last_level_by_baker = key
         .policy
         .authorized_keys
         .iter()

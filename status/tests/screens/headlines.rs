@@ -57,18 +57,18 @@ impl History {
         let age_s = |depth: &u32| u64::from(depth * 6);
 
         let mut key = key(7);
-        key.attested = attested.iter().rev().map(to_level).collect();
-        key.signed = [(
+        key.attested_levels = attested.iter().rev().map(to_level).collect();
+        key.last_signed = [(
             Kind::Attestation,
             (to_level(&attested[0]), age_s(&attested[0])),
         )]
         .into();
         if self.has_baked {
-            key.signed.insert(Kind::Block, (level(HEAD), 1));
+            key.last_signed.insert(Kind::Block, (level(HEAD), 1));
         }
 
-        key.checked_s = Some(self.checked_s);
-        key.missed_s = missed.first().map(age_s);
+        key.miss_check_age_s = Some(self.checked_s);
+        key.last_miss_age_s = missed.first().map(age_s);
         key.recent_misses.tracked_since = Some(level(1));
         key.recent_misses.record(missed.iter().map(to_level), true);
         key
@@ -132,8 +132,8 @@ proptest! {
         history in history(Just(0)),
     ) {
         let mut key = history.key();
-        key.recent_misses.record(key.attested.last().copied(), true);
-        key.missed_s = Some(history.checked_s);
+        key.recent_misses.record(key.attested_levels.last().copied(), true);
+        key.last_miss_age_s = Some(history.checked_s);
 
         let status = status_with_only(key);
         assert_no_screen_reports_health(&status);
@@ -155,15 +155,15 @@ proptest! {
         gap in select(&["unreachable", "stale", "just started"][..]),
     ) {
         let mut key = history.key();
-        for (_, signed_s) in key.signed.values_mut() {
+        for (_, signed_s) in key.last_signed.values_mut() {
             *signed_s = age_s;
         }
         match gap {
             "unreachable" => {
-                key.missed = None;
-                key.checked_s = None;
+                key.missed_attestations = None;
+                key.miss_check_age_s = None;
             }
-            "stale" => key.checked_s = Some(55),
+            "stale" => key.miss_check_age_s = Some(55),
             _ => key.recent_misses.tracked_since = Some(level(HEAD + 1)),
         }
 
@@ -176,14 +176,14 @@ proptest! {
         state in select(&["companion", "pending", "retired", "observing"][..]),
     ) {
         let mut key = history.key();
-        let registered = &mut key.baker.as_mut().unwrap().keys[0];
+        let registered = &mut key.delegate.as_mut().unwrap().keys[0];
         match state {
             "companion" => key.policy.role = KeyRole::Companion,
             "pending" => registered.pending = Some(9),
             "retired" => registered.hash = hash(0),
             _ => {
-                key.signed.clear();
-                key.enrolled_s = 120;
+                key.last_signed.clear();
+                key.enrollment_age_s = 120;
                 key.first_level = Some(level(HEAD + 10));
             }
         }
@@ -197,8 +197,10 @@ proptest! {
 #[test]
 fn preattestations_do_not_hide_a_pause_in_attestations() {
     let mut key = key(7);
-    key.signed.insert(Kind::Attestation, (level(HEAD - 4), 24));
-    key.signed.insert(Kind::Preattestation, (level(HEAD), 1));
+    key.last_signed
+        .insert(Kind::Attestation, (level(HEAD - 4), 24));
+    key.last_signed
+        .insert(Kind::Preattestation, (level(HEAD), 1));
 
     let status = status_with_only(key);
     assert_no_screen_reports_health(&status);
@@ -209,8 +211,9 @@ fn preattestations_do_not_hide_a_pause_in_attestations() {
 fn a_key_restricted_to_blocks_is_judged_by_its_blocks() {
     let mut key = key(7);
     key.policy.kinds = [Kind::Block].into();
-    key.signed.insert(Kind::Attestation, (level(HEAD - 4), 24));
-    key.signed.insert(Kind::Block, (level(HEAD), 1));
+    key.last_signed
+        .insert(Kind::Attestation, (level(HEAD - 4), 24));
+    key.last_signed.insert(Kind::Block, (level(HEAD), 1));
 
     assert!(status_with_only(key).signing.title.starts_with(HEALTHY));
 }
@@ -220,16 +223,17 @@ const OTHER_HEAD: u32 = HEAD + 1_000_000;
 
 fn attest_on_another_chain(facts: &mut Facts) {
     let key = the_key(facts);
-    key.signed_on_chain = Some(key.signed.clone());
-    key.signed.insert(Kind::Attestation, (level(OTHER_HEAD), 1));
+    key.signed_on_chain = Some(key.last_signed.clone());
+    key.last_signed
+        .insert(Kind::Attestation, (level(OTHER_HEAD), 1));
 }
 
 fn attest_only_on_another_chain(facts: &mut Facts) {
     attest_on_another_chain(facts);
     let key = the_key(facts);
     key.signed_on_chain = Some(BTreeMap::new());
-    key.attested.clear();
-    key.baked.clear();
+    key.attested_levels.clear();
+    key.baked_levels.clear();
 }
 
 fn refuse_earlier_on_another_chain(facts: &mut Facts, reason: Reason) {
@@ -242,8 +246,8 @@ fn refuse_earlier_on_another_chain(facts: &mut Facts, reason: Reason) {
 fn a_key_that_signs_only_on_another_chain_is_not_presumed_stopped() {
     let mut facts = healthy(3);
     attest_only_on_another_chain(&mut facts);
-    the_key(&mut facts).missed = None;
-    the_key(&mut facts).checked_s = None;
+    the_key(&mut facts).missed_attestations = None;
+    the_key(&mut facts).miss_check_age_s = None;
 
     let status = Status::new(facts);
     assert!(
@@ -280,7 +284,7 @@ fn a_refusal_on_another_chain_does_not_push_misses_off_the_strip() {
 fn a_refusal_on_another_chain_does_not_end_the_observation_period() {
     let mut facts = healthy(3);
     attest_only_on_another_chain(&mut facts);
-    the_key(&mut facts).enrolled_s = 120;
+    the_key(&mut facts).enrollment_age_s = 120;
     the_key(&mut facts).first_level = Some(level(HEAD + 10));
     refuse_earlier_on_another_chain(&mut facts, Reason::BelowFirstLevel);
 
@@ -294,7 +298,7 @@ fn a_refusal_on_another_chain_does_not_end_the_observation_period() {
 fn signatures_on_another_chain_do_not_hide_a_new_refusal() {
     let mut facts = healthy(3);
     the_key(&mut facts)
-        .signed
+        .last_signed
         .insert(Kind::Attestation, (level(HEAD - 1), 9));
     attest_on_another_chain(&mut facts);
     refuse(&mut facts, Reason::KindNotAllowed, 1, "refused");

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::{env, fs};
 
 use rules::NodeId;
-use status::{AlertState, Code, Cost, Facts, Outlook, Status, numbered, page};
+use status::{AlertState, Code, Facts, Outlook, Severity, Status, numbered_list, page};
 
 use self::cluster::{dead, healthy, key};
 use self::situations::SITUATIONS;
@@ -198,9 +198,9 @@ fn imminent_problems_trigger_an_alert_once_a_day() {
             .first()
             .map(|problem| problem.cost)
         {
-            Some(Cost::Stake | Cost::Now) => vec![(0, 2879)],
-            Some(Cost::Soon) => vec![(15, 24), (1455, 1464)],
-            Some(Cost::Later | Cost::Little | Cost::Nothing) | None => vec![],
+            Some(Severity::Stake | Severity::Now) => vec![(0, 2879)],
+            Some(Severity::Soon) => vec![(15, 24), (1455, 1464)],
+            Some(Severity::Later | Severity::Little | Severity::Nothing) | None => vec![],
         };
         assert_eq!(pauses(|_| name), expected, "{name}");
     }
@@ -251,7 +251,7 @@ fn a_node_of_an_earlier_version_shows_its_warnings() {
     }"#;
     let status: Status = serde_json::from_str(old).unwrap();
     assert_eq!(
-        numbered(&status.problems()),
+        numbered_list(&status.problems()),
         "1. no key.\n\n2. the disk is slow.\n\n"
     );
 }
@@ -267,7 +267,7 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
         .enrolled
         .values_mut()
         .skip(500)
-        .for_each(|key| key.missing = 20);
+        .for_each(|key| key.miss_streak = 20);
     large.nodes[0].facts.unreachable.insert(NodeId(3));
     dead(&mut large, 5);
     for (name, facts) in [

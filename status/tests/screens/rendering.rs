@@ -1,6 +1,8 @@
 //! Tests the layout of the text and HTML overviews, and what each audience gets to see.
 
-use status::{Code, Cost, Headline, Outlook, Overview, Problem, Reason, Status, TextOptions, page};
+use status::{
+    Code, Headline, Outlook, Overview, Problem, Reason, Severity, Status, TextOptions, page,
+};
 
 use crate::cluster::{dead, key, refuse, silent, the_key};
 use crate::facts;
@@ -77,7 +79,7 @@ fn control_characters_from_outside_are_escaped() {
     silent(&mut facts, 360);
     refuse(&mut facts, Reason::KindNotAllowed, 60, hostile);
     dead(&mut facts, 3).name = hostile.to_owned();
-    facts.nodes[1].facts.note.checks.clear();
+    facts.nodes[1].facts.diagnostics.checks.clear();
     facts.connect = Some(hostile.to_owned());
     facts.page_url = Some(hostile.to_owned());
     facts.member = hostile.to_owned();
@@ -189,10 +191,10 @@ fn a_local_problem_can_only_make_the_headline_worse() {
     for (name, _) in SITUATIONS {
         let status = Status::new(facts(name));
         for (cost, at_best) in [
-            (Cost::Stake, Outlook::Bad),
-            (Cost::Now, Outlook::Bad),
-            (Cost::Later, Outlook::Warning),
-            (Cost::Nothing, Outlook::Good),
+            (Severity::Stake, Outlook::Bad),
+            (Severity::Now, Outlook::Bad),
+            (Severity::Later, Outlook::Warning),
+            (Severity::Nothing, Outlook::Good),
         ] {
             let mut headline = status.signing.clone();
             headline.include(&Problem::new(Code::Other, cost, "A local problem"));
@@ -222,7 +224,7 @@ fn an_older_node_is_believed_only_with_a_recent_signature_and_no_misses() {
     assert_eq!(outlook(2, &[]), Outlook::Good);
     assert_eq!(outlook(120, &[]), Outlook::Warning);
     assert_eq!(
-        outlook(2, &[Problem::new(Code::Missed, Cost::Later, "")]),
+        outlook(2, &[Problem::new(Code::Missed, Severity::Later, "")]),
         Outlook::Warning
     );
 }
@@ -230,9 +232,15 @@ fn an_older_node_is_believed_only_with_a_recent_signature_and_no_misses() {
 #[test]
 fn a_baker_host_is_named_together_with_its_address() {
     let mut facts = facts("healthy");
-    let address = *facts.nodes[0].facts.note.checks.keys().next().unwrap();
-    facts.nodes[0].facts.note.host_names = [(address, "oven".parse().unwrap())].into();
-    facts.nodes[1].facts.note.checks.clear();
+    let address = *facts.nodes[0]
+        .facts
+        .diagnostics
+        .checks
+        .keys()
+        .next()
+        .unwrap();
+    facts.nodes[0].facts.diagnostics.host_names = [(address, "oven".parse().unwrap())].into();
+    facts.nodes[1].facts.diagnostics.checks.clear();
 
     let text = plain_text(&Status::new(facts), 200, false);
     for context in ["The load balancer on", "Baker host:"] {

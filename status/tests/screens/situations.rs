@@ -4,7 +4,8 @@ use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::state::{KeyRole, NodeStatus};
 use rules::{ClusterId, NodeId};
 use status::{
-    BakerKey, Facts, Fault, Finding, OldNode, Reason, RecentMisses, Rival, Silence, Stuck, Verdict,
+    DelegateKey, Facts, Fault, OldNode, OtherSignerProof, Reason, RecentMisses, Rival, StuckReason,
+    UnreachableReason, Verdict,
 };
 use tezos::{ChainId, Curve, Round, SecretKey};
 
@@ -26,7 +27,7 @@ fn rival(facts: &mut Facts, verdict: Verdict) {
 
 fn other_signer(facts: &mut Facts) {
     let signature = SecretKey::generate(Curve::Ed25519).unwrap().sign(&[0x12]);
-    let finding = Finding {
+    let finding = OtherSignerProof {
         chain: ChainId::MAINNET,
         level: level(HEAD),
         round: Round::ZERO,
@@ -43,26 +44,30 @@ fn other_signer(facts: &mut Facts) {
 }
 
 fn baker_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
-    let keys = keys.iter().map(|&(number, pending)| BakerKey {
+    let keys = keys.iter().map(|&(number, pending)| DelegateKey {
         hash: hash(number),
         role: KeyRole::Consensus,
         pending,
     });
-    the_key(facts).baker.as_mut().unwrap().keys = keys.collect();
+    the_key(facts).delegate.as_mut().unwrap().keys = keys.collect();
 }
 
 fn set_all(facts: &mut Facts, name: &str, value: &str) {
     for node in &mut facts.nodes {
-        let settings = &mut node.facts.note.settings;
+        let settings = &mut node.facts.diagnostics.settings;
         settings.insert(name.to_owned(), value.to_owned());
     }
 }
 
 fn certificate(facts: &mut Facts, hours: u64) {
-    facts.nodes[0].facts.note.faults.push(Fault::Certificate {
-        path: "signer.pem".to_owned(),
-        hours,
-    });
+    facts.nodes[0]
+        .facts
+        .diagnostics
+        .faults
+        .push(Fault::Certificate {
+            path: "signer.pem".to_owned(),
+            hours,
+        });
 }
 
 type Situation = (&'static str, fn(&mut Facts));
@@ -133,7 +138,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         });
     }),
     ("reinstalled node", |facts| {
-        dead(facts, 3).silence = Some(Silence::OtherNode)
+        dead(facts, 3).silence = Some(UnreachableReason::OtherNode)
     }),
     ("new node that never came", |facts| {
         let node = dead(facts, 3);
@@ -149,11 +154,11 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.leader = None;
     }),
     ("one node of another version", |facts| {
-        dead(facts, 3).silence = Some(Silence::OtherVersion)
+        dead(facts, 3).silence = Some(UnreachableReason::OtherVersion)
     }),
     ("two nodes of another version", |facts| {
         for id in [1, 3] {
-            dead(facts, id).silence = Some(Silence::OtherVersion);
+            dead(facts, id).silence = Some(UnreachableReason::OtherVersion);
         }
     }),
     ("restored node", |facts| {
@@ -161,24 +166,24 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("new address", |facts| {
         let node = &mut degraded(facts, 3).facts;
-        node.note.faults = vec![Fault::AddressGone];
-        node.note.checks.clear();
-        node.stuck = Some(Stuck::Behind);
+        node.diagnostics.faults = vec![Fault::AddressGone];
+        node.diagnostics.checks.clear();
+        node.stuck = Some(StuckReason::Behind);
         facts.nodes[0].facts.unreachable.insert(NodeId(3));
     }),
     ("new address, and then a restart", |facts| {
-        dead(facts, 3).facts.note.faults = vec![Fault::AddressGone]
+        dead(facts, 3).facts.diagnostics.faults = vec![Fault::AddressGone]
     }),
     ("link cut", |facts| {
-        degraded(facts, 3).facts.stuck = Some(Stuck::Behind);
+        degraded(facts, 3).facts.stuck = Some(StuckReason::Behind);
         facts.nodes[0].facts.unreachable.insert(NodeId(3));
     }),
     ("this node is behind", |facts| {
-        degraded(facts, 2).facts.stuck = Some(Stuck::Behind);
+        degraded(facts, 2).facts.stuck = Some(StuckReason::Behind);
         silent(facts, 600)
     }),
     ("disk hangs", |facts| {
-        degraded(facts, 3).facts.stuck = Some(Stuck::Disk)
+        degraded(facts, 3).facts.stuck = Some(StuckReason::Disk)
     }),
     ("no leader", |facts| {
         facts.leader = None;
@@ -193,9 +198,13 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         for node in &mut facts.nodes {
             node.can_sign = [(hash(0), false)].into();
         }
-        degraded(facts, 1).facts.note.faults.push(Fault::Keystore {
-            error: "the HSM is unplugged".to_owned(),
-        });
+        degraded(facts, 1)
+            .facts
+            .diagnostics
+            .faults
+            .push(Fault::Keystore {
+                error: "the HSM is unplugged".to_owned(),
+            });
         silent(facts, 600);
     }),
     ("disabled", |facts| the_key(facts).enabled = false),
@@ -227,13 +236,13 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("two bakers with few turns", |facts| {
         two_bakers(the_key(facts), 300);
-        the_key(facts).attested = vec![level(HEAD - 300), level(HEAD)];
+        the_key(facts).attested_levels = vec![level(HEAD - 300), level(HEAD)];
     }),
     ("two bakers, one without DAL", |facts| {
         two_bakers(the_key(facts), 0);
         let mut companion = key(1);
         companion.policy.role = KeyRole::Companion;
-        companion.baker = None;
+        companion.delegate = None;
         two_bakers(&mut companion, 90);
         for node in &mut facts.nodes {
             node.can_sign.extend([(hash(1), true)]);
@@ -265,7 +274,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         refuse(facts, Reason::Malformed, 9, "the message is longer by 2").in_a_row = 0
     }),
     ("adoption", |facts| {
-        the_key(facts).adoption = Some(("PtVersai9QapM5".to_owned(), level(HEAD + 100_800)))
+        the_key(facts).upcoming_protocol =
+            Some(("PtVersai9QapM5".to_owned(), level(HEAD + 100_800)))
     }),
     ("baker off", |facts| silent(facts, 360)),
     ("baker off for a moment", |facts| silent(facts, 150)),
@@ -273,30 +283,32 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("baker off, and the leader runs 0.7.0", |facts| {
         silent(facts, 120);
         the_key(facts).recent_misses = RecentMisses::default();
-        the_key(facts).missing = 8;
+        the_key(facts).miss_streak = 8;
     }),
     ("baker off, and the chain cannot be seen", |facts| {
         without_rights(facts, 90);
-        the_key(facts).missed = None;
-        the_key(facts).checked_s = None;
+        the_key(facts).missed_attestations = None;
+        the_key(facts).miss_check_age_s = None;
     }),
     ("large baker whose octez-node has just stalled", |facts| {
         silent(facts, 30);
         the_key(facts).recent_misses = RecentMisses::default();
-        the_key(facts).missed_s = Some(5000);
+        the_key(facts).last_miss_age_s = Some(5000);
     }),
     ("small baker without a turn", |facts| {
         without_rights(facts, 900)
     }),
-    ("missed while signing", |facts| the_key(facts).missing = 90),
-    ("a few missed", |facts| the_key(facts).missing = 4),
+    ("missed while signing", |facts| {
+        the_key(facts).miss_streak = 90
+    }),
+    ("a few missed", |facts| the_key(facts).miss_streak = 4),
     ("deactivated", |facts| {
         silent(facts, 9000);
-        the_key(facts).baker.as_mut().unwrap().is_deactivated = true
+        the_key(facts).delegate.as_mut().unwrap().is_deactivated = true
     }),
     ("pending key", |facts| {
         silent(facts, 9000);
-        the_key(facts).signed.clear();
+        the_key(facts).last_signed.clear();
         baker_keys(facts, &[(1, None), (0, Some(1378))])
     }),
     ("next key not enrolled", |facts| {
@@ -308,31 +320,31 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("silent levels", |facts| {
         let key = the_key(facts);
-        key.signed.clear();
-        key.attested.clear();
-        key.baked.clear();
-        key.enrolled_s = 70;
-        key.missed_s = Some(5);
+        key.last_signed.clear();
+        key.attested_levels.clear();
+        key.baked_levels.clear();
+        key.enrollment_age_s = 70;
+        key.last_miss_age_s = Some(5);
         key.first_level = Some(level(HEAD + 20));
     }),
     ("not asked", |facts| {
-        the_key(facts).signed = [].into();
-        the_key(facts).missed_s = None;
+        the_key(facts).last_signed = [].into();
+        the_key(facts).last_miss_age_s = None;
     }),
     ("manager key that only votes", |facts| {
-        the_key(facts).signed.clear();
+        the_key(facts).last_signed.clear();
         baker_keys(facts, &[(1, None)])
     }),
     ("pending key signs, and the octez-node is off", |facts| {
         baker_keys(facts, &[(1, None), (0, Some(1378))]);
         silent(facts, 400);
         the_key(facts).head = Some((level(HEAD - 5000), 30_000));
-        the_key(facts).missed = None;
+        the_key(facts).missed_attestations = None;
     }),
     ("the only node stores nothing", |facts| {
         *facts = healthy(1);
         facts.me = Some(NodeId(1));
-        facts.nodes[0].facts.stuck = Some(Stuck::Disk);
+        facts.nodes[0].facts.stuck = Some(StuckReason::Disk);
     }),
     ("block of a stranger", |facts| {
         refuse(facts, Reason::NotAuthenticated, 1, "missing authentication").kind =
@@ -346,23 +358,23 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("monitor of one node", |facts| {
         facts.nodes[0]
             .facts
-            .note
+            .diagnostics
             .checks
             .insert([10, 0, 0, 77].into(), 50);
     }),
     ("whole keys beside shares", |facts| {
         facts.shared_keys = [hash(1)].into();
         for node in &mut facts.nodes {
-            node.facts.note.whole_keys = vec![hash(0), hash(2)];
+            node.facts.diagnostics.whole_keys = vec![hash(0), hash(2)];
         }
-        facts.nodes[1].facts.note.whole_keys.push(hash(1));
+        facts.nodes[1].facts.diagnostics.whole_keys.push(hash(1));
     }),
     ("retired share and old request key", |facts| {
         let baker = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
             .parse()
             .unwrap();
-        facts.nodes[0].facts.note.extra_bakers = vec![(hash(0), baker)];
-        facts.nodes[2].facts.note.retired = vec![hash(0)];
+        facts.nodes[0].facts.diagnostics.extra_bakers = vec![(hash(0), baker)];
+        facts.nodes[2].facts.diagnostics.retired = vec![hash(0)];
     }),
     ("conflict of a shared key", |facts| {
         facts.shared_keys = [hash(0)].into();
@@ -378,7 +390,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("balancer knows one node", |facts| {
         for node in &mut facts.nodes[1..] {
-            node.facts.note.checks.clear();
+            node.facts.diagnostics.checks.clear();
         }
     }),
     ("certificate ends today", |facts| certificate(facts, 20)),
@@ -390,13 +402,17 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.nodes[2].facts.disk = DiskHealth::AlmostFull;
     }),
     ("far node", |facts| {
-        facts.nodes[0].facts.note.far = [NodeId(3)].into();
-        facts.nodes[2].facts.note.far = [NodeId(1)].into();
-        facts.nodes[0].facts.note.trips_ms.insert(NodeId(3), 450);
+        facts.nodes[0].facts.diagnostics.far = [NodeId(3)].into();
+        facts.nodes[2].facts.diagnostics.far = [NodeId(1)].into();
+        facts.nodes[0]
+            .facts
+            .diagnostics
+            .trips_ms
+            .insert(NodeId(3), 450);
     }),
     ("battery and clock", |facts| {
         facts.nodes[2].power = Power::Battery;
-        facts.nodes[2].facts.clock_off_s = Some(1500);
+        facts.nodes[2].facts.clock_skew_s = Some(1500);
     }),
     ("octez-node off", |facts| {
         let fault = Fault::Setting {
@@ -404,7 +420,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             error: "no octez-node answers".to_owned(),
         };
         for node in &mut facts.nodes {
-            node.facts.note.faults.push(fault.clone());
+            node.facts.diagnostics.faults.push(fault.clone());
         }
         facts.not_watched = Some("the octez-node is not synced".to_owned());
     }),
@@ -413,7 +429,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.not_watched = Some("the leader has none".to_owned())
     }),
     ("settings differ", |facts| {
-        facts.nodes[2].facts.note.settings.extend([
+        facts.nodes[2].facts.diagnostics.settings.extend([
             ("[times]".into(), "400".into()),
             ("heartbeat_url".into(), String::new()),
         ])
@@ -427,6 +443,6 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("Prometheus instead of heartbeats", |facts| {
         set_all(facts, "heartbeat_url", "");
-        facts.nodes[2].facts.note.is_scraped = true
+        facts.nodes[2].facts.diagnostics.is_scraped = true
     }),
 ];

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
 use serde_json::json;
-use test_kit::device::{Device, Model, Trouble};
+use test_kit::device::{Device, DeviceFault, Model};
 use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
@@ -82,12 +82,12 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     site.fails_with(2, &join_command, "--signer none");
     assert!(!site.path(2, "node.toml").exists());
 
-    second.state().trouble = Some(Trouble::Locked);
+    second.state().fault = Some(DeviceFault::Locked);
     let typed = format!("«{}»", second.address);
     let join = site.run(2, &join_command).play(&format!(
         "... (yes/no): «yes» ... [{first}]: {typed} ... unlock ... [{first}]:"
     ));
-    second.state().trouble = None;
+    second.state().fault = None;
     join.exits_with(0, &format!("{typed} Connected to the signer. ..."));
 
     site.run(3, &join_command)

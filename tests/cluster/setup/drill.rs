@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use test_kit::device::{Device, Model, Trouble};
+use test_kit::device::{Device, DeviceFault, Model};
 use test_kit::wait_for_blocking;
 use tezos::SecretKey;
 
@@ -157,7 +157,7 @@ fn a_drill_promptly_reports_a_spare_device_that_refuses_to_sign() {
     while_baking(&site, vec![3], || {
         let is_first_leading = !devices[0].state().signed.is_empty();
         let leader = if is_first_leading { 1 } else { 2 };
-        devices[usize::from(is_first_leading)].state().trouble = Some(Trouble::Refuses);
+        devices[usize::from(is_first_leading)].state().fault = Some(DeviceFault::Refuses);
 
         site.run(leader, "drill --yes").exits_with(
             1,

@@ -4,7 +4,7 @@
 use std::os::unix::fs::{lchown, symlink};
 
 use serde_json::json;
-use test_kit::hostile::{TEXT, is_raw};
+use test_kit::hostile::{TEXT, is_unescaped};
 use tezos::{Curve, SecretKey};
 
 use super::site::{Site, UNATTENDED_SETUP};
@@ -195,11 +195,11 @@ fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
     ] {
         let (Ok(output) | Err(output)) = site.script(1, args);
         assert!(
-            output.contains(expected) && !is_raw(&output),
+            output.contains(expected) && !is_unescaped(&output),
             "{args}: {output}"
         );
     }
-    assert!(!is_raw(&site.sh(1, "cat node.log").unwrap()));
+    assert!(!is_unescaped(&site.sh(1, "cat node.log").unwrap()));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use node::admin::KeyReports;
 use serde_json::json;
-use test_kit::device::{Device, Model, Trouble};
+use test_kit::device::{Device, DeviceFault, Model};
 use tezos::SecretKey;
 
 use self::Outcome::{Refused, Warned};
@@ -117,7 +117,7 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
         let site = Site::new();
         let signer = start_old_signer(&site);
         let set_hazard = |is_on: bool| {
-            signer.state().trouble = if is_on { None } else { Some(Trouble::Off) };
+            signer.state().fault = if is_on { None } else { Some(DeviceFault::Off) };
         };
 
         let refused = Refused("127.0.0.1:20090 is still serving");

@@ -174,7 +174,7 @@ impl Site {
             String::new()
         };
 
-        let program = tezos::printed::shell(quorate());
+        let program = tezos::sanitize::shell_quote(quorate());
         format!("{program} --config node.toml {} {identity}", args.trim())
     }
 

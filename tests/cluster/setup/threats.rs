@@ -1,5 +1,5 @@
 //! Tests the guarantees in `docs/threats.md` about a stolen join command. The handshake itself is
-//! tested in `node/src/peers/guests.rs`.
+//! tested in `node/src/peers/join_protocol.rs`.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ async fn joining_node_receives_no_key_without_confirmation_r32() {
     let refused = node(1)
         .send_keys(&[joining], &[site.expand("$BAKER").parse().unwrap()])
         .await;
-    assert!(refused.unwrap_err().what.contains("nothing was sent"));
+    assert!(refused.unwrap_err().message.contains("nothing was sent"));
 
     // While the prompt is open, another node takes the place of one that the prompt lists.
     let setup = setup.play(CONFIRM_NODES);

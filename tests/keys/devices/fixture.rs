@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cli::dev::config::Plan;
 use raft_store::disk::write_atomically;
 use tempfile::TempDir;
-use test_kit::device::{Device, Model, Trouble};
+use test_kit::device::{Device, DeviceFault, Model};
 use test_kit::wait_for;
 use tezos::{Curve, PublicKey, SecretKey};
 
@@ -96,9 +96,9 @@ impl DeviceCluster {
         &self.devices[usize::try_from(node).unwrap() - 1]
     }
 
-    pub(super) fn set_all_faults(&self, trouble: Option<Trouble>) {
+    pub(super) fn set_all_faults(&self, trouble: Option<DeviceFault>) {
         for device in &self.devices {
-            device.state().trouble = trouble;
+            device.state().fault = trouble;
         }
     }
 
@@ -108,11 +108,11 @@ impl DeviceCluster {
         let works = |id: u64| {
             (1..)
                 .zip(&self.devices)
-                .any(|(node, device)| node == id && device.state().trouble.is_none())
+                .any(|(node, device)| node == id && device.state().fault.is_none())
         };
 
         for id in 1..=3 {
-            self.world.said(id, &["key", "reload"]).await;
+            self.world.run_command(id, &["key", "reload"]).await;
         }
 
         for id in 1..=3 {
@@ -135,7 +135,10 @@ impl DeviceCluster {
     /// Requests the next attestation from node 3, retrying after a 502. Also returns the message.
     pub(super) async fn try_attest(&mut self) -> (Vec<u8>, Outcome) {
         let message = attestation(&self.key(), self.world.next_level_round(), 0);
-        let outcome = self.world.insist(&[3], &self.key(), &message).await;
+        let outcome = self
+            .world
+            .sign_with_retry(&[3], &self.key(), &message)
+            .await;
         (message, outcome)
     }
 

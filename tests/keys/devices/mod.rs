@@ -10,7 +10,7 @@ use cli::dev::message::consensus;
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use status::Code;
-use test_kit::device::{JUMP_MAX, Model, Trouble};
+use test_kit::device::{DeviceFault, JUMP_MAX, Model};
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
@@ -30,8 +30,8 @@ async fn assert_guarantees(models: &[Model], curves: &[Curve]) {
     let mut fixture = DeviceCluster::start(models, curves, LONG_TIMEOUTS).await;
 
     for device in fixture.devices.clone() {
-        fixture.set_all_faults(Some(Trouble::Off));
-        device.state().trouble = None;
+        fixture.set_all_faults(Some(DeviceFault::Off));
+        device.state().fault = None;
         device.state().delay = ms(20);
         fixture.reload().await;
 
@@ -41,8 +41,13 @@ async fn assert_guarantees(models: &[Model], curves: &[Curve]) {
                 let [message, other] =
                     [0, 1].map(|content| consensus(key.curve(), *kind, CHAIN, at, content));
 
-                let sign_via =
-                    async |id| fixture.world.insist(&[id], key, &message).await.signature();
+                let sign_via = async |id| {
+                    fixture
+                        .world
+                        .sign_with_retry(&[id], key, &message)
+                        .await
+                        .signature()
+                };
                 let signatures = [
                     join_all([1, 2, 3].map(sign_via)).await,
                     join_all([1, 2, 3].map(sign_via)).await,
@@ -54,14 +59,18 @@ async fn assert_guarantees(models: &[Model], curves: &[Curve]) {
                         .all(|signature| *signature == signatures[0])
                 );
 
-                fixture.world.insist(&[3], key, &other).await.conflict();
+                fixture
+                    .world
+                    .sign_with_retry(&[3], key, &other)
+                    .await
+                    .conflict();
             };
             join_all(fixture.world.cluster.keys().iter().map(check_key)).await;
         }
 
         let requests = device
             .state()
-            .asked
+            .requests
             .iter()
             .filter(|message| message[0] != OPERATION_MAGIC_BYTE)
             .count();
@@ -105,11 +114,11 @@ async fn the_only_device_stays_in_service_after_delays_and_refusals() {
     for delay in [229, 465, 787, 878, 1_500, 3_000] {
         fixture.device(1).state().next_delay = Some(ms(delay));
         let message = fixture.attest().await;
-        assert_eq!(fixture.device(1).times_asked(&message), 1, "{delay} ms");
+        assert_eq!(fixture.device(1).request_count(&message), 1, "{delay} ms");
     }
 
     for _ in 0..3 {
-        fixture.set_all_faults(Some(Trouble::Refuses));
+        fixture.set_all_faults(Some(DeviceFault::Refuses));
         let (_, outcome) = fixture.try_attest().await;
         assert!(
             matches!(outcome, Outcome::Refused(500, text) if text.contains("stale level/round"))
@@ -126,7 +135,7 @@ async fn the_only_device_stays_in_service_after_delays_and_refusals() {
 /// is needed. Failover times are checked in the simulator.
 #[tokio::test]
 async fn no_level_is_lost_while_one_slow_device_fails() {
-    use Trouble::{CutAnswer, Hangs, Locked, Off, Refuses, Unplugged, WrongSignature};
+    use DeviceFault::{CutAnswer, Hangs, Locked, Off, Refuses, Unplugged, WrongSignature};
 
     let mut fixture = DeviceCluster::start(
         &[Model::Ledger, Model::Tezsign],
@@ -151,7 +160,7 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
         }
         let broken = fixture.signing_node().await;
         let spare = 3 - broken;
-        fixture.device(broken).state().trouble = Some(trouble);
+        fixture.device(broken).state().fault = Some(trouble);
 
         let started = Instant::now();
         let message = fixture.attest().await;
@@ -159,11 +168,11 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
             "{trouble:?}, with a device latency of {delay} ms: {:?}",
             started.elapsed()
         );
-        assert!(fixture.device(broken).times_asked(&message) <= 1);
-        assert_eq!(fixture.device(spare).times_asked(&message), 1);
+        assert!(fixture.device(broken).request_count(&message) <= 1);
+        assert_eq!(fixture.device(spare).request_count(&message), 1);
 
         // A slow disk may have caused a leader change before the request.
-        if fixture.device(broken).times_asked(&message) == 0 && trouble != Off {
+        if fixture.device(broken).request_count(&message) == 0 && trouble != Off {
             fixture.set_all_faults(None);
             continue;
         }
@@ -192,12 +201,12 @@ async fn a_late_signature_is_used_if_the_spare_is_broken() {
     )
     .await;
     let healthy = fixture.signing_node().await;
-    fixture.device(3 - healthy).state().trouble = Some(Trouble::Refuses);
+    fixture.device(3 - healthy).state().fault = Some(DeviceFault::Refuses);
 
     for _ in 0..2 {
         fixture.device(healthy).state().next_delay = Some(ms(2_500));
         let message = fixture.attest().await;
-        assert_eq!(fixture.device(healthy).times_asked(&message), 1);
+        assert_eq!(fixture.device(healthy).request_count(&message), 1);
     }
 }
 
@@ -209,18 +218,18 @@ async fn a_ledger_that_refuses_an_outdated_preattestation_stays_in_service() {
     let at = fixture.world.next_level_round();
     fixture
         .world
-        .insist(&[3], &key, &attestation(&key, at, 0))
+        .sign_with_retry(&[3], &key, &attestation(&key, at, 0))
         .await
         .signature();
 
     let outdated = consensus(key.curve(), Kind::Preattestation, CHAIN, at, 0);
-    let outcome = fixture.world.insist(&[3], &key, &outdated).await;
+    let outcome = fixture.world.sign_with_retry(&[3], &key, &outdated).await;
     assert!(
         matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed")),
         "{outcome:?}"
     );
     assert_eq!(
-        fixture.device(1).times_asked(&outdated) + fixture.device(2).times_asked(&outdated),
+        fixture.device(1).request_count(&outdated) + fixture.device(2).request_count(&outdated),
         1
     );
     fixture.world.quorate(3, &["key", "check"]).await;
@@ -251,13 +260,15 @@ async fn the_spare_signs_what_a_dead_leader_never_released() {
             fixture.world.node(leader).signal(signal).unwrap();
             leader
         };
-        let (outcome, leader) =
-            tokio::join!(fixture.world.insist(&[3], &key, &message), crash_leader);
+        let (outcome, leader) = tokio::join!(
+            fixture.world.sign_with_retry(&[3], &key, &message),
+            crash_leader
+        );
 
         let signature = outcome.signature();
         fixture.attest().await;
         assert!(key.verify(&message, &signature).is_ok());
-        assert_eq!(fixture.device(leader).times_asked(&message), 1);
+        assert_eq!(fixture.device(leader).request_count(&message), 1);
 
         fixture.world.kill(leader);
         fixture.world.start(leader);
@@ -271,11 +282,11 @@ async fn a_message_that_all_devices_refuse_does_not_block_the_next() {
         DeviceCluster::start(&[Model::Tezsign; 2], &[Curve::Bls12_381], LONG_TIMEOUTS).await;
 
     for _ in 0..3 {
-        fixture.set_all_faults(Some(Trouble::Refuses));
+        fixture.set_all_faults(Some(DeviceFault::Refuses));
         let (message, outcome) = fixture.try_attest().await;
         assert!(matches!(outcome, Outcome::Refused(500, _)), "{outcome:?}");
         assert_eq!(
-            [1, 2].map(|id| fixture.device(id).times_asked(&message)),
+            [1, 2].map(|id| fixture.device(id).request_count(&message)),
             [1, 1]
         );
 
@@ -284,7 +295,7 @@ async fn a_message_that_all_devices_refuse_does_not_block_the_next() {
     }
 
     fixture.wait_for_status("quorate key reload").await;
-    let (succeeded, output) = fixture.world.said(3, &["key", "check"]).await;
+    let (succeeded, output) = fixture.world.run_command(3, &["key", "check"]).await;
     assert!(!succeeded, "{output}");
 
     fixture.reload().await;
@@ -300,8 +311,8 @@ async fn a_failed_spare_is_reported_without_a_signing_request() {
     )
     .await;
 
-    fixture.device(1).state().trouble = Some(Trouble::Unplugged);
-    fixture.device(2).state().trouble = Some(Trouble::Locked);
+    fixture.device(1).state().fault = Some(DeviceFault::Unplugged);
+    fixture.device(2).state().fault = Some(DeviceFault::Locked);
     let started = Instant::now();
     fixture.wait_for_status("no device); plug in").await;
     fixture.wait_for_status("; unlock its device").await;
@@ -309,7 +320,7 @@ async fn a_failed_spare_is_reported_without_a_signing_request() {
     println!("both failures were reported after {:?}", started.elapsed());
 
     for device in &fixture.devices {
-        for message in &device.state().asked {
+        for message in &device.state().requests {
             assert_eq!(message[0], OPERATION_MAGIC_BYTE);
         }
     }
@@ -347,12 +358,16 @@ async fn leader_rotation_uses_each_device_and_detects_a_broken_one() {
     }
     fixture.assert_no_complaints();
 
-    fixture.device(2).state().trouble = Some(Trouble::Refuses);
+    fixture.device(2).state().fault = Some(DeviceFault::Refuses);
     let key = fixture.key();
     let level = fixture.world.next_level_round().level.get();
     for message in crate::support::world::rounds(level).map(|at| attestation(&key, at, 0)) {
-        fixture.world.insist(&[1], &key, &message).await.signature();
-        if fixture.device(2).times_asked(&message) > 0 || started.elapsed() > PATIENCE * 4 {
+        fixture
+            .world
+            .sign_with_retry(&[1], &key, &message)
+            .await
+            .signature();
+        if fixture.device(2).request_count(&message) > 0 || started.elapsed() > PATIENCE * 4 {
             break;
         }
     }
@@ -405,7 +420,7 @@ async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
         ),
     ] {
         let (succeeded, output) = world
-            .said(1, &Vec::from_iter(args.replace("KEY", &hash).split(' ')))
+            .run_command(1, &Vec::from_iter(args.replace("KEY", &hash).split(' ')))
             .await;
         assert!(!succeeded && output.contains(reason), "{args}: {output}");
     }
@@ -420,7 +435,7 @@ async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
 
     // TezSign refuses operations and octez-signer signs them. Neither causes a leader change.
     for (leader, expected_status) in [(1, 500), (2, 200)] {
-        fixture.device(3 - leader).state().trouble = Some(Trouble::Off);
+        fixture.device(3 - leader).state().fault = Some(DeviceFault::Off);
         fixture.reload().await;
         fixture.set_all_faults(None);
         fixture.reload().await;
@@ -428,7 +443,7 @@ async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
         let response =
             raw::exchange(world.port(3), &crate::support::world::post(&key, &noop)).await;
         assert_eq!(response.status, expected_status);
-        assert_eq!(fixture.device(leader).times_asked(&noop), 1);
+        assert_eq!(fixture.device(leader).request_count(&noop), 1);
         world.quorate(3, &["key", "check"]).await;
         assert_eq!(world.leader().await, leader);
     }
@@ -437,7 +452,7 @@ async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
 #[tokio::test]
 async fn check_fails_if_others_can_reach_the_signer() {
     let fixture = DeviceCluster::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
-    let check = async || fixture.world.said(1, &["check", "--all"]).await.1;
+    let check = async || fixture.world.run_command(1, &["check", "--all"]).await.1;
     assert!(check().await.contains("ok: no other host can reach"));
 
     let socket = std::path::Path::new(fixture.device(1).address.strip_prefix("unix:").unwrap());
@@ -458,7 +473,7 @@ async fn check_fails_if_others_can_reach_the_signer() {
     );
     raft_store::disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
 
-    let (succeeded, output) = fixture.world.said(1, &["check"]).await;
+    let (succeeded, output) = fixture.world.run_command(1, &["check"]).await;
     let first_problem = output.lines().find(|line| line.starts_with("1. "));
     let expected = format!("http://127.0.0.1:{port} is open to other hosts");
     assert!(

@@ -16,7 +16,7 @@ async fn import_full_key(world: &World, node: u64, full_key: &SecretKey) -> (boo
     let file = world.dir().join("secret_keys");
     disk::write_atomically(&file, &[full_key.reveal().as_bytes()]).unwrap();
     world
-        .said(node, &["key", "import", "--file", path_str(&file)])
+        .run_command(node, &["key", "import", "--file", path_str(&file)])
         .await
 }
 
@@ -200,7 +200,7 @@ async fn a_lost_cluster_is_recovered_while_the_full_key_stays_offline() {
 
     let world = start(&[]).await;
     let (succeeded, output) = world
-        .said(1, &["setup", "--backup", path_str(&backup)])
+        .run_command(1, &["setup", "--backup", path_str(&backup)])
         .await;
     assert!(
         !succeeded && output.contains("Keep the full key offline"),
@@ -227,7 +227,7 @@ async fn a_lost_cluster_is_recovered_while_the_full_key_stays_offline() {
     fails_with(&world, 1, &recover, "retired split").await;
 
     new.import(&world, &[1, 2, 3]).await;
-    let (recovered, output) = world.said(1, &recover).await;
+    let (recovered, output) = world.run_command(1, &recover).await;
     assert!(
         recovered
             && output.contains("cannot stop it. Erase its disk")

@@ -16,7 +16,7 @@ use status::Code;
 use test_kit::wait_for;
 use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
 
-use crate::support::world::{CHAIN, Outcome, PATIENCE, World, attestation, insist, plan};
+use crate::support::world::{CHAIN, Outcome, PATIENCE, World, attestation, plan, sign_with_retry};
 
 /// The baker's authorized key, which is one of the Octez sandbox accounts.
 const BAKER_SECRET: &str = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
@@ -92,7 +92,7 @@ impl Split {
             "--password-file",
             path_str(&password),
         ];
-        world.said(node, &args).await
+        world.run_command(node, &args).await
     }
 
     async fn import(&self, world: &World, nodes: &[u64]) {
@@ -133,7 +133,7 @@ async fn sign_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) ->
     };
     let client = Client::new(urls.collect(), options).unwrap();
 
-    insist(&client, &world.checker, key, message).await
+    sign_with_retry(&client, &world.checker, key, message).await
 }
 
 /// Asserts that the cluster's signature for the next level is identical to the full key's.
@@ -150,7 +150,7 @@ async fn assert_signs_like(world: &mut World, full_key: &SecretKey) {
 /// Reruns a command until it prints `expected`, and returns whether that run succeeded.
 async fn wait_for_output(world: &World, node: u64, args: &[&str], expected: &str) -> bool {
     let poll = || async {
-        let (succeeded, output) = world.said(node, args).await;
+        let (succeeded, output) = world.run_command(node, args).await;
         if output.contains(expected) {
             Ok(succeeded)
         } else {
@@ -177,7 +177,7 @@ async fn wait_for_status(world: &World, node: u64, expected: &str) {
 /// Waits until `quorate check` has a finding with this code that mentions `subject`.
 async fn wait_for_finding(world: &World, node: u64, code: Code, subject: &str) {
     let poll = || async {
-        let (_, output) = world.said(node, &["check", "--json"]).await;
+        let (_, output) = world.run_command(node, &["check", "--json"]).await;
         // If the check fails, an error message follows the JSON.
         let mut values = serde_json::Deserializer::from_str(&output).into_iter::<Value>();
         let result = values.next().unwrap().unwrap();
@@ -204,7 +204,7 @@ async fn assert_refuses_unauthenticated_requests_and_operations(
     key: &PublicKey,
 ) {
     let unauthenticated = attestation(key, world.next_level_round(), 0);
-    let refused = world.insist(&[1], key, &unauthenticated).await;
+    let refused = world.sign_with_retry(&[1], key, &unauthenticated).await;
     assert!(matches!(refused, Outcome::Refused(401, _)), "{refused:?}");
 
     // A share never signs an operation, even if the key's policy allows it.
@@ -421,7 +421,7 @@ async fn an_hsm_seals_a_share() {
             .node(2)
             .run(&["key", "reload"])
             .await
-            .map_err(|error| error.what)
+            .map_err(|error| error.message)
     };
     wait_for("the token", PATIENCE, reload).await.unwrap();
 

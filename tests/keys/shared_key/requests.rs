@@ -49,7 +49,7 @@ async fn wait_for_key_check(world: &World) {
             .node(1)
             .run(&["key", "check"])
             .await
-            .map_err(|error| error.what)
+            .map_err(|error| error.message)
     };
     wait_for("key check", PATIENCE, check).await.unwrap();
 }

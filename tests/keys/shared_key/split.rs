@@ -313,7 +313,7 @@ fn a_full_key_can_be_read_from_a_pipe() {
 
     let line = format!(
         "cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0",
-        tezos::printed::shell(quorate())
+        tezos::sanitize::shell_quote(quorate())
     );
     let output = Command::new("sh")
         .args(["-c", &line])

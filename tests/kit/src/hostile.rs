@@ -25,7 +25,7 @@ pub const MARK: &str = "MARK";
 
 /// Returns whether a control character or line break from [`TEXT`] was printed unescaped.
 #[must_use]
-pub fn is_raw(printed: &str) -> bool {
+pub fn is_unescaped(printed: &str) -> bool {
     printed.contains(['\r', '\u{1b}', '\u{9b}', '\u{202e}'])
         || printed
             .lines()
@@ -34,7 +34,7 @@ pub fn is_raw(printed: &str) -> bool {
 
 /// Creates messages from a seed.
 #[derive(Debug, Default)]
-pub struct Inventor {
+pub struct MessageGenerator {
     /// The strings to try in each field, in order. Later ones are fallbacks for validated types.
     pub texts: Vec<String>,
     /// Like `texts`, for byte strings.
@@ -48,7 +48,7 @@ pub struct Inventor {
 /// The deserializer. It replays the same sequence of choices on each attempt, except for those that
 /// the type has rejected.
 struct Source<'a> {
-    inventor: &'a Inventor,
+    inventor: &'a MessageGenerator,
     seed: u64,
     /// For each choice so far, how often it has failed.
     failures: Vec<usize>,
@@ -56,10 +56,10 @@ struct Source<'a> {
     field: &'static str,
 }
 
-impl Inventor {
+impl MessageGenerator {
     /// Returns a message, or `None` if this seed leads to a field that rejects every candidate.
     #[must_use]
-    pub fn invent<T: DeserializeOwned>(&self, seed: u64) -> Option<T> {
+    pub fn generate<T: DeserializeOwned>(&self, seed: u64) -> Option<T> {
         let mut source = Source {
             inventor: self,
             seed,

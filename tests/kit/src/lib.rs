@@ -78,7 +78,7 @@ pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
 
 /// Returns where to create node directories. This is `wanted`, unless it is on a tmpfs (which nodes refuse), contains
 /// whitespace, or leaves no room for the path of a Unix socket, which is limited to 107 bytes.
-pub fn place_for_nodes(wanted: &Path) -> &Path {
+pub fn node_base_dir(wanted: &Path) -> &Path {
     const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
     let file_system = wanted

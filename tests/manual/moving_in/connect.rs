@@ -58,7 +58,7 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
     host.paste("systemctl start haproxy; sha256sum $WALLET/*_key* /etc/haproxy/haproxy.cfg >sums");
     assert_eq!(host.attest(1), "501 old");
 
-    host.refuses("quorate connect 127.0.0.2", "use `--yes`");
+    host.assert_fails("quorate connect 127.0.0.2", "use `--yes`");
     host.paste("sha256sum --check sums");
     host.check_fails_with("wallet_bypasses", &["alice's key"]);
 
@@ -99,8 +99,8 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
     host.paste("systemctl stop quorate-follow && rm /etc/quorate/connection.json");
     host
         .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
-    host.refuses("quorate connect", "specify a running node");
-    host.refuses("quorate connect 127.0.0.2", "127.0.0.2:6732 instead");
+    host.assert_fails("quorate connect", "specify a running node");
+    host.assert_fails("quorate connect 127.0.0.2", "127.0.0.2:6732 instead");
     let output = host.paste("quorate connect 127.0.0.2 --yes");
     assert!(!output.contains("systemctl"), "{output}");
     host
@@ -108,7 +108,7 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
 
     host.paste("systemctl stop $BAKER quorate-haproxy");
     host.check_fails_with("balancer_down", &["http://127.0.0.1:6733"]);
-    host.refuses("quorate connect", "systemctl restart octez-baker.service");
+    host.assert_fails("quorate connect", "systemctl restart octez-baker.service");
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn the_signer_of_tezbake_is_found_and_stopped() {
     let refused = format!(
         "quorate key import --file {dir}/secret_keys && quorate key enroll {hash} --chain mainnet=501 --yes"
     );
-    host.refuses(
+    host.assert_fails(
         &refused,
         &format!("with `systemctl disable --now {signer}`"),
     );
@@ -183,7 +183,7 @@ async fn the_signer_of_tezbake_is_found_and_stopped() {
         &output,
         &["-u bb -- /bake-buddy/node/bin/client --base-dir"],
     );
-    host.refuses(&format!("systemctl is-enabled {signer}"), "disabled");
+    host.assert_fails(&format!("systemctl is-enabled {signer}"), "disabled");
     assert_eq!(host.attest(1), "502 quorate");
 }
 
@@ -204,7 +204,7 @@ async fn connect_rejects_untrusted_programs_and_substituted_public_keys() {
         setsid -f bash -c 'exec -a /tmp/a/baker python3 -c \"import time; time.sleep(99)\" run remotely' >/dev/null 2>&1
         timeout 30 sh -c 'until pgrep -f ^/tmp/a/baker; do sleep 0.1; done'",
     );
-    host.refuses("quorate connect 127.0.0.2 --yes", "has no unit");
+    host.assert_fails("quorate connect 127.0.0.2 --yes", "has no unit");
 
     // Make the load balancer return the wrong public key for the baker's address.
     host.paste(
@@ -215,18 +215,18 @@ async fn connect_rejects_untrusted_programs_and_substituted_public_keys() {
         "echo '{{\"public_key\":\"{}\"}}' >/liar",
         other.public_key()
     ));
-    host.refuses(
+    host.assert_fails(
         "quorate connect --yes",
         &format!("is no longer {hash}, so no baker was started"),
     );
     host.check_fails_with("wallet_key_mismatch", &[]);
 
     // Alice's program never ran.
-    host.refuses(
+    host.assert_fails(
         "quorate connect --request-key --base-dir ~/.tezos-client --yes; ls /hacked",
         "No such file",
     );
-    host.refuses("systemctl is-active $BAKER", "inactive");
+    host.assert_fails("systemctl is-active $BAKER", "inactive");
 }
 
 #[tokio::test]
@@ -264,7 +264,7 @@ async fn a_second_baker_needs_its_own_authorized_key() {
     // running but couldn't reach a signer yet.
     host.paste("sed -i s/502/900/ /var/tezos/second/*marks; sed -i s/:6732/:6799/ /var/tezos/second/secret_keys");
     let bake_loop = "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
-    host.refuses(
+    host.assert_fails(
         &format!(
             "curl -s 127.0.0.1:9000; {bake_loop} >/dev/null & trap \"kill $!\" EXIT; {connect}"
         ),
@@ -296,7 +296,7 @@ async fn a_second_baker_needs_its_own_authorized_key() {
     let output = host.paste("quorate cluster status");
     assert_contains_all(&output, &["of 2 bakers active"]);
 
-    host.refuses(
+    host.assert_fails(
         &format!(
             "quorate key edit {hash} --authorized-key {}",
             baker.public_key()

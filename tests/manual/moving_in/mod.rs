@@ -44,7 +44,7 @@ fn begin_migration(host: &BakerHost, variables: &str) {
     host.paste(step("### 1. Import"));
     assert_eq!(host.attest(1), "502 old");
 
-    host.refuses(
+    host.assert_fails(
         &step("### 3. Enroll").replace("sleep 60", ""),
         "the baker may still be running",
     );
@@ -55,7 +55,7 @@ fn begin_migration(host: &BakerHost, variables: &str) {
 fn assert_old_signer_blocks_enrollment(host: &BakerHost) {
     for old_url in ["$OLD_URL", "", "unix:/mistyped"] {
         let enroll = format!("(OLD_URL={old_url}\n{})", step("### 3. Enroll"));
-        host.refuses(&enroll, "still serving");
+        host.assert_fails(&enroll, "still serving");
     }
 
     // Undo the simulated time that passed in those attempts.
@@ -134,7 +134,7 @@ async fn a_tz4_baker_migrates_to_quorate_and_back_r42() {
             "KEY={consensus_hash} ROLE=consensus COMPANION={companion_hash} COMPANION_ALIAS=dal"
         ),
     );
-    host.refuses(
+    host.assert_fails(
         "runuser -u quorate -- quorate key enroll $KEY --watermarks octez-baker:$WALLET",
         "run this command as root",
     );
@@ -143,9 +143,9 @@ async fn a_tz4_baker_migrates_to_quorate_and_back_r42() {
     finish_migration(&host);
 
     host.paste(step("### 1. Stop the baker and"));
-    host.refuses(step("### 3. Export"), "still enabled");
+    host.assert_fails(step("### 3. Export"), "still enabled");
     migrate_back(&host);
-    host.refuses("quorate key enable $KEY --yes", "still serving");
+    host.assert_fails("quorate key enable $KEY --yes", "still serving");
     let exported = host.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
     assert_eq!(exported.matches("\"level\":513").count(), 2, "{exported}");
 }
@@ -185,13 +185,13 @@ async fn a_tz1_baker_with_an_authorized_key_migrates_r42() {
 
     let old = "OLD_USER=alice OLD=~alice/.tezos-signer OLD_URL=tcp://127.0.0.1:7732 AUTHORIZED=$OLD/authorized_keys";
     begin_migration(&host, &format!("KEY={hash} {old}"));
-    host.refuses(step("For a system service"), "does not exist");
+    host.assert_fails(step("For a system service"), "does not exist");
     assert_old_signer_blocks_enrollment(&host);
     host.paste(step("For a user service"));
     finish_migration(&host);
 
     let unauthenticated = "octez-client import secret key a http://127.0.0.1:6732/$KEY && octez-client sign message test for a";
-    host.refuses(unauthenticated, "no authorized key");
+    host.assert_fails(unauthenticated, "no authorized key");
 }
 
 #[tokio::test]
@@ -226,7 +226,7 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
         ("## Vote and stake", "run whichever"),
         ("## Pay rewards", "send the funds"),
     ] {
-        host.refuses(block_after(page, operation), "quorate key edit");
+        host.assert_fails(block_after(page, operation), "quorate key edit");
         host.paste(block_after(page, allow));
 
         let signers = host.paste(block_after(page, operation));
@@ -292,7 +292,7 @@ fn activate(host: &BakerHost, new: &[(&str, SecretKey); 2]) {
     }
 
     let unauthenticated = "octez-client import secret key a http://127.0.0.1:6732/$CONSENSUS && octez-client sign message test for a";
-    host.refuses(unauthenticated, "no authorized key");
+    host.assert_fails(unauthenticated, "no authorized key");
 
     host.paste("echo $CONSENSUS $COMPANION >/chain/keys");
     assert!(host.attest(900).ends_with(" quorate"));
@@ -321,7 +321,7 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
     );
     host.start("packages", &hash).await;
 
-    host.refuses(
+    host.assert_fails(
         "quorate key import --file ~tezos/.tezos-client/secret_keys --name baker",
         "new-keys.md",
     );

@@ -77,7 +77,7 @@ fn assert_not_connected(output: &str, reason: &str) {
 async fn a_new_baker_does_not_vouch_for_an_old_one_on_the_same_wallet() {
     let host = enrolled_baker().await;
     let old = start_in_terminal(&host);
-    host.refuses(CONNECT, "has no unit");
+    host.assert_fails(CONNECT, "has no unit");
     host.paste(
         "runuser -u tezos -- octez-client --base-dir $WALLET import secret key baker \
          http://127.0.0.1:6732/$(cat /chain/baker) --force && systemctl restart $BAKER",
@@ -110,7 +110,7 @@ async fn naming_the_wrong_wallet_leaves_the_running_bakers_signer_enabled() {
          http://127.0.0.1:6732/$(cat /chain/baker) --force && systemctl restart $BAKER",
     );
 
-    host.refuses(
+    host.assert_fails(
         &format!("{CONNECT} --base-dir /var/tezos/old"),
         "without Quorate",
     );
@@ -118,7 +118,7 @@ async fn naming_the_wrong_wallet_leaves_the_running_bakers_signer_enabled() {
     assert_eq!(host.attest(1), "501 old");
 
     host.paste(&format!("{CONNECT} --base-dir $WALLET"));
-    host.refuses("systemctl is-enabled octez-signer", "disabled");
+    host.assert_fails("systemctl is-enabled octez-signer", "disabled");
 }
 
 #[tokio::test]
@@ -217,6 +217,6 @@ async fn a_general_purpose_unit_is_never_restarted() {
     host.paste("systemctl disable --now $BAKER && systemctl start startup");
     assert_eq!(host.attest(1), "501 old");
 
-    host.refuses(CONNECT, "startup.service may do more");
+    host.assert_fails(CONNECT, "startup.service may do more");
     assert_eq!(host.attest(1), "502 old");
 }

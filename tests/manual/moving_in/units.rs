@@ -99,8 +99,8 @@ async fn a_baker_that_is_bound_to_signatory_is_not_started() {
 
     host.paste("systemctl stop $BAKER octez-signatory@main");
     enroll(&host, &hash, "/var/lib/octez/signatory/main");
-    host.refuses("quorate connect 127.0.0.2 --yes", &advice);
-    host.refuses(
+    host.assert_fails("quorate connect 127.0.0.2 --yes", &advice);
+    host.assert_fails(
         "systemctl is-active $BAKER octez-signatory@main",
         "inactive",
     );
@@ -131,8 +131,8 @@ async fn every_command_finds_the_tezsign_unit() {
 
     host.paste(&format!("systemctl start {unit}"));
     wait_until(&host, "ss -ltn | grep -q :20091");
-    host.refuses(&format!("quorate key enable {hash} --yes"), &disable);
-    host.refuses("quorate check 127.0.0.2:6732", &disable);
+    host.assert_fails(&format!("quorate key enable {hash} --yes"), &disable);
+    host.assert_fails("quorate check 127.0.0.2:6732", &disable);
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
         printed_commands(&output)
     ));
     assert_eq!(host.attest(1), "502 old");
-    host.refuses("quorate connect", "started before its wallet last changed");
+    host.assert_fails("quorate connect", "started before its wallet last changed");
 
     host.paste("systemctl restart engine");
     assert_eq!(host.attest(1), "503 quorate");
@@ -272,7 +272,7 @@ async fn a_shared_unit_stays_enabled_while_its_baker_is_down() {
     );
     wait_until(&host, "ss -ltn | grep -q :7732");
 
-    host.refuses(
+    host.assert_fails(
         "quorate connect 127.0.0.2 --base-dir $WALLET --yes",
         "Remove the signer from line 2",
     );
@@ -286,7 +286,7 @@ async fn no_signer_is_disabled_for_a_guessed_wallet() {
     bake_with_script(&host, "exec octez-signer launch socket signer 2>&1");
     wait_until(&host, "ss -ltn | grep -q :7732");
 
-    host.refuses(
+    host.assert_fails(
         "quorate connect 127.0.0.2 --yes",
         "this wallet is only a guess",
     );
@@ -331,7 +331,7 @@ async fn one_signing_key_does_not_vouch_for_a_key_that_was_imported_later() {
     let second = host.paste("grep -o 'tz1[^\"]*' /srv/second/public_key_hashs");
     enroll(&host, &second, "/srv/second");
     host.paste(&format!("runuser -u tezos -- octez-client --base-dir $WALLET import secret key second http://127.0.0.1:6732/{second}"));
-    host.refuses("quorate connect", "started before its wallet last changed");
+    host.assert_fails("quorate connect", "started before its wallet last changed");
 }
 
 #[tokio::test]
@@ -341,7 +341,7 @@ async fn the_follow_service_is_not_installed_from_a_user_writable_path() {
     let output =
         host.paste("cp $(command -v quorate) ~tezos && ~tezos/quorate connect 127.0.0.2 --yes");
     assert_contains_all(&output, &["quorate-follow.service was not installed"]);
-    host.refuses(
+    host.assert_fails(
         "runuser -u alice -- flock /etc/quorate/connect.lock true",
         "Permission denied",
     );

@@ -371,7 +371,7 @@ async fn the_recordings_have_the_series_of_real_nodes() {
     let world = World::with(&[Curve::Ed25519], "deterministic", recorder::SETTINGS).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
-    world.ask(&[1], &key, &message).await.signature();
+    world.try_sign(&[1], &key, &message).await.signature();
     let backups = world.dir().join("backups").display().to_string();
     let export = ["watermarks", "export", "--out", &backups];
     world.quorate(1, &export).await;

@@ -339,9 +339,9 @@ impl Site {
         for id in 1..=3 {
             let node = self.cluster.node(id).unwrap();
             node.signal(Signal::TERM).unwrap();
-            node.wait_ended(PATIENCE).await.unwrap();
+            node.wait_for_exit(PATIENCE).await.unwrap();
             node.start().unwrap();
-            self.cluster.ready().await.unwrap();
+            self.cluster.wait_until_ready().await.unwrap();
         }
     }
 }

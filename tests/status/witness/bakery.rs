@@ -74,7 +74,7 @@ impl Bakery {
     /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.
     pub(super) async fn key(&self, command: &str, options: &[&str]) -> (bool, String) {
         let args = [&["key", command, &self.hash, "--yes"], options].concat();
-        self.world.said(2, &args).await
+        self.world.run_command(2, &args).await
     }
 
     pub(super) async fn enroll(&self, options: &[&str]) {
@@ -97,7 +97,10 @@ impl Bakery {
         self.chain.facts().level = level;
         for kind in kinds {
             let bytes = consensus(self.key.curve(), *kind, CHAIN, level_round(level, 0), 0);
-            let signed = self.world.insist(&[1, 2, 3], &self.key, &bytes).await;
+            let signed = self
+                .world
+                .sign_with_retry(&[1, 2, 3], &self.key, &bytes)
+                .await;
             let signature = signed.signature();
             if *kind == Kind::Preattestation {
                 self.chain
@@ -134,7 +137,7 @@ impl Bakery {
     pub(super) async fn wait_for_text(&self, text: &str) {
         for id in 1..=3 {
             let poll = || async {
-                let (_, status) = self.world.said(id, &["cluster", "status"]).await;
+                let (_, status) = self.world.run_command(id, &["cluster", "status"]).await;
                 let page = self.get(id, "/").await.body;
 
                 for output in [status, page] {
@@ -148,14 +151,14 @@ impl Bakery {
         }
     }
 
-    pub(super) async fn get(&self, id: u64, path: &str) -> raw::Answer {
+    pub(super) async fn get(&self, id: u64, path: &str) -> raw::Response {
         raw::exchange(self.world.node(id).ports().ops, &raw::get(path)).await
     }
 
     /// Waits until the leader has processed the current mempool. Polls don't overlap, so a new
     /// request proves that the previous one has been handled.
     pub(super) async fn wait_for_mempool_polls(&self) {
-        self.chain.asked(MEMPOOL_RPC, 3).await;
+        self.chain.wait_for_requests(MEMPOOL_RPC, 3).await;
     }
 
     pub(super) async fn restart_all(&mut self) {

@@ -52,7 +52,7 @@ async fn every_node_reports_the_first_right_that_passes_without_a_request() {
 
     // The delegate has no rights at the next three levels.
     bakery.chain.facts().level = 104;
-    bakery.chain.asked("participation", 12).await;
+    bakery.chain.wait_for_requests("participation", 12).await;
     assert!(!has_problem(
         &wait_for_misses(&bakery, 1, 0).await,
         Code::BakerSilent
@@ -94,7 +94,7 @@ async fn a_quiet_key_is_checked_between_the_regular_polls() {
     let before = bakery.chain.requests("participation");
 
     // Each regular poll requests the denunciations once.
-    bakery.chain.asked("denunciations", 4).await;
+    bakery.chain.wait_for_requests("denunciations", 4).await;
     assert!(bakery.chain.requests("participation") - before > 8);
 }
 
@@ -109,7 +109,7 @@ async fn observation_periods_and_late_attestations_are_not_mistaken_for_a_stoppe
 
     // A lagging octez-node reports minutes later that this attestation wasn't included.
     bakery.bake(103, &[Kind::Attestation]).await;
-    bakery.chain.asked("denunciations", 3).await;
+    bakery.chain.wait_for_requests("denunciations", 3).await;
     miss(&bakery, 103);
 
     let status = wait_for_misses(&bakery, 1, 2).await;
@@ -128,8 +128,11 @@ async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
 
     // An unusable response doesn't clear the warning.
     bakery.chain.stub("user_activated_upgrades", "<html>");
-    bakery.chain.asked("user_activated_upgrades", 1).await;
-    bakery.chain.asked("denunciations", 2).await;
+    bakery
+        .chain
+        .wait_for_requests("user_activated_upgrades", 1)
+        .await;
+    bakery.chain.wait_for_requests("denunciations", 2).await;
     assert!(has_problem(
         &wait_for_misses(&bakery, 1, 0).await,
         Code::NewProtocol
@@ -159,7 +162,7 @@ async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
 
     let attest_elsewhere = async |level: u32| {
         // Ages are in whole seconds, so let one pass to make this the newest signature.
-        bakery.chain.asked("denunciations", 2).await;
+        bakery.chain.wait_for_requests("denunciations", 2).await;
         let bytes = consensus(
             Curve::Ed25519,
             Kind::Attestation,
@@ -169,10 +172,10 @@ async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
         );
         bakery
             .world
-            .insist(&[1], &bakery.key, &bytes)
+            .sign_with_retry(&[1], &bakery.key, &bytes)
             .await
             .signature();
-        bakery.chain.asked("participation", 2).await;
+        bakery.chain.wait_for_requests("participation", 2).await;
     };
 
     miss(&bakery, 101);

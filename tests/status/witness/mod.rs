@@ -17,7 +17,7 @@ use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use self::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation};
-use crate::cluster::power::reports;
+use crate::cluster::power::wait_for_metric;
 use crate::status::commands::check_json;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{CHAIN, PATIENCE, level_round};
@@ -72,13 +72,13 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
 
     let metric = format!("quorate_other_signer_level{{key=\"{}\"}}", bakery.hash);
     for id in 1..=3 {
-        reports(&bakery.world, id, &format!("{metric} 103")).await;
+        wait_for_metric(&bakery.world, id, &format!("{metric} 103")).await;
         let baking = bakery.get(id, "/baking").await;
         assert!(baking.status == 503 && baking.body.contains("another signer"));
     }
 
     let next = preattestation(&bakery.key, 130, 0);
-    let refused = bakery.world.insist(&[1], &bakery.key, &next).await;
+    let refused = bakery.world.sign_with_retry(&[1], &bakery.key, &next).await;
     assert!(
         format!("{refused:?}").contains("is disabled"),
         "{refused:?}"
@@ -86,7 +86,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
 
     // Disabling the key confirms that it was migrated on purpose, which clears the alert.
     assert!(bakery.key("disable", &[]).await.0);
-    reports(&bakery.world, 1, &format!("{metric} 0")).await;
+    wait_for_metric(&bakery.world, 1, &format!("{metric} 0")).await;
 }
 
 fn write_keys_file(file: &Path, key: &PublicKey) {
@@ -112,14 +112,14 @@ async fn a_reenabled_key_gets_an_observation_period_r24() {
         bakery.status(1, found).await;
 
         bakery.chain.facts().fault = Fault::Restarts;
-        let (succeeded, output) = bakery.world.said(1, &command).await;
+        let (succeeded, output) = bakery.world.run_command(1, &command).await;
         assert!(
             !succeeded && output.contains("needs an observation period"),
             "{output}"
         );
 
         bakery.chain.facts().fault = Fault::None;
-        let (succeeded, output) = bakery.world.said(1, &command).await;
+        let (succeeded, output) = bakery.world.run_command(1, &command).await;
         let observing = format!("signing at level {}", level + 30);
         assert!(succeeded && output.contains(&observing), "{output}");
     }
@@ -129,7 +129,7 @@ async fn a_reenabled_key_gets_an_observation_period_r24() {
     let early = preattestation(&bakery.key, 159, 0);
     bakery
         .world
-        .insist(&[1], &bakery.key, &early)
+        .sign_with_retry(&[1], &bakery.key, &early)
         .await
         .conflict();
     bakery.bake(160, &[Kind::Preattestation]).await;
@@ -175,7 +175,7 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     let member = process.run(&["init"]).await.unwrap();
     let keys = bakery.world.node(1).data_dir().join("keys");
     let new = NewNode::start_with_keys(process, member, &keys).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+    new.run_with_retry(&["cluster", "bootstrap", "--single", &new.member])
         .await;
 
     let recover = [
@@ -185,13 +185,13 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
         "--watermarks",
         backup.to_str().unwrap(),
     ];
-    let output = new.runs(&recover).await;
+    let output = new.run_with_retry(&recover).await;
     assert!(output.contains("from level 201"), "{output}");
 
     bakery.wait_for_mempool_polls().await;
     bakery.other_signs(174);
     let stopped = || async {
-        let json = new.runs(&["cluster", "status", "--json"]).await;
+        let json = new.run_with_retry(&["cluster", "status", "--json"]).await;
         let status: serde_json::Value = serde_json::from_str(&json).unwrap();
         if status["problems"][0]["code"] != "other_signer" {
             return Err(json);
@@ -211,7 +211,7 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
     for level in 91..=100 {
         bakery.other_signs(level);
-        chain.asked("header", 4).await;
+        chain.wait_for_requests("header", 4).await;
     }
 
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -230,7 +230,7 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
 
         chain.facts().fault = fault;
         match fault {
-            Fault::Hangs => chain.asked(MEMPOOL_RPC, 1).await,
+            Fault::Hangs => chain.wait_for_requests(MEMPOOL_RPC, 1).await,
             _ => bakery.wait_for_mempool_polls().await,
         }
         if matches!(fault, Fault::Restarts | Fault::Floods | Fault::NoJson) {
@@ -277,7 +277,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     for forged_level in [5, 1_000_000] {
         chain.facts().level = forged_level;
         for id in 1..=3 {
-            reports(
+            wait_for_metric(
                 &bakery.world,
                 id,
                 &format!("quorate_chain_head_level {forged_level}"),
@@ -288,7 +288,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
         let next = preattestation(&bakery.key, 115, 0);
         bakery
             .world
-            .insist(&[1], &bakery.key, &next)
+            .sign_with_retry(&[1], &bakery.key, &next)
             .await
             .signature();
     }
@@ -297,13 +297,13 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     assert!(bakery.key("edit", &["--ballot", "yay"]).await.0);
     bakery.wait_for_mempool_polls().await;
     chain.facts().level = 116;
-    reports(
+    wait_for_metric(
         &bakery.world,
         bakery.world.leader().await,
         "quorate_chain_head_level 116",
     )
     .await;
-    chain.asked(MEMPOOL_RPC, 45).await;
+    chain.wait_for_requests(MEMPOOL_RPC, 45).await;
 
     bakery.other_signs(120);
     bakery

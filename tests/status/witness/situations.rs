@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cli::dev::message::consensus;
 use parking_lot::Mutex;
-use status::{Code, Cost, Problem};
+use status::{Code, Problem, Severity};
 use test_kit::octez_node::{Fault, MockOctezNode};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
@@ -113,7 +113,7 @@ impl Scenario {
     }
 
     /// Waits until every running node reports `cause` first, and returns each node's report of it.
-    async fn wait_for_diagnosis(&self, cause: Option<(Code, Cost)>) -> Vec<Problem> {
+    async fn wait_for_diagnosis(&self, cause: Option<(Code, Severity)>) -> Vec<Problem> {
         let mut problems = Vec::new();
         for id in self.running_nodes() {
             let poll = || self.check_node(id, cause);
@@ -138,7 +138,7 @@ impl Scenario {
     async fn check_node(
         &self,
         id: u64,
-        cause: Option<(Code, Cost)>,
+        cause: Option<(Code, Severity)>,
     ) -> Result<Option<Problem>, String> {
         let problems = self.problems(id).await?;
         let first = problems.first();
@@ -164,7 +164,7 @@ impl Scenario {
     async fn check_outputs(&self, id: u64, problem: Option<&Problem>) -> Result<(), String> {
         let world = &self.bakery.world;
         let code = problem.map(|problem| problem.code.name());
-        let cost = problem.map_or(Cost::Nothing, |problem| problem.cost);
+        let cost = problem.map_or(Severity::Nothing, |problem| problem.cost);
         let expected = problem.map(diagnosis);
 
         let page = self.bakery.get(id, "/").await.body;
@@ -183,7 +183,7 @@ impl Scenario {
             return Err(metrics);
         }
 
-        let (_, status) = world.said(id, &["cluster", "status"]).await;
+        let (_, status) = world.run_command(id, &["cluster", "status"]).await;
         let line = status
             .lines()
             .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
@@ -193,7 +193,7 @@ impl Scenario {
 
         let check = check_json(world, id).await?;
         let finding = &check["reports"][0]["findings"][0];
-        let should_pass = cost == Cost::Nothing;
+        let should_pass = cost == Severity::Nothing;
         if finding["code"].as_str() != code
             || finding["what"].as_str().map(without_counts) != expected
             || check["ok"] != should_pass
@@ -202,7 +202,7 @@ impl Scenario {
         }
 
         let is_baking = self.bakery.get(id, "/baking").await.status == 200;
-        let should_be_baking = cost > Cost::Now;
+        let should_be_baking = cost > Severity::Now;
         if is_baking != should_be_baking {
             return Err(format!("/baking: {is_baking}"));
         }
@@ -232,18 +232,18 @@ impl Scenario {
     }
 
     /// Waits for a problem, and checks that the monitoring pings behave as its cost requires.
-    async fn expect_problem(&self, code: Code, cost: Cost) -> Problem {
+    async fn expect_problem(&self, code: Code, cost: Severity) -> Problem {
         let shown = self.wait_for_diagnosis(Some((code, cost))).await;
         match cost {
-            Cost::Stake | Cost::Now => self.wait_for_ping_gap(3).await,
+            Severity::Stake | Severity::Now => self.wait_for_ping_gap(3).await,
             // The pings pause for longer than the documented grace period, then resume to rearm the alert.
-            Cost::Soon => {
+            Severity::Soon => {
                 self.wait_for_ping_gap(7).await;
                 assert_eq!(self.bakery.get(1, "/baking").await.status, 200);
-                self.bakery.chain.asked("secret", 2).await;
+                self.bakery.chain.wait_for_requests("secret", 2).await;
             }
-            Cost::Later | Cost::Little | Cost::Nothing => {
-                self.bakery.chain.asked("secret", 2).await
+            Severity::Later | Severity::Little | Severity::Nothing => {
+                self.bakery.chain.wait_for_requests("secret", 2).await
             }
         }
         shown.into_iter().next().unwrap()
@@ -251,7 +251,7 @@ impl Scenario {
 
     async fn wait_until_healthy(&self) {
         self.wait_for_diagnosis(None).await;
-        self.bakery.chain.asked("secret", 1).await;
+        self.bakery.chain.wait_for_requests("secret", 1).await;
     }
 }
 
@@ -316,7 +316,7 @@ async fn send(ports: &[u16], request: &[u8]) {
 async fn refusals_are_reported_even_while_other_requests_succeed() {
     let scenario = Scenario::healthy().await;
     scenario.key("edit", &["--kind", "block"]).await;
-    let refused = scenario.expect_problem(Code::Refused, Cost::Now).await;
+    let refused = scenario.expect_problem(Code::Refused, Severity::Now).await;
     assert!(refused.next.contains("quorate key edit"), "{refused}");
 
     // The suggested command must disappear after another edit, because it would undo that edit.
@@ -327,12 +327,16 @@ async fn refusals_are_reported_even_while_other_requests_succeed() {
             &["--kind", "block,attestation", "--operation", "stake"],
         )
         .await;
-    let (_, status) = scenario.bakery.world.said(1, &["cluster", "status"]).await;
+    let (_, status) = scenario
+        .bakery
+        .world
+        .run_command(1, &["cluster", "status"])
+        .await;
     assert!(!status.contains("key edit"), "{status}");
 
     scenario.set_baker(Baker::HasNewProtocol);
     let unknown = scenario
-        .expect_problem(Code::UnknownMessage, Cost::Now)
+        .expect_problem(Code::UnknownMessage, Severity::Now)
         .await;
     assert!(
         unknown
@@ -345,11 +349,13 @@ async fn refusals_are_reported_even_while_other_requests_succeed() {
     scenario.wait_until_healthy().await;
 
     scenario.set_baker(Baker::HasSecondKey);
-    scenario.expect_problem(Code::Refused, Cost::Now).await;
+    scenario.expect_problem(Code::Refused, Severity::Now).await;
 
     scenario.set_baker(Baker::Works);
     scenario.key("disable", &[]).await;
-    scenario.expect_problem(Code::KeyDisabled, Cost::Now).await;
+    scenario
+        .expect_problem(Code::KeyDisabled, Severity::Now)
+        .await;
 }
 
 #[tokio::test]
@@ -358,21 +364,27 @@ async fn on_chain_problems_are_reported() {
     let chain = &scenario.bakery.chain;
 
     scenario.set_baker(Baker::IsLate);
-    scenario.expect_problem(Code::Missed, Cost::Now).await;
+    scenario.expect_problem(Code::Missed, Severity::Now).await;
     scenario.set_baker(Baker::Works);
     scenario.wait_until_healthy().await;
 
     scenario.set_baker(Baker::Off);
     chain.facts().is_deactivated = true;
-    scenario.expect_problem(Code::Deactivated, Cost::Now).await;
+    scenario
+        .expect_problem(Code::Deactivated, Severity::Now)
+        .await;
 
     chain.facts().is_deactivated = false;
     chain.facts().missed += 1;
-    scenario.expect_problem(Code::BakerSilent, Cost::Now).await;
+    scenario
+        .expect_problem(Code::BakerSilent, Severity::Now)
+        .await;
 
     // The same misses have a different cause if the delegate uses another consensus key.
     chain.facts().keys = Some((unknown_key().hash(), None));
-    scenario.expect_problem(Code::KeyNeeded, Cost::Now).await;
+    scenario
+        .expect_problem(Code::KeyNeeded, Severity::Now)
+        .await;
 
     chain.facts().keys = Some((unknown_key().hash(), Some(scenario.bakery.key.hash())));
     scenario.wait_until_healthy().await;
@@ -382,7 +394,9 @@ async fn on_chain_problems_are_reported() {
         .await;
 
     chain.facts().denunciations = 1;
-    scenario.expect_problem(Code::Denounced, Cost::Stake).await;
+    scenario
+        .expect_problem(Code::Denounced, Severity::Stake)
+        .await;
 }
 
 #[tokio::test]
@@ -391,11 +405,13 @@ async fn protocol_and_key_changes_are_reported_in_advance() {
     let chain = &scenario.bakery.chain;
 
     chain.facts().adoption = Some("PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
-    chain.asked("current_proposal", 1).await;
+    chain.wait_for_requests("current_proposal", 1).await;
     scenario.wait_until_healthy().await;
 
     chain.facts().adoption = Some("PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
-    let new = scenario.expect_problem(Code::NewProtocol, Cost::Soon).await;
+    let new = scenario
+        .expect_problem(Code::NewProtocol, Severity::Soon)
+        .await;
     assert!(
         new.what.contains("PtVersai") && new.what.contains(" days"),
         "{new}"
@@ -403,7 +419,7 @@ async fn protocol_and_key_changes_are_reported_in_advance() {
 
     chain.facts().keys = Some((scenario.bakery.key.hash(), Some(unknown_key().hash())));
     scenario
-        .wait_for_diagnosis(Some((Code::KeyNeeded, Cost::Soon)))
+        .wait_for_diagnosis(Some((Code::KeyNeeded, Severity::Soon)))
         .await;
 }
 
@@ -415,14 +431,18 @@ async fn losing_fault_tolerance_alerts_once() {
     scenario.bakery.world.kill(3);
     let killed = Instant::now();
     let pings_before = scenario.bakery.chain.requests("secret");
-    scenario.expect_problem(Code::NodeSilent, Cost::Soon).await;
+    scenario
+        .expect_problem(Code::NodeSilent, Severity::Soon)
+        .await;
 
     // The pings continued at first, so a reboot wouldn't have paged anyone.
     assert!(killed.elapsed() > MINUTE * 25);
     assert!(scenario.bakery.chain.requests("secret") > pings_before + 5);
 
     scenario.bakery.world.kill(2);
-    scenario.expect_problem(Code::NoMajority, Cost::Now).await;
+    scenario
+        .expect_problem(Code::NoMajority, Severity::Now)
+        .await;
 }
 
 #[tokio::test]
@@ -431,10 +451,12 @@ async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
     let keys = scenario.bakery.world.node(3).data_dir().join("keys");
     fs::remove_file(keys.join(format!("{}.key", scenario.bakery.hash))).unwrap();
     scenario.restart_with(3, |text| text);
-    scenario.expect_problem(Code::KeyMissing, Cost::Later).await;
+    scenario
+        .expect_problem(Code::KeyMissing, Severity::Later)
+        .await;
 
     scenario.set_baker(Baker::Conflicts);
-    scenario.expect_problem(Code::Conflict, Cost::Now).await;
+    scenario.expect_problem(Code::Conflict, Severity::Now).await;
 
     scenario.set_baker(Baker::Off);
     let found = || async {
@@ -446,39 +468,47 @@ async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
         .await
         .unwrap();
     scenario
-        .expect_problem(Code::OtherSigner, Cost::Stake)
+        .expect_problem(Code::OtherSigner, Severity::Stake)
         .await;
 }
 
 #[tokio::test]
 async fn minor_problems_do_not_alert() {
     let mut scenario = Scenario::start("heartbeat_url = \"$URL/ping/secret\"").await;
-    scenario.expect_problem(Code::NoKey, Cost::Now).await;
+    scenario.expect_problem(Code::NoKey, Severity::Now).await;
 
     scenario
         .bakery
         .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
         .await;
-    scenario.expect_problem(Code::NotAsked, Cost::Little).await;
+    scenario
+        .expect_problem(Code::NotAsked, Severity::Little)
+        .await;
 
     scenario.set_baker(Baker::Works);
-    scenario.expect_problem(Code::NoBackup, Cost::Little).await;
+    scenario
+        .expect_problem(Code::NoBackup, Severity::Little)
+        .await;
     scenario.back_up().await;
 
     scenario.bakery.chain.facts().pong = "OK (not found)";
-    let problem = scenario.expect_problem(Code::Setting, Cost::Later).await;
+    let problem = scenario
+        .expect_problem(Code::Setting, Severity::Later)
+        .await;
     assert!(problem.what.contains("heartbeat_url"), "{problem}");
     scenario.bakery.chain.facts().pong = "OK";
     scenario.wait_until_healthy().await;
 
     scenario.bakery.chain.facts().fault = Fault::NoJson;
-    let problem = scenario.expect_problem(Code::Setting, Cost::Later).await;
+    let problem = scenario
+        .expect_problem(Code::Setting, Severity::Later)
+        .await;
     assert!(problem.what.contains("octez_node"), "{problem}");
     scenario.bakery.chain.facts().fault = Fault::None;
 
     scenario.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
     let problem = scenario
-        .expect_problem(Code::SettingsDiffer, Cost::Later)
+        .expect_problem(Code::SettingsDiffer, Severity::Later)
         .await;
     assert!(problem.what.contains("[times]"), "{problem}");
 
@@ -489,6 +519,6 @@ async fn minor_problems_do_not_alert() {
         });
     }
     scenario
-        .wait_for_diagnosis(Some((Code::NoAlert, Cost::Nothing)))
+        .wait_for_diagnosis(Some((Code::NoAlert, Severity::Nothing)))
         .await;
 }

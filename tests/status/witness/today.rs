@@ -8,7 +8,7 @@ use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
 use super::bakery::Bakery;
-use crate::cluster::power::reports;
+use crate::cluster::power::wait_for_metric;
 use crate::support::world::{CHAIN, World, attestation, level_round};
 
 const DELEGATE: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
@@ -24,7 +24,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
         // Baking rights are only visible with the access list from the manual.
         facts.access_list = include_str!("../../../docs/watching.md");
         facts.rights = vec![first + 3, first + 5, first + 6, first + 19];
-        facts.made = vec![first + 3, first + 6, 2 * CYCLE];
+        facts.baked = vec![first + 3, first + 6, 2 * CYCLE];
     }
     let chain = format!("{CHAIN}={first}");
     bakery
@@ -46,7 +46,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
         "quorate_missed_attestations_total{{key=\"{}\"}} 3",
         bakery.hash
     );
-    reports(&bakery.world, leader, &missed).await;
+    wait_for_metric(&bakery.world, leader, &missed).await;
     bakery
         .wait_for_text("today 8 attestations, 3 missed; 2 of 3 blocks")
         .await;
@@ -86,7 +86,10 @@ async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(5, 0), 0);
-    world.insist(&[1], &key, &message).await.signature();
+    world
+        .sign_with_retry(&[1], &key, &message)
+        .await
+        .signature();
 
     let poll = || async {
         let status = world.quorate(2, &["cluster", "status"]).await;
@@ -104,7 +107,7 @@ impl Bakery {
         for id in 1..=3 {
             self.status(id, |status| status.not_baking.is_none()).await;
         }
-        self.chain.asked("secret", 1).await;
+        self.chain.wait_for_requests("secret", 1).await;
         assert_eq!(self.get(1, "/baking").await.status, 200);
     }
 
@@ -120,12 +123,12 @@ impl Bakery {
 
         // Let any ping in flight arrive first. Header requests serve as a clock, because every node
         // sends one per interval while the chain isn't advancing.
-        self.chain.asked("header", 12).await;
+        self.chain.wait_for_requests("header", 12).await;
         let before = self.chain.requests("secret");
         let nodes = self.world.cluster.nodes().iter();
         let running = nodes.filter(|node| node.pid().is_some()).count();
         self.chain
-            .asked("header", 24 * u64::try_from(running).unwrap())
+            .wait_for_requests("header", 24 * u64::try_from(running).unwrap())
             .await;
         assert_eq!(self.chain.requests("secret"), before, "{reason}");
     }
@@ -145,7 +148,7 @@ async fn monitoring_pings_stop_when_the_baker_needs_attention() {
     bakery.wait_until_healthy().await;
 
     // A small baker has no rights for six minutes, and then misses an attestation.
-    bakery.chain.asked("secret", 6).await;
+    bakery.chain.wait_for_requests("secret", 6).await;
     bakery.chain.facts().missed = 1;
     bakery
         .assert_pings_stop(leader, "Check that your baker is running")
@@ -159,7 +162,7 @@ async fn monitoring_pings_stop_when_the_baker_needs_attention() {
     bakery.chain.facts().denunciations = 1;
     bakery.assert_pings_stop(leader, "denounced").await;
     let denounced = format!("quorate_denunciations{{key=\"{hash}\"}} 1");
-    reports(&bakery.world, 2, &denounced).await;
+    wait_for_metric(&bakery.world, 2, &denounced).await;
     bakery.chain.facts().denunciations = 0;
     bakery.wait_until_healthy().await;
 

@@ -53,7 +53,7 @@ impl SplitNumber {
     }
 
     /// Returns whether `key` certified this number.
-    pub fn is_of(&self, key: &PublicKey) -> bool {
+    pub fn is_certified_by(&self, key: &PublicKey) -> bool {
         key.verify(
             Self::signed_text(self.number, self.id).as_bytes(),
             &self.signature,

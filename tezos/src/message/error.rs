@@ -68,7 +68,7 @@ pub enum DecodeError {
 impl DecodeError {
     /// Returns whether the message could be valid in a newer protocol, in which case upgrading
     /// Quorate might help.
-    pub const fn may_be_new(&self) -> bool {
+    pub const fn may_need_newer_protocol(&self) -> bool {
         !matches!(
             self,
             Self::Empty

@@ -92,7 +92,7 @@ fn a_watermark_may_be_closed_but_not_reopened_or_replaced() {
                     history.applied(node, entry, watermark.clone());
                 }
             }
-            history.heal_and_check().broken()
+            history.heal_and_check().violated_invariants()
         };
     let other = |message: &Message, baker: &Baker| {
         let other = Message::attestation(5, 2);

@@ -27,7 +27,7 @@ fn a_history_without_signatures_proves_nothing() {
     history.report_states();
 
     let result = history.check();
-    assert_eq!(result.broken(), [Invariant::Evidence]);
+    assert_eq!(result.violated_invariants(), [Invariant::Evidence]);
     assert!(!result.is_ok());
 }
 
@@ -277,7 +277,7 @@ fn at_most_100_violations_are_reported() {
     history.heal();
 
     let result = history.check();
-    assert_eq!(result.broken(), [Invariant::I6]);
+    assert_eq!(result.violated_invariants(), [Invariant::I6]);
     assert_eq!(result.violations.len(), 100);
 
     // The earliest violations are the ones that are kept.

@@ -1,7 +1,7 @@
 //! Tests for the request counts, gaps and recovery times that are computed from a history.
 
 use checker::history::Event;
-use checker::{Figures, Gap};
+use checker::{AvailabilityStats, Gap};
 
 use crate::baker::Message;
 use crate::builder::HistoryBuilder;
@@ -16,7 +16,7 @@ fn requests_are_counted_by_result() {
     }
     history.request(&Message::attestation(6, 1));
 
-    let figures = Figures::from_history(&history.lines);
+    let figures = AvailabilityStats::from_history(&history.lines);
     let counts = [
         figures.asked,
         figures.signed,
@@ -43,7 +43,7 @@ fn a_gap_starts_with_a_request() {
     let to_us = history.last_event_us();
     history.sign(&Message::attestation(7, 1));
 
-    let gap = Figures::from_history(&history.lines).longest_gap;
+    let gap = AvailabilityStats::from_history(&history.lines).longest_gap;
     assert_eq!(gap, Gap { from_us, to_us });
     assert_eq!(gap.duration_us(), to_us - from_us);
 }
@@ -60,7 +60,7 @@ fn an_unfinished_gap_lasts_until_the_last_line() {
     let to_us = history.last_event_us();
 
     assert_eq!(
-        Figures::from_history(&history.lines).longest_gap,
+        AvailabilityStats::from_history(&history.lines).longest_gap,
         Gap { from_us, to_us }
     );
 }
@@ -86,14 +86,18 @@ fn a_fault_has_an_impact_until_a_new_request_is_signed() {
 
     history.push(Event::FaultEnded { fault: 1 });
     let to_us = history.last_event_us();
-    let impact = Figures::from_history(&history.lines).faults.remove(0);
+    let impact = AvailabilityStats::from_history(&history.lines)
+        .faults
+        .remove(0);
 
     assert_eq!(impact.until_signed_us, Some(signed_us - from_us));
     assert_eq!((impact.to_us, impact.after_end_us), (Some(to_us), None));
 
     history.sign(&Message::attestation(7, 1));
     let after_us = history.last_event_us();
-    let impact = Figures::from_history(&history.lines).faults.remove(0);
+    let impact = AvailabilityStats::from_history(&history.lines)
+        .faults
+        .remove(0);
 
     assert_eq!(impact.until_signed_us, Some(signed_us - from_us));
     assert_eq!(impact.after_end_us, Some(after_us - to_us));

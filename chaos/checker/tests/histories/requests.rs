@@ -236,7 +236,7 @@ fn a_command_or_the_policy_explains_a_refusal() {
         history.sign(&Message::attestation(20, 1));
         let request = history.request(&Message::preattestation(level, 1));
         history.answered(request, 409, None);
-        history.heal_and_check().broken()
+        history.heal_and_check().violated_invariants()
     };
     let nothing_closed = |_: &Baker| Vec::new();
     let closed = |baker: &Baker| vec![Message::preattestation(9, 1).closed(baker)];
@@ -261,7 +261,7 @@ fn level_jumps_are_measured_from_the_first_signed_level() {
         history.sign(&Message::attestation(900, 1));
         let request = history.request(&Message::attestation(level, 1));
         history.answered(request, 409, None);
-        history.heal_and_check().broken()
+        history.heal_and_check().violated_invariants()
     };
 
     assert!(refused(1_021).is_empty());
@@ -279,7 +279,7 @@ fn level_jumps_may_be_measured_from_an_unreleased_watermark() {
         history.grant(&lost);
         let request = history.request(&Message::preattestation(level, 1));
         history.answered(request, 409, None);
-        history.heal_and_check().broken()
+        history.heal_and_check().violated_invariants()
     };
 
     assert!(refused(1_021).is_empty());

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     control::{Control, TimeoutError},
-    fault::{AfterEio, Cut, Slow, When},
+    fault::{AfterEio, CutTiming, FsyncDelay, PowerCut},
     survival::{ParseSurvivalError, Survival},
 };
 
@@ -61,13 +61,15 @@ pub(super) enum Response {
 pub(super) fn execute(line: &str, control: &Control) -> Result<Response, CommandError> {
     let words: Vec<&str> = line.split_whitespace().collect();
     match words.as_slice() {
-        ["cut"] => return Ok(describe_cut(control.cut())),
-        ["cut-at-fsync", n, "before"] => control.cut_at_fsync(parse_positive(n)?, When::Before),
-        ["cut-at-fsync", n, "after"] => control.cut_at_fsync(parse_positive(n)?, When::After),
+        ["cut"] => return Ok(describe_cut(control.cut_power())),
+        ["cut-at-fsync", n, "before"] => {
+            control.cut_at_fsync(parse_positive(n)?, CutTiming::Before)
+        }
+        ["cut-at-fsync", n, "after"] => control.cut_at_fsync(parse_positive(n)?, CutTiming::After),
         ["cut-at-op", n] => control.cut_at_op(parse_positive(n)?),
         ["wait-cut", seconds] => {
             let timeout = Duration::from_secs(seconds.parse()?);
-            return Ok(describe_cut(control.wait_cut(timeout)?));
+            return Ok(describe_cut(control.wait_for_power_cut(timeout)?));
         }
         ["reboot", survival, seed] => {
             let report = control.reboot(survival.parse::<Survival>()?, seed.parse()?);
@@ -80,9 +82,9 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Response, Command
         ["after-eio", "cached"] => control.after_eio(AfterEio::Cached),
         ["after-eio", "evicted"] => control.after_eio(AfterEio::Evicted),
         ["enospc", bytes] => control.enospc_after(bytes.parse()?),
-        ["space"] => control.space(),
-        ["slow", "0"] => control.slow(Slow::Not),
-        ["slow", delay] => control.slow(Slow::Fixed(parse_millis(delay)?)),
+        ["space"] => control.clear_space_limit(),
+        ["slow", "0"] => control.set_fsync_delay(FsyncDelay::Not),
+        ["slow", delay] => control.set_fsync_delay(FsyncDelay::Fixed(parse_millis(delay)?)),
         ["slow", low, high] => {
             let low = parse_millis(low)?;
             let high = parse_millis(high)?;
@@ -92,15 +94,15 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Response, Command
                     high: high.as_millis(),
                 });
             }
-            control.slow(Slow::Between(low, high));
+            control.set_fsync_delay(FsyncDelay::Between(low, high));
         }
-        ["stalls", usual, rare, per_mille] => control.slow(Slow::Stalls {
+        ["stalls", usual, rare, per_mille] => control.set_fsync_delay(FsyncDelay::Stalls {
             usual: parse_millis(usual)?,
             rare: parse_millis(rare)?,
             per_mille: per_mille.parse()?,
         }),
-        ["lie", "on"] => control.lie(true),
-        ["lie", "off"] => control.lie(false),
+        ["lie", "on"] => control.set_fsync_ignored(true),
+        ["lie", "off"] => control.set_fsync_ignored(false),
         ["heal"] => control.heal(),
         ["stats"] => return Ok(Response::Text(json!(control.stats()).to_string())),
         ["stop"] => return Ok(Response::Stop),
@@ -110,7 +112,7 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Response, Command
     Ok(Response::Text("ok".to_owned()))
 }
 
-fn describe_cut(cut: Cut) -> Response {
+fn describe_cut(cut: PowerCut) -> Response {
     let mut description = json!(cut.trigger);
     if let Some(fields) = description.as_object_mut() {
         fields.insert("ops".to_owned(), json!(cut.ops));

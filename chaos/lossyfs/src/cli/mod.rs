@@ -17,7 +17,7 @@ use stop::{Signals, StopReason};
 
 use crate::{
     mount::{self, Mount, MountError},
-    options::{Options, Order},
+    options::{FsyncOrdering, Options},
 };
 
 /// Mount a file system that loses unsynced writes, or send a command to one
@@ -135,7 +135,7 @@ fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, CliError
     )?;
 
     // An external `umount` sends no notification, so poll for it.
-    while !mount.has_ended() {
+    while !mount.is_unmounted() {
         match stop_requests.recv_timeout(Duration::from_millis(200)) {
             Ok(reason) => return Ok(reason.exit_code()),
             Err(RecvTimeoutError::Disconnected) => break,
@@ -177,9 +177,9 @@ impl Args {
     fn options(&self) -> Options {
         Options {
             order: if self.strict {
-                Order::Strict
+                FsyncOrdering::Strict
             } else {
-                Order::Journal
+                FsyncOrdering::Journal
             },
             capacity_bytes: self.capacity,
             pending_bytes_max: self.pending_max,

@@ -23,7 +23,7 @@ pub(crate) use self::{directories::RemoveKind, files::Allocation, sync::PendingS
 use crate::{
     content::PAGE_SIZE,
     convert::to_u64,
-    fault::{Cut, Faults, Trigger},
+    fault::{Faults, PowerCut, Trigger},
     image::{Image, InitialInodes},
     inode::{Access, InitialInode, Ino, Inode, Kind},
     op::Op,
@@ -51,7 +51,7 @@ pub(crate) struct Disk {
     /// The number of reboots, which distinguishes inodes and fsyncs from before a power cut.
     boot: u64,
     /// Set while the power is off.
-    cut: Option<Cut>,
+    cut: Option<PowerCut>,
     stats: Stats,
 }
 
@@ -80,7 +80,7 @@ impl Disk {
         }
     }
 
-    pub(crate) fn cut(&self) -> Option<Cut> {
+    pub(crate) fn cut(&self) -> Option<PowerCut> {
         self.cut
     }
 
@@ -100,12 +100,12 @@ impl Disk {
     }
 
     /// Cuts the power, or returns the earlier cut if it's already off.
-    pub(crate) fn power_off(&mut self, trigger: Trigger) -> Cut {
+    pub(crate) fn power_off(&mut self, trigger: Trigger) -> PowerCut {
         if let Some(cut) = self.cut {
             return cut;
         }
 
-        let cut = Cut {
+        let cut = PowerCut {
             trigger,
             at: Instant::now(),
             ops: self.stats.ops,

@@ -8,7 +8,7 @@ use fuser::Errno;
 
 use super::{Disk, now};
 use crate::{
-    fault::{AfterEio, SyncOutcome, Trigger, When},
+    fault::{AfterEio, CutTiming, SyncOutcome, Trigger},
     inode::Ino,
     op::Op,
     pending::{Sequence, SyncScope},
@@ -32,14 +32,14 @@ impl Disk {
                 self.fail_sync(ino, scope);
                 return Err(Errno::EIO);
             }
-            SyncOutcome::Cut(When::Before) => {
+            SyncOutcome::Cut(CutTiming::Before) => {
                 self.power_off(Trigger::Fsync {
                     number,
-                    when: When::Before,
+                    when: CutTiming::Before,
                 });
                 return Err(Errno::EIO);
             }
-            SyncOutcome::Cut(When::After) | SyncOutcome::Sync => {}
+            SyncOutcome::Cut(CutTiming::After) | SyncOutcome::Sync => {}
         }
 
         let delay = self.faults.delay();
@@ -57,8 +57,8 @@ impl Disk {
             before: self.pending.next(),
             number,
             boot: self.boot,
-            cut_after: outcome == SyncOutcome::Cut(When::After),
-            lie: self.faults.lying,
+            cut_after: outcome == SyncOutcome::Cut(CutTiming::After),
+            lie: self.faults.ignores_fsync,
         };
         Ok((sync, delay))
     }
@@ -88,7 +88,7 @@ impl Disk {
         if sync.cut_after {
             self.power_off(Trigger::Fsync {
                 number: sync.number,
-                when: When::After,
+                when: CutTiming::After,
             });
             return Err(Errno::EIO);
         }

@@ -71,7 +71,9 @@ fn write_until_cut(
 
     disk.control.cut_at_op(ops);
     let writer = spawn_writer(log, policy);
-    disk.control.wait_cut(Duration::from_secs(60)).unwrap();
+    disk.control
+        .wait_for_power_cut(Duration::from_secs(60))
+        .unwrap();
     let acknowledged = writer.join().unwrap();
 
     disk.control.reboot(survival, seed);
@@ -124,7 +126,7 @@ fn a_log_without_fsyncs_loses_acknowledged_records() {
 fn a_lying_disk_loses_fsynced_data() {
     let disk = TestMount::start(Options::default());
     disk.create_durable("log", &[]);
-    disk.control.lie(true);
+    disk.control.set_fsync_ignored(true);
 
     let (acknowledged, recovered) =
         write_until_cut(&disk, SyncPolicy::EveryRecord, 200, Survival::Drop, 0);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::test_mount::TestMount;
-use lossyfs::{AfterEio, Options, Slow, Survival};
+use lossyfs::{AfterEio, FsyncDelay, Options, Survival};
 
 #[test]
 #[ignore = "needs FUSE"]
@@ -97,7 +97,7 @@ fn a_full_disk_refuses_writes_until_there_is_space() {
         .expect("two pages are free again");
     assert!(file.write(&[2; 4096]).is_err());
 
-    disk.control.space();
+    disk.control.clear_space_limit();
     file.write_all(&[2; 100_000]).unwrap();
     file.sync_all().unwrap();
     assert_eq!(file.metadata().unwrap().len(), 4 * 4096 + 8192 + 100_000);
@@ -129,7 +129,8 @@ fn reserved_space_counts_toward_the_size_of_the_disk() {
 fn a_slow_fsync_persists_data_only_when_it_completes() {
     let disk = TestMount::start(Options::default());
     let mut file = disk.create_durable("file", &[]);
-    disk.control.slow(Slow::Fixed(Duration::from_millis(80)));
+    disk.control
+        .set_fsync_delay(FsyncDelay::Fixed(Duration::from_millis(80)));
     file.write_all(b"slow").unwrap();
 
     let started = Instant::now();
@@ -146,7 +147,8 @@ fn a_slow_fsync_persists_data_only_when_it_completes() {
 /// Cuts the power during an fsync that takes an hour.
 fn interrupt_slow_fsync(disk: &TestMount, skip_explicit_cut: bool) {
     let before = disk.control.stats().slowed;
-    disk.control.slow(Slow::Fixed(Duration::from_secs(3600)));
+    disk.control
+        .set_fsync_delay(FsyncDelay::Fixed(Duration::from_secs(3600)));
     let mut file = File::options()
         .append(true)
         .open(disk.path("file"))
@@ -163,7 +165,7 @@ fn interrupt_slow_fsync(disk: &TestMount, skip_explicit_cut: bool) {
     assert_eq!(disk.read("file").unwrap(), b"slownever");
 
     if !skip_explicit_cut {
-        disk.control.cut();
+        disk.control.cut_power();
     }
     disk.control.reboot(Survival::Drop, 0);
 
@@ -184,7 +186,7 @@ fn the_seed_determines_the_delays() {
             ..Options::default()
         });
         let file = disk.create_durable("file", &[]);
-        disk.control.slow(Slow::Stalls {
+        disk.control.set_fsync_delay(FsyncDelay::Stalls {
             usual: Duration::from_micros(100),
             rare: Duration::from_millis(5),
             per_mille: 200,
@@ -219,7 +221,7 @@ fn the_seed_determines_the_delays() {
 fn a_lying_disk_loses_data_until_it_stops_lying() {
     let disk = TestMount::start(Options::default());
     let mut file = disk.create_durable("file", b"true");
-    disk.control.lie(true);
+    disk.control.set_fsync_ignored(true);
     file.write_all(b"lie").unwrap();
     file.sync_all().expect("a lying disk should report success");
     assert_eq!(disk.control.stats().lies, 1);
@@ -238,7 +240,7 @@ fn a_lying_disk_loses_data_until_it_stops_lying() {
         "the disk should keep lying after a reboot"
     );
 
-    disk.control.lie(false);
+    disk.control.set_fsync_ignored(false);
     file.sync_all().unwrap();
     disk.control.reboot(Survival::Drop, 0);
     assert_eq!(

@@ -9,12 +9,12 @@ use std::{
 };
 
 use crate::test_mount::TestMount;
-use lossyfs::{Options, Order, SECTOR, Survival, Trigger, When};
+use lossyfs::{CutTiming, FsyncOrdering, Options, SECTOR, Survival, Trigger};
 
 /// Returns every combination of fsync order and survival mode, with four seeds each.
-fn modes() -> Vec<(Order, Survival, u64)> {
+fn modes() -> Vec<(FsyncOrdering, Survival, u64)> {
     let mut modes = Vec::new();
-    for order in [Order::Journal, Order::Strict] {
+    for order in [FsyncOrdering::Journal, FsyncOrdering::Strict] {
         for survival in Survival::ALL {
             modes.extend((0..4).map(|seed| (order, survival, seed)));
         }
@@ -22,7 +22,7 @@ fn modes() -> Vec<(Order, Survival, u64)> {
     modes
 }
 
-fn options(order: Order) -> Options {
+fn options(order: FsyncOrdering) -> Options {
     Options {
         order,
         ..Options::default()
@@ -39,7 +39,7 @@ fn fsynced_data_survives_in_every_mode() {
         disk.create("later").write_all(&[7; 5000]).unwrap();
         file.write_all_at(&[9; 700], 40_000).unwrap();
 
-        disk.control.cut();
+        disk.control.cut_power();
         assert!(file.write_at(&[1], 0).is_err(), "a write after the cut");
         assert!(fs::read(disk.path("kept")).is_err(), "a read after the cut");
 
@@ -68,7 +68,7 @@ fn fsynced_data_survives_in_every_mode() {
 }
 
 /// Writes 40 numbers to three files in turn. Returns the numbers that survived.
-fn surviving_numbers(order: Order, survival: Survival, seed: u64) -> BTreeSet<u8> {
+fn surviving_numbers(order: FsyncOrdering, survival: Survival, seed: u64) -> BTreeSet<u8> {
     let disk = TestMount::start(options(order));
     let files = ["a", "b", "c"].map(|name| disk.create_durable(name, &[]));
     for number in 0..40_u8 {
@@ -95,7 +95,7 @@ fn surviving_numbers(order: Order, survival: Survival, seed: u64) -> BTreeSet<u8
 fn prefix_keeps_the_oldest_changes_of_all_files() {
     let mut lengths = BTreeSet::new();
     for seed in 0..12 {
-        let survived = surviving_numbers(Order::Strict, Survival::Prefix, seed);
+        let survived = surviving_numbers(FsyncOrdering::Strict, Survival::Prefix, seed);
         let length = u8::try_from(survived.len()).unwrap();
         assert_eq!(survived, (1..=length).collect(), "seed {seed}");
         lengths.insert(length);
@@ -112,7 +112,7 @@ fn prefix_keeps_the_oldest_changes_of_all_files() {
 fn random_can_lose_a_change_but_keep_a_later_one() {
     let mut scattered = 0;
     for seed in 0..8 {
-        let survived = surviving_numbers(Order::Strict, Survival::Random, seed);
+        let survived = surviving_numbers(FsyncOrdering::Strict, Survival::Random, seed);
         let length = u8::try_from(survived.len()).unwrap();
         scattered += usize::from(survived != (1..=length).collect());
     }
@@ -188,7 +188,10 @@ fn a_random_loss_keeps_whole_sectors() {
 #[test]
 #[ignore = "needs FUSE"]
 fn only_a_journal_keeps_a_new_file_without_a_directory_fsync() {
-    for (order, kept) in [(Order::Strict, None), (Order::Journal, Some(vec![5; 10]))] {
+    for (order, kept) in [
+        (FsyncOrdering::Strict, None),
+        (FsyncOrdering::Journal, Some(vec![5; 10])),
+    ] {
         let disk = TestMount::start(options(order));
         let mut file = disk.create("file");
         file.write_all(&[5; 10]).unwrap();
@@ -264,7 +267,7 @@ fn a_safe_replacement_survives_a_power_cut_at_any_operation() {
 
             disk.control.cut_at_op(operation);
             let replaced = replace(&disk, &new, true);
-            let done = disk.control.is_cut().is_none();
+            let done = disk.control.power_cut().is_none();
             assert_eq!(
                 replaced.is_ok(),
                 done,
@@ -307,7 +310,7 @@ fn an_unsafe_replacement_loses_both_versions() {
 #[test]
 #[ignore = "needs FUSE"]
 fn an_fsync_fails_if_the_power_is_cut_before_or_after_it() {
-    for (when, kept) in [(When::Before, &b""[..]), (When::After, b"data")] {
+    for (when, kept) in [(CutTiming::Before, &b""[..]), (CutTiming::After, b"data")] {
         let disk = TestMount::start(Options::strict());
         let mut file = disk.create_durable("file", &[]);
         let before = disk.control.stats().fsyncs;
@@ -317,7 +320,7 @@ fn an_fsync_fails_if_the_power_is_cut_before_or_after_it() {
         file.write_all(b"data").unwrap();
         assert!(file.sync_all().is_err(), "the second fsync is cut");
 
-        let cut = disk.control.wait_cut(Duration::ZERO).unwrap();
+        let cut = disk.control.wait_for_power_cut(Duration::ZERO).unwrap();
         let number = before + 2;
         assert_eq!(cut.trigger, Trigger::Fsync { number, when });
         assert_eq!(cut.fsyncs, number);
@@ -382,7 +385,7 @@ fn the_seed_determines_the_surviving_bytes() {
 #[test]
 #[ignore = "needs FUSE"]
 fn keep_makes_every_pending_change_durable() {
-    for order in [Order::Journal, Order::Strict] {
+    for order in [FsyncOrdering::Journal, FsyncOrdering::Strict] {
         let disk = TestMount::start(options(order));
         run_workload(&disk);
         let before_cut = read_all_files(&disk);
@@ -408,7 +411,7 @@ fn open_files_fail_permanently_after_a_power_cut() {
     let mut cached = [0; 3];
     file.read_exact_at(&mut cached, 0).unwrap();
 
-    disk.control.cut();
+    disk.control.cut_power();
     let errors = [
         file.read_at(&mut cached, 0).err(),
         file.write_at(b"x", 0).err(),

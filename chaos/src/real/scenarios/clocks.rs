@@ -17,8 +17,8 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 /// The path in Debian's package `libfaketime`.
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
@@ -27,7 +27,7 @@ pub(crate) const ALL: &[Scenario] = &[Scenario {
     name: "wall clocks jump and drift",
     text: "The wall clocks of the leader and a follower jump an hour forward and back, then run \
            ten times too fast. The cluster keeps signing, and the watermarks are unaffected (R16).",
-    needs: &[Need::File(LIBRARY, "libfaketime")],
+    needs: &[Requirement::File(LIBRARY, "libfaketime")],
     expects_violation: false,
     limit: SCENARIO_TIMEOUT,
     run: |context| Box::pin(jump_and_drift(context)),
@@ -85,12 +85,12 @@ async fn jump_and_drift(context: &mut ScenarioContext) -> Result<(), ScenarioErr
             proof.push(format!("the clock of node {node} was off by {offset_s} s"));
         }
         context.wait_for_signatures(3).await?;
-        let fault = context.fault(began_us, clock.name, &nodes, &proof.join("; "));
+        let fault = context.record_fault(began_us, clock.name, &nodes, &proof.join("; "));
 
         for node in nodes {
             set_clock(context, node, CORRECT_TIME)?;
         }
-        context.fault_ended(fault);
+        context.record_fault_end(fault);
         context.wait_for_signatures(2).await?;
     }
     Ok(())
@@ -144,7 +144,7 @@ async fn wait_for_offset(
         Ok(offset_s)
     };
 
-    wait_for("a clock offset", PATIENCE, check)
+    wait_for("a clock offset", STEP_TIMEOUT, check)
         .await
         .map_err(|error| ScenarioError::no_effect(clock.name, error))
 }

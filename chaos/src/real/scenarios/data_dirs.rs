@@ -11,7 +11,7 @@ use crate::real::copies::{self, ClonedNode};
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -58,7 +58,7 @@ const PEER_STATUS_DELAY: Duration = Duration::from_secs(1);
 const REJECTED_EXIT_CODES: [i32; 2] = [65, 66];
 
 async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
     context.wait_for_signatures(3).await?;
 
     let node = context.pick_node(&NODES)?;
@@ -70,7 +70,7 @@ async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
     let code = start_and_expect_exit(context, node, &[66]).await?;
     let proof = format!("{count} files were removed, and the node exited with {code}");
-    let fault = context.fault(began_us, "data directory wiped", &[node], &proof);
+    let fault = context.record_fault(began_us, "data directory wiped", &[node], &proof);
     context.wait_for_signatures(3).await?;
 
     // The new node has the old address but a different identity key, so it must not count toward a
@@ -83,7 +83,7 @@ async fn wiped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
     context.world_mut()?.kill(&[node])?;
     context.lost.insert(node);
-    context.fault_ended(fault);
+    context.record_fault_end(fault);
     Ok(())
 }
 
@@ -100,7 +100,7 @@ async fn expect_no_quorum(
     let began_us = monotonic_us();
     context.world_mut()?.kill(&[other])?;
     let name = "second node killed";
-    let fault = context.fault(began_us, name, &[other], "its process is gone");
+    let fault = context.record_fault(began_us, name, &[other], "its process is gone");
     context.world_mut()?.start(to_start)?;
 
     tokio::time::sleep(SETTLE_TIME).await;
@@ -114,8 +114,8 @@ async fn expect_no_quorum(
     }
 
     context.world_mut()?.start(&[other])?;
-    context.world_mut()?.ready(&healthy).await?;
-    context.fault_ended(fault);
+    context.world_mut()?.wait_until_ready(&healthy).await?;
+    context.record_fault_end(fault);
     context.wait_for_signatures(2).await
 }
 
@@ -126,7 +126,10 @@ async fn start_and_expect_exit(
     codes: &[i32],
 ) -> Result<i32, ScenarioError> {
     context.world_mut()?.start(&[node])?;
-    let code = context.world_mut()?.ended(node, PATIENCE).await?;
+    let code = context
+        .world_mut()?
+        .wait_for_exit(node, STEP_TIMEOUT)
+        .await?;
 
     let log = context.process(node)?.log();
     match code {
@@ -139,7 +142,7 @@ async fn start_and_expect_exit(
 }
 
 async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
 
     let node = context.pick_node(&NODES)?;
     let data = context.process(node)?.data_dir();
@@ -149,7 +152,7 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     copies::copy(&data, &older)?;
 
     context.world_mut()?.start(&[node])?;
-    context.world_mut()?.ready(&NODES).await?;
+    context.world_mut()?.wait_until_ready(&NODES).await?;
     context.wait_for_signatures(6).await?;
     tokio::time::sleep(PEER_STATUS_DELAY).await;
 
@@ -168,18 +171,21 @@ async fn restored(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let last_line = copies::last_log_line(&context.process(node)?.log());
     let proof = format!("the node exited three times, with {codes:?}: {last_line}");
     let name = "data directory restored from an older copy";
-    let fault = context.fault(began_us, name, &[node], &proof);
+    let fault = context.record_fault(began_us, name, &[node], &proof);
 
     // Once more, with only one other node that can reject it.
     expect_no_quorum(context, node, &[node]).await?;
-    context.world_mut()?.ended(node, PATIENCE).await?;
+    context
+        .world_mut()?
+        .wait_for_exit(node, STEP_TIMEOUT)
+        .await?;
     context.lost.insert(node);
-    context.fault_ended(fault);
+    context.record_fault_end(fault);
     Ok(())
 }
 
 async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
 
     let node = context.pick_node(&NODES)?;
     context.world_mut()?.kill(&[node])?;
@@ -189,7 +195,7 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     copies::copy(&data, &copy)?;
 
     context.world_mut()?.start(&[node])?;
-    context.world_mut()?.ready(&NODES).await?;
+    context.world_mut()?.wait_until_ready(&NODES).await?;
     context.wait_for_signatures(3).await?;
 
     let mut proof = Vec::new();
@@ -211,7 +217,7 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         cloned.last_log_line()
     ));
     context.wait_for_signatures(2).await?;
-    let fault = context.fault(
+    let fault = context.record_fault(
         began_us,
         "data directory cloned",
         &[node],
@@ -219,8 +225,8 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     );
 
     context.world_mut()?.start(&[node])?;
-    context.world_mut()?.ready(&[node]).await?;
-    context.fault_ended(fault);
+    context.world_mut()?.wait_until_ready(&[node]).await?;
+    context.record_fault_end(fault);
     record_clone(context, &cloned)
 }
 
@@ -234,7 +240,7 @@ fn clone_node(context: &ScenarioContext, node: u64) -> Result<ClonedNode, Scenar
 
 /// Starts the copy, which must exit because the others reject it.
 async fn expect_rejection(cloned: &mut ClonedNode) -> Result<i32, ScenarioError> {
-    let status = cloned.run(PATIENCE).await?;
+    let status = cloned.run(STEP_TIMEOUT).await?;
     match status.code() {
         Some(code) if REJECTED_EXIT_CODES.contains(&code) => Ok(code),
         _ => Err(ScenarioError::step(format!(

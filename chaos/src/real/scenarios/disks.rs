@@ -9,8 +9,8 @@ use rand::RngExt as _;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::PATIENCE;
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::STEP_TIMEOUT;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -18,7 +18,7 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "An fsync fails and loses its data, first on the leader and then on a follower. The \
                node exits with code 74 while the others keep signing. It restarts from its page \
                cache, and then loses power.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(failed_fsync(context)),
@@ -27,7 +27,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "full disk",
         text: "The leader's disk fills up. The node transfers leadership, exits with code 74 when \
                a write fails, and recovers once there is space again.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(full_disk(context)),
@@ -38,12 +38,12 @@ pub(crate) const ALL: &[Scenario] = &[
 const EXIT_IO: Option<i32> = Some(74);
 
 /// How many signatures to wait for with each key between steps.
-const BETWEEN: usize = 4;
+const SIGNATURES_PER_STEP: usize = 4;
 
-const EIO: &str = "failed fsync";
+const FAILED_FSYNC_FAULT: &str = "failed fsync";
 
 async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.start_cluster(DiskKind::Lossy).await?;
 
     for round in 0..2 {
         let (leader, followers) = context.world()?.leader_and_followers().await?;
@@ -56,7 +56,10 @@ async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError
         let disk = context.disk(node)?;
         let before = disk.stats();
         disk.eio_at_fsync(context.random.random_range(1..30));
-        let code = context.world_mut()?.ended(node, PATIENCE).await?;
+        let code = context
+            .world_mut()?
+            .wait_for_exit(node, STEP_TIMEOUT)
+            .await?;
         let began_us = monotonic_us();
 
         let after = disk.stats();
@@ -68,41 +71,41 @@ async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError
             "{failures} fsyncs failed and lost {lost_bytes} bytes; the node exited with {code:?}"
         );
         if failures == 0 {
-            return Err(ScenarioError::no_effect(EIO, &proof));
+            return Err(ScenarioError::no_effect(FAILED_FSYNC_FAULT, &proof));
         }
         if code != EXIT_IO {
             return Err(ScenarioError::step(format!("node {node}: {proof}")));
         }
-        let fault = context.fault(began_us, EIO, &[node], &proof);
-        context.wait_for_signatures(BETWEEN).await?;
+        let fault = context.record_fault(began_us, FAILED_FSYNC_FAULT, &[node], &proof);
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
         // The node can still read the lost data, because the kernel keeps those pages as clean.
         context.world_mut()?.start(&[node])?;
-        context.world_mut()?.ready(&[node]).await?;
-        context.fault_ended(fault);
-        context.wait_for_signatures(BETWEEN).await?;
+        context.world_mut()?.wait_until_ready(&[node]).await?;
+        context.record_fault_end(fault);
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
         let cut = context.cut_power("power cut after a failed fsync", &[node])?;
         context.restore_power(cut, Survival::Drop)?;
-        context.world_mut()?.ready(&[node]).await?;
-        context.wait_for_signatures(BETWEEN).await?;
+        context.world_mut()?.wait_until_ready(&[node]).await?;
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
     }
     Ok(())
 }
 
-const FULL: &str = "full disk";
+const FULL_DISK_FAULT: &str = "full disk";
 
 /// Less space than a node wants, but enough for a few seconds.
-const LITTLE: u64 = 4 << 20;
+const LOW_SPACE_BYTES: u64 = 4 << 20;
 
 async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.start_cluster(DiskKind::Lossy).await?;
     let node = context.world()?.leader().await?;
     let disk = context.world()?.machine(node)?.disk()?;
     let began_us = monotonic_us();
-    disk.enospc_after(LITTLE);
-    other_leader(context, node).await?;
-    context.wait_for_signatures(BETWEEN).await?;
+    disk.enospc_after(LOW_SPACE_BYTES);
+    wait_for_new_leader(context, node).await?;
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
     disk.enospc_after(0);
 
     // The node overwrites its rollback guard in place and has reserved space for its log, so it
@@ -115,9 +118,12 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         }
     })
     .await
-    .map_err(|error| ScenarioError::no_effect(FULL, error))?;
+    .map_err(|error| ScenarioError::no_effect(FULL_DISK_FAULT, error))?;
 
-    let code = context.world_mut()?.ended(node, PATIENCE).await?;
+    let code = context
+        .world_mut()?
+        .wait_for_exit(node, STEP_TIMEOUT)
+        .await?;
     let refused = disk.stats().enospcs;
     let proof = format!(
         "with 4 MiB left, it transferred the leadership; then {refused} writes failed, and it exited \
@@ -126,17 +132,17 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     if code != EXIT_IO {
         return Err(ScenarioError::step(format!("node {node}: {proof}")));
     }
-    let fault = context.fault(began_us, FULL, &[node], &proof);
-    context.wait_for_signatures(BETWEEN).await?;
-    disk.space();
-    context.fault_ended(fault);
+    let fault = context.record_fault(began_us, FULL_DISK_FAULT, &[node], &proof);
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
+    disk.clear_space_limit();
+    context.record_fault_end(fault);
     context.world_mut()?.start(&[node])?;
-    context.world_mut()?.ready(&[node]).await?;
-    context.wait_for_signatures(BETWEEN).await
+    context.world_mut()?.wait_until_ready(&[node]).await?;
+    context.wait_for_signatures(SIGNATURES_PER_STEP).await
 }
 
 /// Waits until another node is the leader.
-async fn other_leader(context: &ScenarioContext, old: u64) -> Result<(), ScenarioError> {
+async fn wait_for_new_leader(context: &ScenarioContext, old: u64) -> Result<(), ScenarioError> {
     let world = context.world()?;
     let check = || async {
         let leader = world.leader().await.map_err(|error| error.to_string())?;
@@ -146,7 +152,7 @@ async fn other_leader(context: &ScenarioContext, old: u64) -> Result<(), Scenari
         Ok(())
     };
 
-    cli::dev::deadline::wait_for("a leader with free space", PATIENCE, check)
+    cli::dev::deadline::wait_for("a leader with free space", STEP_TIMEOUT, check)
         .await
-        .map_err(|error| ScenarioError::no_effect(FULL, error))
+        .map_err(|error| ScenarioError::no_effect(FULL_DISK_FAULT, error))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
-use cli::dev::process::Waited;
+use cli::dev::process::WaitOutcome;
 use lossyfs::Survival;
 use node::run::audit::monotonic_us;
 use tezos::{Kind, Level, LevelRound, Round};
@@ -14,7 +14,7 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
 use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 use crate::real::world::NODES;
 
@@ -23,7 +23,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "one lying disk",
         text: "The leader's disk ignores fsyncs and then loses power. The other nodes still have \
                every watermark, so they keep signing without double signing.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(one_lying_disk(context)),
@@ -32,7 +32,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "two lying disks",
         text: "Two disks ignore fsyncs while the third node is down, and then lose power. A quorum \
                has lost its watermarks, so the checker must detect double signing.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: true,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(two_lying_disks(context)),
@@ -53,7 +53,7 @@ async fn one_lying_disk(context: &mut ScenarioContext) -> Result<(), ScenarioErr
     expect_decision(&probe, 0, liar, Decision::Signed).await?;
     context.wait_for_signatures(4).await?;
     let proof = ignored_fsyncs_proof(context, &[liar])?;
-    let fault = context.fault(began_us, "one lying disk", &[liar], &proof);
+    let fault = context.record_fault(began_us, "one lying disk", &[liar], &proof);
 
     let cut = context.cut_power("power cut of a lying disk", &[liar])?;
     context.wait_for_signatures(4).await?;
@@ -61,12 +61,12 @@ async fn one_lying_disk(context: &mut ScenarioContext) -> Result<(), ScenarioErr
     // The disk has lost acknowledged writes, so it counts as a different disk from here on.
     context.journal.record(Event::OtherDisk { node: liar });
     context.restore_power(cut, Survival::Drop)?;
-    context.disk(liar)?.lie(false);
+    context.disk(liar)?.set_fsync_ignored(false);
     wait_for_status_or_rejection(context, liar).await?;
 
     expect_decision(&probe, 1, liar, Decision::Refused).await?;
     context.wait_for_signatures(4).await?;
-    context.fault_ended(fault);
+    context.record_fault_end(fault);
 
     // The node has to be replaced, because its peers remember the entries that it lost.
     context.lost.insert(liar);
@@ -83,7 +83,7 @@ async fn wait_for_status_or_rejection(
         .world_mut()?
         .status_or_exit(node, |_status| true)
         .await?;
-    let Waited::Exited(status) = waited else {
+    let WaitOutcome::Exited(status) = waited else {
         return Ok(());
     };
 
@@ -105,7 +105,7 @@ async fn two_lying_disks(context: &mut ScenarioContext) -> Result<(), ScenarioEr
     context.world_mut()?.kill(&honest)?;
     expect_decision(&probe, 0, leader, Decision::Signed).await?;
     let proof = ignored_fsyncs_proof(context, &liars)?;
-    let fault = context.fault(began_us, "two lying disks", &liars, &proof);
+    let fault = context.record_fault(began_us, "two lying disks", &liars, &proof);
 
     let cut = context.cut_power("power cut of two lying disks", &liars)?;
     // Declare the disks replaced, so that the checker reports the double signature rather than the
@@ -114,14 +114,14 @@ async fn two_lying_disks(context: &mut ScenarioContext) -> Result<(), ScenarioEr
         context.journal.record(Event::OtherDisk { node });
     }
     context.restore_power(cut, Survival::Drop)?;
-    context.world_mut()?.ready(&liars).await?;
+    context.world_mut()?.wait_until_ready(&liars).await?;
 
     expect_decision(&probe, 1, leader, Decision::Signed).await?;
 
     for id in liars {
-        context.disk(id)?.lie(false);
+        context.disk(id)?.set_fsync_ignored(false);
     }
-    context.fault_ended(fault);
+    context.record_fault_end(fault);
 
     // The honest node stays down, because it would reject the other two as rolled back.
     context.lost.extend(honest);
@@ -148,7 +148,7 @@ async fn start_cluster_with_probe(context: &mut ScenarioContext) -> Result<Probe
     world.start(&NODES)?;
     world.bootstrap().await?;
     world.enroll(1, &keys).await?;
-    world.ready(&NODES).await?;
+    world.wait_until_ready(&NODES).await?;
 
     context.record_run_start(&keys);
     context.start_bakers(load_keys)?;
@@ -191,7 +191,7 @@ async fn expect_decision(
 fn start_lying(context: &ScenarioContext, nodes: &[u64]) -> Result<u64, ScenarioError> {
     let began_us = monotonic_us();
     for id in nodes {
-        context.disk(*id)?.lie(true);
+        context.disk(*id)?.set_fsync_ignored(true);
     }
     Ok(began_us)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cli::dev::deadline::wait_for;
-use lossyfs::Slow;
+use lossyfs::FsyncDelay;
 use node::run::audit::monotonic_us;
 use rules::NodeId;
 use status::Code;
@@ -12,15 +12,15 @@ use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "slow disk on one node",
         text: "Every fsync takes 300 ms, first on the leader and then on a follower. The other two \
                nodes keep signing.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(one_slow_disk(context)),
@@ -29,7 +29,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "slow disk on two nodes",
         text: "On two nodes, fsyncs take 25 ms and occasionally 150 ms. Every quorum includes a \
                slow node, so the cluster keeps signing with higher latency.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(two_slow_disks(context)),
@@ -39,7 +39,7 @@ pub(crate) const ALL: &[Scenario] = &[
         text: "The disk that holds a node's data and audit file hangs, first on the leader and \
                then on a follower. The other two nodes keep signing and report a fault tolerance \
                of zero.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(frozen_disk(context)),
@@ -50,17 +50,17 @@ pub(crate) const ALL: &[Scenario] = &[
 const SIGNATURES_PER_STEP: usize = 6;
 
 /// Three heartbeats, so that this disk cannot keep up.
-const DEGRADED: Slow = Slow::Fixed(Duration::from_millis(300));
+const DEGRADED: FsyncDelay = FsyncDelay::Fixed(Duration::from_millis(300));
 
 /// A disk that other programs use too. Some of its fsyncs take longer than a heartbeat.
-const BUSY: Slow = Slow::Stalls {
+const BUSY: FsyncDelay = FsyncDelay::Stalls {
     usual: Duration::from_millis(25),
     rare: Duration::from_millis(150),
     per_mille: 50,
 };
 
 async fn one_slow_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.start_cluster(DiskKind::Lossy).await?;
 
     let leader = context.world()?.leader().await?;
     sign_with_slow_disks(context, "slow disk of the leader", &[leader], DEGRADED).await?;
@@ -71,7 +71,7 @@ async fn one_slow_disk(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 }
 
 async fn two_slow_disks(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.start_cluster(DiskKind::Lossy).await?;
 
     let (leader, followers) = context.world()?.leader_and_followers().await?;
     let nodes = [leader, context.pick_node(&followers)?];
@@ -113,8 +113,8 @@ async fn hang_disk(context: &ScenarioContext, name: &str, node: u64) -> Result<(
     result?;
 
     let proof = "the node was not ready, and the status reported its disk";
-    let fault = context.fault(began_us, name, &[node], proof);
-    context.fault_ended(fault);
+    let fault = context.record_fault(began_us, name, &[node], proof);
+    context.record_fault_end(fault);
 
     for observer in NODES {
         wait_for_fault_tolerance(context, observer, node, 1).await?;
@@ -151,7 +151,7 @@ async fn wait_for_fault_tolerance(
 
     let goal = format!("a fault tolerance of {expected}");
     let check = || async { attempt().await.map_err(|error| error.to_string()) };
-    Ok(wait_for(&goal, PATIENCE, check).await?)
+    Ok(wait_for(&goal, STEP_TIMEOUT, check).await?)
 }
 
 /// Waits for signatures while these disks are slow, and again after that.
@@ -159,20 +159,20 @@ async fn sign_with_slow_disks(
     context: &ScenarioContext,
     name: &str,
     nodes: &[u64],
-    slow: Slow,
+    slow: FsyncDelay,
 ) -> Result<(), ScenarioError> {
     let began_us = monotonic_us();
     let mut disks = Vec::new();
     for id in nodes {
         let disk = context.disk(*id)?;
-        disk.slow(slow);
+        disk.set_fsync_delay(slow);
         disks.push((id, disk.stats(), disk));
     }
     context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
     let mut proof = Vec::new();
     for (id, before, disk) in disks {
-        disk.slow(Slow::Not);
+        disk.set_fsync_delay(FsyncDelay::Not);
 
         let after = disk.stats();
         let count = after.slowed.saturating_sub(before.slowed);
@@ -189,7 +189,7 @@ async fn sign_with_slow_disks(
         ));
     }
 
-    let fault = context.fault(began_us, name, nodes, &proof.join("; "));
-    context.fault_ended(fault);
+    let fault = context.record_fault(began_us, name, nodes, &proof.join("; "));
+    context.record_fault_end(fault);
     context.wait_for_signatures(SIGNATURES_PER_STEP).await
 }

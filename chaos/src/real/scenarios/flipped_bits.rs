@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use checker::history::HighWatermark;
-use cli::dev::process::Waited;
+use cli::dev::process::WaitOutcome;
 use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
@@ -20,17 +20,17 @@ use crate::real::context::ScenarioContext;
 use crate::real::copies::{self, ClonedNode};
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[Scenario {
     name: "flipped bits in every file",
     text: "A bit is flipped in each file of a data directory, one file at a time. The node either \
            keeps its watermarks or exits with code 65, 66 or 77 (R8).",
     needs: &[
-        Need::Root,
-        Need::File("/usr/bin/unshare", "util-linux"),
-        Need::File("/usr/sbin/ip", "iproute2"),
+        Requirement::Root,
+        Requirement::File("/usr/bin/unshare", "util-linux"),
+        Requirement::File("/usr/sbin/ip", "iproute2"),
     ],
     expects_violation: false,
     limit: SCENARIO_TIMEOUT,
@@ -67,13 +67,13 @@ enum Outcome {
 }
 
 async fn flip_bits(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
     let node = context.pick_node(&NODES)?;
 
     // Restart the node first, so that the database moves its log into tables.
     context.world_mut()?.kill(&[node])?;
     context.world_mut()?.start(&[node])?;
-    context.world_mut()?.ready(&NODES).await?;
+    context.world_mut()?.wait_until_ready(&NODES).await?;
     context.wait_for_signatures(2).await?;
 
     let began_us = monotonic_us();
@@ -110,11 +110,11 @@ async fn flip_bits(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
     let count = bits.len();
     let proof = format!("{count} bits: {}", summarize(&tally));
-    let fault = context.fault(began_us, NAME, &[node], &proof);
+    let fault = context.record_fault(began_us, NAME, &[node], &proof);
 
     context.world_mut()?.start(&[node])?;
-    context.world_mut()?.ready(&NODES).await?;
-    context.fault_ended(fault);
+    context.world_mut()?.wait_until_ready(&NODES).await?;
+    context.record_fault_end(fault);
     context.wait_for_signatures(2).await
 }
 
@@ -122,7 +122,11 @@ async fn flip_bits(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 /// damage must be detected.
 async fn shut_down(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
     context.process(node)?.signal(Signal::TERM)?;
-    match context.world_mut()?.ended(node, PATIENCE).await? {
+    match context
+        .world_mut()?
+        .wait_for_exit(node, STEP_TIMEOUT)
+        .await?
+    {
         Some(0) => Ok(()),
         other => Err(ScenarioError::step(format!(
             "node {node} exited with {other:?} on SIGTERM"
@@ -212,14 +216,14 @@ impl Outcome {
         let check = || async { admin.keys().await.map_err(|error| error.to_string()) };
 
         let waited = process
-            .wait_for_or_exit("the copy to respond or exit", PATIENCE, check)
+            .wait_for_or_exit("the copy to respond or exit", STEP_TIMEOUT, check)
             .await;
         match waited {
-            Ok(Waited::Found(report)) => {
+            Ok(WaitOutcome::Found(report)) => {
                 process.kill()?;
                 Ok(Self::Started(audit::watermarks(&report.keys)))
             }
-            Ok(Waited::Exited(status)) => match status.code() {
+            Ok(WaitOutcome::Exited(status)) => match status.code() {
                 Some(code) if REFUSAL_EXIT_CODES.contains(&code) || code == EXIT_REPAIRABLE => {
                     Ok(Self::Refused(code))
                 }
@@ -251,7 +255,7 @@ impl Outcome {
 
         match self {
             Self::Refused(EXIT_REPAIRABLE)
-                if !bit.file.ends_with(node::keys::shared_keys::FILE) =>
+                if !bit.file.ends_with(node::keys::threshold_keys::FILE) =>
             {
                 Err(ScenarioError::step(format!(
                     "{location} was flipped, and the node exited with {EXIT_REPAIRABLE}"

@@ -41,7 +41,7 @@ const SIGNATURES_PER_STEP: usize = 8;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn kill_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
     context.measure(1).await?;
 
     for _ in 0..SAMPLES {
@@ -50,7 +50,7 @@ async fn kill_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError>
 
         let began_us = monotonic_us();
         context.world_mut()?.kill(&[leader])?;
-        let fault = context.fault(began_us, KILL_LEADER, &[leader], "its process is gone");
+        let fault = context.record_fault(began_us, KILL_LEADER, &[leader], "its process is gone");
 
         context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
         let new_leader = context.world()?.leader().await?;
@@ -61,15 +61,15 @@ async fn kill_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError>
             ));
         }
 
-        context.fault_ended(fault);
+        context.record_fault_end(fault);
         context.world_mut()?.start(&[leader])?;
-        context.world_mut()?.ready(&[leader]).await?;
+        context.world_mut()?.wait_until_ready(&[leader]).await?;
     }
     Ok(())
 }
 
 async fn terminate_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
 
     for _ in 0..SAMPLES {
         context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
@@ -77,8 +77,11 @@ async fn terminate_leader(context: &mut ScenarioContext) -> Result<(), ScenarioE
 
         let began_us = monotonic_us();
         context.process(leader)?.signal(Signal::TERM)?;
-        let code = context.world_mut()?.ended(leader, DRAIN_TIMEOUT).await?;
-        let fault = context.fault(
+        let code = context
+            .world_mut()?
+            .wait_for_exit(leader, DRAIN_TIMEOUT)
+            .await?;
+        let fault = context.record_fault(
             began_us,
             TRANSFER,
             &[leader],
@@ -90,9 +93,9 @@ async fn terminate_leader(context: &mut ScenarioContext) -> Result<(), ScenarioE
             return Err(ScenarioError::step(text));
         }
 
-        context.fault_ended(fault);
+        context.record_fault_end(fault);
         context.world_mut()?.start(&[leader])?;
-        context.world_mut()?.ready(&[leader]).await?;
+        context.world_mut()?.wait_until_ready(&[leader]).await?;
     }
     Ok(())
 }

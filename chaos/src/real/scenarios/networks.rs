@@ -159,9 +159,9 @@ async fn heal_network(
     }
 
     let proof = format!("{dropped} packets were dropped");
-    let fault = context.fault(began_us, name, nodes, &proof);
-    context.fault_ended(fault);
+    let fault = context.record_fault(began_us, name, nodes, &proof);
+    context.record_fault_end(fault);
 
-    context.world_mut()?.ready(&NODES).await?;
+    context.world_mut()?.wait_until_ready(&NODES).await?;
     context.wait_for_signatures(2).await
 }

@@ -10,8 +10,8 @@ use crate::real::context::ScenarioContext;
 use crate::real::control_group::ControlGroup;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -28,7 +28,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "leader starved of CPU",
         text: "The leader is limited to 3% of one CPU. It slows down and loses leadership, without \
                double signing.",
-        needs: &[Need::Root],
+        needs: &[Requirement::Root],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(starve_leader(context)),
@@ -38,7 +38,7 @@ pub(crate) const ALL: &[Scenario] = &[
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 
 async fn pause_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
 
     for _ in 0..2 {
         context.wait_for_signatures(3).await?;
@@ -53,11 +53,11 @@ async fn pause_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError
             "its process was in state T for {} s; the others released {released} signatures",
             monotonic_us().saturating_sub(began_us) / 1_000_000
         );
-        let fault = context.fault(began_us, PAUSE_FAULT, &[leader], &proof);
+        let fault = context.record_fault(began_us, PAUSE_FAULT, &[leader], &proof);
 
         context.world()?.machine(leader)?.resume()?;
-        context.fault_ended(fault);
-        context.world_mut()?.ready(&NODES).await?;
+        context.record_fault_end(fault);
+        context.world_mut()?.wait_until_ready(&NODES).await?;
     }
 
     context.wait_for_signatures(2).await
@@ -86,7 +86,7 @@ async fn wait_for_peers_to_sign(
         }
     };
 
-    let released = wait_for("the other nodes to sign", PATIENCE, check).await;
+    let released = wait_for("the other nodes to sign", STEP_TIMEOUT, check).await;
     released.map_err(|error| ScenarioError::no_effect(PAUSE_FAULT, error))
 }
 
@@ -96,7 +96,7 @@ const CPU_QUOTA_MS: u32 = 3;
 const STARVATION_TIME: Duration = Duration::from_secs(4);
 
 async fn starve_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
 
     for _ in 0..2 {
         context.wait_for_signatures(3).await?;
@@ -120,9 +120,9 @@ async fn starve_leader(context: &mut ScenarioContext) -> Result<(), ScenarioErro
             throttled.as_millis(),
             STARVATION_TIME.as_secs()
         );
-        let fault = context.fault(began_us, STARVATION_FAULT, &[leader], &proof);
-        context.fault_ended(fault);
-        context.world_mut()?.ready(&NODES).await?;
+        let fault = context.record_fault(began_us, STARVATION_FAULT, &[leader], &proof);
+        context.record_fault_end(fault);
+        context.world_mut()?.wait_until_ready(&NODES).await?;
     }
 
     context.wait_for_signatures(2).await

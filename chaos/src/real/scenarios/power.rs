@@ -160,7 +160,7 @@ async fn cut_at_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError
         context.wait_for_signatures(2).await?;
 
         context.restore_power(cut, Survival::Drop)?;
-        context.world_mut()?.ready(&[node]).await?;
+        context.world_mut()?.wait_until_ready(&[node]).await?;
         context.wait_for_signatures(2).await?;
     }
     Ok(())

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cli::dev::deadline::Deadline;
-use lossyfs::{Slow, Survival};
+use lossyfs::{FsyncDelay, Survival};
 use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
@@ -14,7 +14,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::network::NEEDS_WITH_FUSE;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -62,17 +62,17 @@ async fn after_a_restart(context: &mut ScenarioContext) -> Result<(), ScenarioEr
         context.world_mut()?.kill(&nodes)?;
         let proof = unsynced_writes_proof(context, &nodes)?;
         let name = "killed and restarted on unsynced bytes";
-        let fault = context.fault(began_us, name, &nodes, &proof);
+        let fault = context.record_fault(began_us, name, &nodes, &proof);
 
         context.world_mut()?.start(&nodes)?;
         // Hit different moments between the start of the process and its first acknowledgment.
         let wait = Duration::from_millis(context.random.random_range(0..600));
         tokio::time::sleep(wait).await;
-        context.fault_ended(fault);
+        context.record_fault_end(fault);
 
         let cut = context.cut_power("power cut after a restart", &NODES)?;
         context.restore_power(cut, Survival::Drop)?;
-        context.world_mut()?.ready(&NODES).await?;
+        context.world_mut()?.wait_until_ready(&NODES).await?;
         context.wait_for_signatures(4).await?;
     }
     Ok(())
@@ -124,7 +124,7 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
         let node = context.pick_node(&NODES)?;
         wait_for_a_snapshot(context, node).await?;
         let cut = context.cut_power(SNAPSHOT_FAULT, &[node])?;
-        context.disk(node)?.slow(Slow::Not);
+        context.disk(node)?.set_fsync_delay(FsyncDelay::Not);
         context.wait_for_signatures(2).await?;
 
         context.restore_power(cut, survival)?;
@@ -137,13 +137,15 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
 /// Waits until a node is writing a snapshot. Slow fsyncs leave enough time to cut the power.
 async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
     let machine = context.world()?.machine(node)?;
-    let staged = disk::staged(&machine.process().data_dir().join("snapshot"));
-    machine.disk()?.slow(Slow::Fixed(FSYNC_DELAY));
+    let staged = disk::staging_path(&machine.process().data_dir().join("snapshot"));
+    machine
+        .disk()?
+        .set_fsync_delay(FsyncDelay::Fixed(FSYNC_DELAY));
 
     // The staged file is short-lived, so this polls more often than `wait_for`.
-    let deadline = Deadline::after(PATIENCE);
+    let deadline = Deadline::after(STEP_TIMEOUT);
     while !staged.exists() {
-        if deadline.passed() {
+        if deadline.has_expired() {
             return Err(ScenarioError::no_effect(
                 SNAPSHOT_FAULT,
                 format!("{} was never seen", staged.display()),
@@ -163,7 +165,7 @@ async fn during_catch_up(context: &mut ScenarioContext) -> Result<(), ScenarioEr
         let old_leader = context.world()?.leader().await?;
         let began_us = monotonic_us();
         context.world_mut()?.kill(&[old_leader])?;
-        let fault = context.fault(
+        let fault = context.record_fault(
             began_us,
             "leader killed",
             &[old_leader],
@@ -173,7 +175,7 @@ async fn during_catch_up(context: &mut ScenarioContext) -> Result<(), ScenarioEr
 
         context.world_mut()?.start(&[old_leader])?;
         let new = context.world_mut()?.first_status(old_leader).await?.leader;
-        context.fault_ended(fault);
+        context.record_fault_end(fault);
 
         let target = match new {
             Some(new) if round % 2 == 1 => new.0,
@@ -185,7 +187,7 @@ async fn during_catch_up(context: &mut ScenarioContext) -> Result<(), ScenarioEr
 
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
-        context.world_mut()?.ready(&NODES).await?;
+        context.world_mut()?.wait_until_ready(&NODES).await?;
         context.wait_for_signatures(3).await?;
     }
     Ok(())

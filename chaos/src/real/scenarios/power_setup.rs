@@ -11,16 +11,16 @@ use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::power::{Fsync, arm_power_cut};
-use crate::real::scenario::{Need, SCENARIO_TIMEOUT, Scenario};
+use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
 use crate::real::test_keys::TestKey;
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut during init",
         text: "A machine loses power at each of several fsyncs of `quorate init`. Rerunning the \
                command either succeeds or reports that the node already exists.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(during_init(context)),
@@ -29,7 +29,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "power cut during bootstrap",
         text: "A node loses power at an fsync of `quorate cluster bootstrap`. Rerunning the \
                command succeeds, and all nodes end up in the same cluster.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(during_bootstrap(context)),
@@ -38,7 +38,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "power cut during enroll",
         text: "For each key, the leader loses power at an fsync of `quorate key enroll`. Rerunning \
                the command either succeeds or reports that the key is already enrolled.",
-        needs: &[Need::Fuse],
+        needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(during_enroll(context)),
@@ -63,9 +63,9 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         arm_power_cut(&disk, fsync);
         let first_output = context.world()?.quorate(1, &["init"]).await;
 
-        if disk.is_cut().is_none() {
+        if disk.power_cut().is_none() {
             // There are fewer than `n` fsyncs: the command completed, so its node must survive.
-            disk.cut();
+            disk.cut_power();
             let cut = context.kill_after_cut("power cut after init", &[1], monotonic_us())?;
             context.restore_disks(cut, Survival::Drop)?;
             rerun_init(context, Some(first_output?)).await?;
@@ -154,7 +154,7 @@ async fn during_bootstrap(context: &mut ScenarioContext) -> Result<(), ScenarioE
 
         let machine = context.world()?.machine(target)?;
         machine
-            .wait_for_power_cut("power cut during bootstrap", PATIENCE)
+            .wait_for_power_cut("power cut during bootstrap", STEP_TIMEOUT)
             .await?;
         let cut =
             context.kill_after_cut("power cut during bootstrap", &[target], monotonic_us())?;
@@ -204,7 +204,7 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         context
             .world()?
             .machine(leader)?
-            .wait_for_power_cut("power cut during enroll", PATIENCE)
+            .wait_for_power_cut("power cut during enroll", STEP_TIMEOUT)
             .await?;
         let cut = context.kill_after_cut("power cut during enroll", &[leader], monotonic_us())?;
 
@@ -223,7 +223,7 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
             reply: OperatorReply::Committed,
         });
 
-        context.world_mut()?.ready(&NODES).await?;
+        context.world_mut()?.wait_until_ready(&NODES).await?;
         context.start_bakers(std::slice::from_ref(key))?;
         context.wait_for_signatures(2).await?;
     }

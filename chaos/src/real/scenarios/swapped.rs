@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use cli::dev::deadline::wait_for;
-use cli::dev::process::Waited;
+use cli::dev::process::WaitOutcome;
 use node::run::audit::monotonic_us;
 
 use crate::real::context::ScenarioContext;
@@ -12,7 +12,7 @@ use crate::real::copies;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::world::{NODES, STEP_TIMEOUT};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -57,7 +57,7 @@ fn swap(context: &ScenarioContext, [one, other]: [u64; 2]) -> Result<(), Scenari
 }
 
 async fn while_stopped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
     let (third, pair) = choose_pair(context)?;
     let before = addresses(context, third, pair)
         .await
@@ -76,14 +76,14 @@ async fn while_stopped(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         }
         Err(format!("node {third} reports {now:?}"))
     };
-    let moved = wait_for("two nodes to swap their addresses", PATIENCE, check)
+    let moved = wait_for("two nodes to swap their addresses", STEP_TIMEOUT, check)
         .await
         .map_err(|error| ScenarioError::no_effect(name, error))?;
     tokio::time::sleep(SWAP_DURATION).await;
 
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
-    let fault = context.fault(
+    let fault = context.record_fault(
         began_us,
         name,
         &pair,
@@ -91,8 +91,8 @@ async fn while_stopped(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     );
 
     context.world_mut()?.start(&pair)?;
-    context.world_mut()?.ready(&NODES).await?;
-    context.fault_ended(fault);
+    context.world_mut()?.wait_until_ready(&NODES).await?;
+    context.record_fault_end(fault);
     context.wait_for_signatures(3).await
 }
 
@@ -117,7 +117,7 @@ async fn addresses(
 }
 
 async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Plain).await?;
+    context.start_cluster(DiskKind::Plain).await?;
     let (_, pair) = choose_pair(context)?;
     let [killed, running] = pair;
 
@@ -128,13 +128,16 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     // back.
     context
         .load()?
-        .wait_for_keys(|key| !key.is_threshold(), 3, PATIENCE)
+        .wait_for_keys(|key| !key.is_threshold(), 3, STEP_TIMEOUT)
         .await?;
 
     // The data directory at its path belongs to the other node, which has locked it.
     context.world_mut()?.kill(&[killed])?;
     context.world_mut()?.start(&[killed])?;
-    let code = context.world_mut()?.ended(killed, PATIENCE).await?;
+    let code = context
+        .world_mut()?
+        .wait_for_exit(killed, STEP_TIMEOUT)
+        .await?;
     let log = context.process(killed)?.log();
     if code != Some(74) {
         let last_line = copies::last_log_line(&log);
@@ -163,13 +166,13 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     }
 
     let name = "data directories swapped while running";
-    let fault = context.fault(began_us, name, &pair, &proof);
+    let fault = context.record_fault(began_us, name, &pair, &proof);
 
     context.world_mut()?.kill(&[running])?;
     context.world_mut()?.start(&[running])?;
     let survivors = context.surviving_nodes();
-    context.world_mut()?.ready(&survivors).await?;
-    context.fault_ended(fault);
+    context.world_mut()?.wait_until_ready(&survivors).await?;
+    context.record_fault_end(fault);
     context.wait_for_signatures(2).await
 }
 
@@ -209,7 +212,7 @@ async fn swap_between_writes(
     };
 
     let check = || async { attempt().await.map_err(|error| error.to_string()) };
-    Ok(wait_for("a moment between two writes", PATIENCE, check).await?)
+    Ok(wait_for("a moment between two writes", STEP_TIMEOUT, check).await?)
 }
 
 /// Waits until a running node has written its rollback guard again.
@@ -224,7 +227,7 @@ async fn wait_for_guard_write(context: &ScenarioContext, node: u64) -> Result<()
         }
         Ok(())
     };
-    Ok(wait_for("a guard to be written", PATIENCE, check).await?)
+    Ok(wait_for("a guard to be written", STEP_TIMEOUT, check).await?)
 }
 
 /// Returns the exit code of a node that was just started; `None` if it joins the cluster.
@@ -236,7 +239,7 @@ async fn wait_for_join_or_refusal(
         .world_mut()?
         .status_or_exit(node, |status| status.leader.is_some())
         .await?;
-    let Waited::Exited(status) = waited else {
+    let WaitOutcome::Exited(status) = waited else {
         return Ok(None);
     };
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{end_fault_after, start_fault};
-use crate::sim::dice::Dice;
 use crate::sim::host::Crash;
 use crate::sim::network::Machine;
+use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// Pauses a process, like SIGSTOP.
-pub fn pause(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn pause(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     let time = if dice.chance(500) {
         dice.millis(50, 600)
     } else {
@@ -31,18 +31,18 @@ pub fn pause_for(world: &Arc<World>, machine: Machine, time: Duration) {
     end_fault_after(world, fault, time, move |_world| process.tasks().resume());
 }
 
-pub fn crash_one(world: &Arc<World>, machine: Machine, crash: Crash, dice: &mut Dice) {
+pub fn crash_one(world: &Arc<World>, machine: Machine, crash: Crash, dice: &mut SimRng) {
     crash_and_restart(world, machine, crash, draw_downtime(dice));
 }
 
 /// Cuts the power of all machines but one, at the same time.
-pub fn crash_all_but_one(world: &Arc<World>, spared: Machine, dice: &mut Dice) {
+pub fn crash_all_but_one(world: &Arc<World>, spared: Machine, dice: &mut SimRng) {
     let name = "power cut of two";
     crash_together(world, &world.others(spared), Crash::PowerCut, name, dice);
 }
 
 /// Crashes all machines at the same time.
-pub fn crash_all(world: &Arc<World>, crash: Crash, dice: &mut Dice) {
+pub fn crash_all(world: &Arc<World>, crash: Crash, dice: &mut SimRng) {
     let name = match crash {
         Crash::Kill => "kill of all",
         Crash::PowerCut => "power cut of all",
@@ -55,10 +55,10 @@ fn crash_together(
     machines: &[Machine],
     crash: Crash,
     name: &str,
-    dice: &mut Dice,
+    dice: &mut SimRng,
 ) {
     let fault = start_fault(world, name, machines, "the processes have ended");
-    world.history.fault_ended(fault);
+    world.history.record_fault_end(fault);
     for machine in machines {
         crash_and_restart(world, *machine, crash, draw_downtime(dice));
     }
@@ -97,7 +97,7 @@ pub fn crash_after_vote(world: &Arc<World>, machine: Machine, crash: Crash, down
 }
 
 /// Favors short downtimes, so that the old process's messages are still in flight at the restart.
-pub fn draw_downtime(dice: &mut Dice) -> Duration {
+pub fn draw_downtime(dice: &mut SimRng) -> Duration {
     match dice.between(0, 3) {
         0 | 1 => dice.millis(1, 150),
         2 => dice.millis(100, 900),

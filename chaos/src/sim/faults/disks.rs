@@ -13,13 +13,13 @@ use tokio::time::sleep;
 use super::crashes::crash_and_restart;
 use super::network::isolate_for;
 use super::{end_fault_after, end_slow_disk, request_next_round, start_fault, start_slow_disk};
-use crate::sim::dice::Dice;
 use crate::sim::host::{Crash, Host};
 use crate::sim::network::Machine;
+use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// Makes the fsyncs of a machine slow.
-pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     let Some(host) = world.host(machine) else {
         return;
     };
@@ -33,7 +33,7 @@ pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
 }
 
 /// Makes the next fsync of a machine fail and lose its data.
-pub fn failing_fsync(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn failing_fsync(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     let Some(host) = world.host(machine) else {
         return;
     };
@@ -63,7 +63,7 @@ enum Replacement {
 /// To make a missed detection harmful, one follower first loses its unsynced entries, which leaves
 /// them only on the replaced disk and one other node. That node is then isolated. If the follower
 /// trusted the replaced disk, the two would form a quorum without those entries.
-pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: Dice) {
+pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
     let kinds = [
         (1, Replacement::Wiped),
         (5, Replacement::Recreated),
@@ -71,7 +71,9 @@ pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: Dice) {
         (4, Replacement::CloneBeside),
         (4, Replacement::CloneAfter),
     ];
-    let kind = *dice.weighted(&kinds).unwrap_or(&Replacement::Restored);
+    let kind = *dice
+        .choose_weighted(&kinds)
+        .unwrap_or(&Replacement::Restored);
     let Some(host) = world.host(machine).filter(|host| host.running().is_some()) else {
         return;
     };
@@ -86,7 +88,7 @@ pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: Dice) {
     }
 }
 
-async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut Dice) {
+async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut SimRng) {
     sleep(dice.millis(1_200, 2_000)).await;
     let behind = leave_behind(world, host.machine, dice).await;
 
@@ -109,7 +111,7 @@ async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut 
 
 /// Creates the node again and adds it to the cluster, as an operator would: mostly with its old key
 /// from a backup, which the others accept, and sometimes with a new one.
-async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
+async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     let new_key = NodeKey::from_seed(&dice.bytes());
     let key = if dice.chance(800) {
         Ok(host.key.clone())
@@ -141,7 +143,7 @@ async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
         .await;
 }
 
-async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
+async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     let image = outdated_image(host, dice).await;
     let behind = leave_behind(world, host.machine, dice).await;
 
@@ -159,7 +161,7 @@ async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
 
 /// Restores a VM snapshot that was taken as the node started. The snapshot includes memory, so the
 /// node comes back with the same boot counter and nonce.
-pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
+pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     host.crash(Crash::Kill);
     let image = host.disk.image();
     host.start();
@@ -175,14 +177,14 @@ pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mu
         "it has its old boot",
     );
 
-    host.repeat_boot();
+    host.reuse_boot_nonce();
     host.start();
     sleep(AFTERMATH).await;
 }
 
 /// Starts a clone of a running node on a new machine. It usually takes the original's address, as
 /// when an operator migrates a node and forgets to stop the old one.
-async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
+async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     let disk = MemoryDisk::new();
     disk.set_image(host.disk.image());
     // Without this delay, the clone's log is current and only its boot gives it away.
@@ -218,7 +220,7 @@ async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
 }
 
 /// Replaces a machine by an older copy of its disk, at the same address.
-async fn clone_after(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
+async fn clone_after(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     let image = outdated_image(host, dice).await;
     let behind = leave_behind(world, host.machine, dice).await;
 
@@ -236,7 +238,7 @@ async fn clone_after(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
 
 /// Copies a disk, and waits until the node has written newer entries and reported them to its
 /// peers. Until then, no peer could know that the copy is outdated.
-async fn outdated_image(host: &Host, dice: &mut Dice) -> DiskImage {
+async fn outdated_image(host: &Host, dice: &mut SimRng) -> DiskImage {
     let image = host.disk.image();
     let before = host.disk.durable_log().last().copied();
     for _wait in 0..400 {
@@ -275,11 +277,11 @@ fn record_replacement(world: &World, host: &Host, before: &[LogId]) {
 
 /// Makes the disk of a follower slow and then cuts its power, so that it lacks the newest entries.
 /// Returns the follower.
-async fn leave_behind(world: &Arc<World>, replaced: Machine, dice: &mut Dice) -> Option<Machine> {
+async fn leave_behind(world: &Arc<World>, replaced: Machine, dice: &mut SimRng) -> Option<Machine> {
     let leader = world.leader();
     let mut followers = world.others(replaced);
     followers.retain(|other| Some(*other) != leader);
-    let behind = *dice.one_of(&followers)?;
+    let behind = *dice.choose(&followers)?;
 
     let fault = start_slow_disk(world, behind, (2_000_000, 2_500_000))?;
     if let Some(leader) = leader {

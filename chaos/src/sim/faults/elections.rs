@@ -7,15 +7,15 @@ use tokio::time::sleep;
 
 use super::crashes::{crash_after_vote, crash_and_restart, draw_downtime, pause_for};
 use super::{end_slow_disk, start_slow_disk};
-use crate::sim::dice::Dice;
 use crate::sim::fault_point::FaultPoint;
 use crate::sim::host::Crash;
+use crate::sim::rng::SimRng;
 use crate::sim::time::deadline_after;
 use crate::sim::world::World;
 
 /// Stops the leader, and cuts the power of each node that votes for the next one. The voters return
 /// quickly, so that they may be asked to vote in the same term again.
-pub fn voter_loses_power(world: &Arc<World>, mut dice: Dice) {
+pub fn voter_loses_power(world: &Arc<World>, mut dice: SimRng) {
     let Some(leader) = world.leader() else {
         return;
     };
@@ -44,7 +44,7 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: Dice) {
 
 /// Makes the leader's disk slow, so that only the followers store new entries, and then cuts its
 /// power. It returns before an election starts.
-pub fn leader_loses_tail(world: &Arc<World>, mut dice: Dice) {
+pub fn leader_loses_tail(world: &Arc<World>, mut dice: SimRng) {
     let Some(leader) = world.leader() else {
         return;
     };
@@ -93,7 +93,7 @@ pub fn transfer(world: &Arc<World>) {
     let transfer = running
         .process
         .tasks()
-        .spawn(async move { cluster.transfer(deadline).await });
+        .spawn(async move { cluster.transfer_leadership(deadline).await });
     tokio::spawn(async move {
         if let Ok(Ok(Ok(_leader))) = running.process.unless_ended(transfer).await {
             world.coverage.count("event: leadership transferred");

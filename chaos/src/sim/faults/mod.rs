@@ -26,7 +26,9 @@ pub fn start_fault(world: &World, name: &str, machines: &[Machine], proof: &str)
     let nodes = machines
         .iter()
         .filter_map(|machine| world.node_of(*machine));
-    world.history.fault(name, nodes.collect(), proof.to_owned())
+    world
+        .history
+        .record_fault_start(name, nodes.collect(), proof.to_owned())
 }
 
 /// Calls `undo` after `time`, unless healing has cleared the fault by then.
@@ -41,7 +43,7 @@ pub fn end_fault_after(
         sleep(time).await;
         if !world.is_healing() {
             undo(&world);
-            world.history.fault_ended(fault);
+            world.history.record_fault_end(fault);
         }
     });
 }
@@ -57,7 +59,7 @@ pub fn end_slow_disk(world: &World, machine: Machine, fault: u64) {
     if let Some(host) = world.host(machine) {
         host.sim_disk.set_fsync_time(world.plan.fsync_us);
     }
-    world.history.fault_ended(fault);
+    world.history.record_fault_end(fault);
 }
 
 /// Makes the cluster write a new entry, by requesting an attestation in the background.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{end_fault_after, start_fault};
-use crate::sim::dice::Dice;
 use crate::sim::network::{LinkConditions, Machine};
+use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// Cuts one direction between two machines, and sometimes also to the third.
-pub fn one_way(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
-    let other = *dice.one_of(&world.others(machine)).unwrap_or(&machine);
+pub fn one_way(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
+    let other = *dice.choose(&world.others(machine)).unwrap_or(&machine);
     let (from, to) = if dice.chance(500) {
         (machine, other)
     } else {
@@ -31,12 +31,12 @@ pub fn one_way(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
 }
 
 /// Cuts all links of a machine.
-pub fn isolate(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn isolate(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     isolate_for(world, machine, draw_duration(dice));
 }
 
 /// Isolates a machine for long enough that, with a short log, it needs a snapshot to catch up.
-pub fn isolate_until_purged(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn isolate_until_purged(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     isolate_for(world, machine, dice.millis(1_200, 2_500));
 }
 
@@ -50,7 +50,7 @@ pub fn isolate_for(world: &Arc<World>, machine: Machine, time: Duration) {
 }
 
 /// Makes all links drop and duplicate many messages.
-pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
+pub fn lossy(world: &Arc<World>, dice: &mut SimRng) {
     let usual = world.plan.conditions;
     world.network.set_conditions(LinkConditions {
         lost_per_mille: dice.between(50, 300),
@@ -70,7 +70,7 @@ pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
 }
 
 /// Delays and reorders all messages of a machine.
-pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     let conditions = LinkConditions {
         delay_us: (1_000, dice.between(20_000, 120_000)),
         ..world.plan.conditions
@@ -83,7 +83,7 @@ pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     });
 }
 
-fn draw_duration(dice: &mut Dice) -> Duration {
+fn draw_duration(dice: &mut SimRng) -> Duration {
     if dice.chance(600) {
         dice.millis(100, 900)
     } else {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use node::peers::transport::PACKET_MAX;
 
 use super::{end_fault_after, start_fault};
-use crate::sim::dice::Dice;
 use crate::sim::network::{Filter, Machine};
+use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub enum PartialFailure {
 
 impl PartialFailure {
     /// Draws a failure of a machine's disk, or of one or all of its links in one direction.
-    pub fn draw(world: &World, machine: Machine, dice: &mut Dice) -> Self {
+    pub fn draw(world: &World, machine: Machine, dice: &mut SimRng) -> Self {
         let mtu = usize::try_from(dice.between(400, PACKET_MAX.into())).unwrap_or_default();
         let filters = [
             None,
@@ -27,7 +27,7 @@ impl PartialFailure {
             Some(Filter::LargerThan(mtu)),
             Some(Filter::Raft),
         ];
-        let Some(filter) = dice.one_of(&filters).copied().flatten() else {
+        let Some(filter) = dice.choose(&filters).copied().flatten() else {
             return Self::Disk(machine);
         };
 
@@ -38,7 +38,7 @@ impl PartialFailure {
         let is_outbound = is_detectable && dice.chance(500);
 
         let mut peers = world.others(machine);
-        if is_single_link && let Some(&peer) = dice.one_of(&peers) {
+        if is_single_link && let Some(&peer) = dice.choose(&peers) {
             peers = vec![peer];
         }
         let links = peers
@@ -95,7 +95,7 @@ impl PartialFailure {
 }
 
 /// Injects a random partial failure that lasts up to six seconds.
-pub fn inject(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn inject(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     let failure = PartialFailure::draw(world, machine, dice);
     let fault = failure.start(world);
     end_fault_after(world, fault, dice.millis(500, 6_000), move |world| {

@@ -7,15 +7,15 @@ use tokio::time::sleep;
 
 use super::crashes::{crash_after_vote, crash_and_restart, draw_downtime, pause_for};
 use super::{end_slow_disk, request_next_round, start_fault, start_slow_disk};
-use crate::sim::dice::Dice;
 use crate::sim::fault_point::FaultPoint;
 use crate::sim::host::Crash;
 use crate::sim::network::Machine;
+use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// Kills a process, restarts it, and then cuts the power. The new process reads unsynced writes of
 /// the old one. It must not treat them as durable.
-pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
+pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
     let Some(host) = world.host(machine) else {
         return;
     };
@@ -24,7 +24,7 @@ pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
         return;
     }
     let fault = start_fault(world, "kill", &[machine], "the process has ended");
-    world.history.fault_ended(fault);
+    world.history.record_fault_end(fault);
 
     let restart = dice.millis(1, 80);
     let cut = dice.millis(5, 2_000);
@@ -41,7 +41,7 @@ pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
 }
 
 /// Makes a disk slow, and then cuts the power, so that many writes are lost.
-pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
+pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
     let slow_us = dice.between(60_000, 250_000);
     let Some(slow) = start_slow_disk(world, machine, (slow_us, slow_us)) else {
         return;
@@ -62,7 +62,7 @@ pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
 /// Kills a follower while the newest entry is only in its page cache and on the leader's disk. The
 /// other follower is isolated. The killed node reads the entry after its restart, and then loses
 /// power.
-pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: Dice) {
+pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: SimRng) {
     let quiet = Duration::from_millis(400);
     let before_kill = dice.millis(1, 60);
     // A peer that didn't see the old process exit distrusts the new one for a second.
@@ -111,12 +111,12 @@ pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: Dice) {
         end_slow_disk(world, killed, slow);
     }
     world.network.reconnect(isolated);
-    world.history.fault_ended(isolation);
+    world.history.record_fault_end(isolation);
     crash_and_restart(world, killed, Crash::PowerCut, downtime);
 }
 
 /// Crashes or pauses a process at a fault point.
-pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, mut dice: Dice) {
+pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, mut dice: SimRng) {
     let Some(process) = world.process(machine) else {
         return;
     };
@@ -151,7 +151,7 @@ pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, m
 }
 
 /// Shuts a node down as an operator does, and starts it again.
-pub fn drain(world: &Arc<World>, machine: Machine, mut dice: Dice) {
+pub fn drain(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
     let Some(host) = world.host(machine).filter(|host| host.running().is_some()) else {
         return;
     };
@@ -168,6 +168,6 @@ pub fn drain(world: &Arc<World>, machine: Machine, mut dice: Dice) {
             }
             world.start_later(machine, downtime);
         }
-        world.history.fault_ended(fault);
+        world.history.record_fault_end(fault);
     });
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::{end_fault_after, start_fault};
-use crate::sim::dice::Dice;
 use crate::sim::network::Machine;
+use crate::sim::rng::SimRng;
 use crate::sim::signer::SignerBehavior;
 use crate::sim::world::World;
 
 /// Makes a machine's signers fail, hang, slow down or return wrong signatures.
-pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
+pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
     let behaviors = [
         (3, (SignerBehavior::Fail, "signer fails")),
         (3, (SignerBehavior::FailAfterSigning, "signer fails")),
@@ -18,7 +18,7 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
         (4, (SignerBehavior::Slow, "signer slow")),
     ];
     let (behavior, name) = *dice
-        .weighted(&behaviors)
+        .choose_weighted(&behaviors)
         .unwrap_or(&(SignerBehavior::Fail, "signer fails"));
     let Some(host) = world.host(machine) else {
         return;
@@ -32,9 +32,9 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
 }
 
 /// Moves all wall clocks forward or back.
-pub fn clock_jump(world: &Arc<World>, dice: &mut Dice) {
+pub fn clock_jump(world: &Arc<World>, dice: &mut SimRng) {
     let forward = dice.chance(500);
     world.jump_clock(forward, dice.between(1, 1_000_000));
     let fault = start_fault(world, "clock jump", &world.machines(), "the clock was set");
-    world.history.fault_ended(fault);
+    world.history.record_fault_end(fault);
 }

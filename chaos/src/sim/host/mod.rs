@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::disk::SimDisk;
 use super::environment::Environment;
-use super::fault_point::ProcessRun;
+use super::fault_point::SimProcess;
 use super::keyring;
 use super::network::Machine;
 use super::signer::Signers;
@@ -54,7 +54,7 @@ struct State {
     /// The address for peers.
     address: Address,
     boots: u64,
-    running: Option<Running>,
+    running: Option<RunningNode>,
     /// After a fault has replaced the disk, the node may refuse to run, and isn't restarted.
     disk_replaced: bool,
     membership: Membership,
@@ -88,8 +88,8 @@ enum Leftovers {
 
 /// Handles to a node that has finished starting up.
 #[derive(Clone)]
-pub struct Running {
-    pub process: Arc<ProcessRun>,
+pub struct RunningNode {
+    pub process: Arc<SimProcess>,
     pub cluster: Cluster,
     /// What `/readyz` reports, in schedules that have a load balancer.
     pub monitor: Option<Monitor>,
@@ -120,7 +120,7 @@ impl Host {
             let own = Weak::clone(own);
             let on_failure = move |reason: &str| {
                 if let Some(host) = own.upgrade() {
-                    host.exited(EXIT_IO, reason);
+                    host.on_exit(EXIT_IO, reason);
                 }
             };
             Self {
@@ -162,7 +162,7 @@ impl Host {
     }
 
     /// Connects a process to the network under this machine's identity.
-    pub fn transport(&self, process: &Arc<ProcessRun>) -> SimTransport {
+    pub fn transport(&self, process: &Arc<SimProcess>) -> SimTransport {
         SimTransport {
             environment: Arc::downgrade(&self.environment),
             machine: self.machine,
@@ -173,12 +173,12 @@ impl Host {
     }
 
     /// Returns the current process, even if it is still starting up.
-    pub fn process(&self) -> Option<Arc<ProcessRun>> {
+    pub fn process(&self) -> Option<Arc<SimProcess>> {
         self.sim_disk.process()
     }
 
     /// Returns the node, unless it is down or still starting up.
-    pub fn running(&self) -> Option<Running> {
+    pub fn running(&self) -> Option<RunningNode> {
         self.state.lock().running.clone()
     }
 
@@ -224,7 +224,7 @@ impl Host {
     }
 
     /// Switches the machine off permanently, or allows it to start again.
-    pub fn set_off(&self, is_off: bool) {
+    pub fn set_powered_off(&self, is_off: bool) {
         if is_off {
             self.crash(Crash::PowerCut);
         }
@@ -243,7 +243,7 @@ impl Host {
     }
 
     /// Makes the next process reuse the previous one's boot nonce.
-    pub fn repeat_boot(&self) {
+    pub fn reuse_boot_nonce(&self) {
         let mut state = self.state.lock();
         state.boots = state.boots.saturating_sub(1);
     }
@@ -255,12 +255,12 @@ impl Host {
         cluster
             .view()
             .borrow()
-            .may_fail(&capabilities, &Times::default())
+            .fault_tolerance(&capabilities, &Times::default())
     }
 
     /// Starts a process, unless one is running.
     pub fn start(self: &Arc<Self>) {
-        let process = Arc::new(ProcessRun::new());
+        let process = Arc::new(SimProcess::new());
         if self.state.lock().is_off {
             return;
         }
@@ -287,7 +287,7 @@ impl Host {
         tasks.spawn(async move {
             match process::start_node(&host, &process, boot).await {
                 Ok(running) => host.run(running).await,
-                Err(error) => host.exited(error.exit_code, &error.reason),
+                Err(error) => host.on_exit(error.exit_code, &error.reason),
             }
         });
     }
@@ -304,7 +304,7 @@ impl Host {
     }
 
     /// Serves requests until the node has to stop.
-    async fn run(self: &Arc<Self>, running: Running) {
+    async fn run(self: &Arc<Self>, running: RunningNode) {
         let cluster = running.cluster.clone();
         self.state.lock().running = Some(running.clone());
 
@@ -327,13 +327,13 @@ impl Host {
         ));
 
         let stop = tokio::select! {
-            stop = cluster.must_stop() => stop,
-            () = cluster.left() => {
+            stop = cluster.wait_for_fatal_error() => stop,
+            () = cluster.wait_until_removed() => {
                 drain.run(&cluster).await;
                 cluster.leave()
             }
         };
-        self.exited(stop.exit.code(), &stop.what);
+        self.on_exit(stop.exit.code(), &stop.message);
     }
 
     /// Ends the process abruptly. Returns `false` if none was running.
@@ -418,7 +418,7 @@ impl Host {
     }
 
     /// Handles a process that exited on its own, and fails the run if nothing justifies the exit.
-    pub fn exited(self: &Arc<Self>, code: u8, reason: &str) {
+    pub fn on_exit(self: &Arc<Self>, code: u8, reason: &str) {
         if !self.end_process() {
             return;
         }
@@ -450,7 +450,7 @@ impl Host {
     }
 
     /// Ends the process at the end of the run.
-    pub fn end(&self) {
+    pub fn shutdown(&self) {
         self.end_process();
         self.disk.crash();
     }
@@ -460,7 +460,7 @@ impl Host {
         let Some(process) = self.sim_disk.detach() else {
             return false;
         };
-        process.end();
+        process.kill();
         self.state.lock().running = None;
         true
     }
@@ -472,7 +472,7 @@ impl Host {
     }
 }
 
-impl fmt::Debug for Running {
+impl fmt::Debug for RunningNode {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "Running({:?})", self.cluster)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
-use node::ops::health::{Facts, Monitor};
+use node::ops::health::{HealthFacts, Monitor};
 use node::peers::transport::Transport;
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::chain_head::ChainHead;
@@ -16,12 +16,12 @@ use raft_store::runtime;
 use rules::member::Power;
 use tokio::sync::watch;
 
-use super::{Host, Membership, Running};
-use crate::sim::dice::{Dice, RngStream};
-use crate::sim::fault_point::ProcessRun;
+use super::{Host, Membership, RunningNode};
+use crate::sim::fault_point::SimProcess;
 use crate::sim::mempool::SimMempool;
 use crate::sim::old_transport::OldTransport;
 use crate::sim::recorder::HistoryRecorder;
+use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::signer::Signers;
 use crate::sim::theme::Theme;
 use crate::sim::{keyring, mempool, trust};
@@ -37,12 +37,12 @@ pub(super) struct StartError {
 /// Opens the data directory and starts the cluster components. `boot` counts the host's starts.
 pub(super) async fn start_node(
     host: &Host,
-    process: &Arc<ProcessRun>,
+    process: &Arc<SimProcess>,
     boot: u64,
-) -> Result<Running, StartError> {
+) -> Result<RunningNode, StartError> {
     let environment = &host.environment;
     let index = host.machine.0.saturating_mul(1000).saturating_add(boot);
-    let nonce = Dice::new(environment.plan.seed, RngStream::Product, index).bytes();
+    let nonce = SimRng::new(environment.plan.seed, RngStream::Product, index).bytes();
     let data_dir = host.disk.open_node(nonce).map_err(|error| StartError {
         exit_code: error.exit_code(),
         reason: error.to_string(),
@@ -75,21 +75,21 @@ pub(super) async fn start_node(
     };
     let cluster = Cluster::start(setup).await.map_err(|error| StartError {
         exit_code: error.exit.code(),
-        reason: error.what,
+        reason: error.message,
     })?;
     runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
 
     let has_balancer = environment.plan.theme == Theme::Slow;
     let monitor = if has_balancer {
         Some(Monitor::start(
-            Facts::source(&cluster),
+            HealthFacts::source(&cluster),
             &environment.plan.times(),
             cluster.ticker(),
         ))
     } else {
         None
     };
-    Ok(Running {
+    Ok(RunningNode {
         monitor,
         process: Arc::clone(process),
         cluster,
@@ -98,10 +98,14 @@ pub(super) async fn start_node(
     })
 }
 
-fn transport(host: &Host, process: &Arc<ProcessRun>) -> Arc<dyn Transport> {
+fn transport(host: &Host, process: &Arc<SimProcess>) -> Arc<dyn Transport> {
     let environment = &host.environment;
     let transport = host.transport(process);
-    if environment.old_machines.lock().contains(&host.machine) {
+    if environment
+        .old_version_machines
+        .lock()
+        .contains(&host.machine)
+    {
         Arc::new(OldTransport {
             inner: transport,
             format: environment.plan.common_format(),
@@ -113,7 +117,7 @@ fn transport(host: &Host, process: &Arc<ProcessRun>) -> Arc<dyn Transport> {
 
 /// Waits until the node is a member of a cluster, and then serves the signer API until it drains.
 pub(super) async fn serve_signer(
-    running: Running,
+    running: RunningNode,
     keyring: Arc<Keyring>,
     signers: Arc<Signers>,
     times: Times,
@@ -125,7 +129,7 @@ pub(super) async fn serve_signer(
         times.heartbeat,
     ));
 
-    let Running {
+    let RunningNode {
         cluster,
         drain,
         signer,
@@ -162,7 +166,7 @@ pub(super) async fn serve_signer(
 /// Tells the cluster what this node can do. The keys of an HSM don't count while its token is
 /// closed.
 async fn report_capabilities(
-    running: Running,
+    running: RunningNode,
     keyring: Arc<Keyring>,
     signers: Arc<Signers>,
     interval: Duration,
@@ -205,9 +209,9 @@ pub(super) async fn monitor_chain(cluster: Cluster, mempool: SimMempool, theme: 
         times.witness_interval = mempool::INTERVAL;
     }
 
-    let announcements = Witness::default().read_cards(cluster.clone(), times.clone());
+    let announcements = Witness::default().watch_announcements(cluster.clone(), times.clone());
     tokio::join!(
         announcements,
-        Witness::default().watch(cluster, mempool, times)
+        Witness::default().watch_mempool(cluster, mempool, times)
     );
 }

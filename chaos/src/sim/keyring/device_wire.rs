@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use node::keys::device::{Allowed, Wire, WireError};
+use node::keys::device::{AuthorizedMessage, UpstreamError, UpstreamTransport};
 use tezos::message::SignableMessage;
 use tezos::{PublicKey, PublicKeyHash, Signature};
 use tokio::time::sleep;
 
 use crate::sim::device::DeviceFault;
 use crate::sim::environment::Environment;
-use crate::sim::fault_point::ProcessRun;
+use crate::sim::fault_point::SimProcess;
 use crate::sim::keys::KeyPair;
 use crate::sim::signer::{Signers, StoredKey};
 
@@ -21,14 +21,14 @@ use crate::sim::signer::{Signers, StoredKey};
 pub(super) struct DeviceWire {
     pub(super) environment: Weak<Environment>,
     pub(super) signers: Arc<Signers>,
-    pub(super) process: Arc<ProcessRun>,
+    pub(super) process: Arc<SimProcess>,
     pub(super) pairs: Vec<Arc<KeyPair>>,
     /// Held during a request, to detect a node that sends two at once.
     pub(super) busy: tokio::sync::Mutex<()>,
 }
 
 impl DeviceWire {
-    fn pair(&self, key: PublicKeyHash) -> Result<&Arc<KeyPair>, WireError> {
+    fn pair(&self, key: PublicKeyHash) -> Result<&Arc<KeyPair>, UpstreamError> {
         self.pairs
             .iter()
             .find(|pair| pair.public().hash() == key)
@@ -40,7 +40,7 @@ impl DeviceWire {
     }
 
     /// Waits for as long as the device takes to respond, and fails if it is unavailable by then.
-    async fn round_trip(&self, extra_delay: Duration) -> Result<(), WireError> {
+    async fn round_trip(&self, extra_delay: Duration) -> Result<(), UpstreamError> {
         let busy = self.busy.try_lock();
         if busy.is_err()
             && let Some(environment) = self.environment.upgrade()
@@ -55,27 +55,29 @@ impl DeviceWire {
         sleep(delay.saturating_add(extra_delay)).await;
 
         match self.signers.device.lock().fault {
-            Some(DeviceFault::Unplugged) => Err(WireError::Silent("connection refused".to_owned())),
+            Some(DeviceFault::Unplugged) => {
+                Err(UpstreamError::NoResponse("connection refused".to_owned()))
+            }
             Some(DeviceFault::Locked) => Err(refused(404)),
             _ => Ok(()),
         }
     }
 }
 
-impl Wire for DeviceWire {
-    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, WireError>> {
+impl UpstreamTransport for DeviceWire {
+    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, UpstreamError>> {
         async move { Ok(self.pair(key)?.public().clone()) }.boxed()
     }
 
-    fn check<'a>(&'a self, _key: &'a PublicKey) -> BoxFuture<'a, Result<(), WireError>> {
+    fn check<'a>(&'a self, _key: &'a PublicKey) -> BoxFuture<'a, Result<(), UpstreamError>> {
         self.round_trip(Duration::ZERO).boxed()
     }
 
     fn sign<'a>(
         &'a self,
         key: &'a PublicKey,
-        message: &'a Allowed,
-    ) -> BoxFuture<'a, Result<Signature, WireError>> {
+        message: &'a AuthorizedMessage,
+    ) -> BoxFuture<'a, Result<Signature, UpstreamError>> {
         async move {
             let Ok(SignableMessage::Consensus(message)) =
                 SignableMessage::decode(key.curve(), message.bytes().to_vec())
@@ -110,7 +112,7 @@ impl Wire for DeviceWire {
                 .await
             {
                 Ok(signature) if !self.has_fault(DeviceFault::LosesReplies) => Ok(signature),
-                Ok(_) | Err(_) => Err(WireError::Silent("reset".to_owned())),
+                Ok(_) | Err(_) => Err(UpstreamError::NoResponse("reset".to_owned())),
             }
         }
         .boxed()
@@ -123,8 +125,8 @@ impl fmt::Display for DeviceWire {
     }
 }
 
-fn refused(status: u16) -> WireError {
-    WireError::Refused {
+fn refused(status: u16) -> UpstreamError {
+    UpstreamError::Refused {
         status: Some(status),
         text: "no".to_owned(),
     }

@@ -12,7 +12,7 @@ use tezos::Curve;
 use self::device_wire::DeviceWire;
 use self::token::Token;
 use super::environment::Environment;
-use super::fault_point::ProcessRun;
+use super::fault_point::SimProcess;
 use super::key_plan::KeyPlan;
 use super::keys::pair;
 use super::network::Machine;
@@ -24,7 +24,7 @@ use super::theme::Theme;
 pub(super) fn open(
     environment: &Arc<Environment>,
     signers: &Arc<Signers>,
-    process: &Arc<ProcessRun>,
+    process: &Arc<SimProcess>,
 ) -> Keyring {
     let plan = &environment.plan;
     if plan.features.devices() > 0 {
@@ -46,19 +46,23 @@ pub(super) fn open(
         .key_pairs()
         .into_iter()
         .map(|pair| Token::keystore(signers, process, pair));
-    Keyring::of(tokens).with_shares(shares).with_bakers(bakers)
+    Keyring::from_keystores(tokens)
+        .with_shares(shares)
+        .with_default_authorized_keys(bakers)
 }
 
 /// Builds the keyring of a node whose HSM token is closed. It contains an unrelated key, because a
 /// node without any keys would look like a voting-only node.
-pub(super) fn with_closed_token(signers: &Arc<Signers>, process: &Arc<ProcessRun>) -> Keyring {
-    Keyring::of(pair(Curve::P256, 2).map(|pair| Token::keystore(signers, process, pair)))
+pub(super) fn with_closed_token(signers: &Arc<Signers>, process: &Arc<SimProcess>) -> Keyring {
+    Keyring::from_keystores(
+        pair(Curve::P256, 2).map(|pair| Token::keystore(signers, process, pair)),
+    )
 }
 
 fn open_device(
     environment: &Arc<Environment>,
     signers: &Arc<Signers>,
-    process: &Arc<ProcessRun>,
+    process: &Arc<SimProcess>,
 ) -> Keyring {
     if signers.is_voting_only() {
         return Keyring::default();
@@ -73,7 +77,7 @@ fn open_device(
         pairs,
         busy: tokio::sync::Mutex::default(),
     };
-    Keyring::of_device(Box::new(wire), keys)
+    Keyring::from_device(Box::new(wire), keys)
 }
 
 fn own_share(signers: &Signers, key: &KeyPlan, theme: Theme) -> Option<Arc<Share>> {

@@ -8,7 +8,7 @@ use node::keys::{Keystore, KeystoreProblems, SignError, Signer};
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{PublicKey, PublicKeyHash};
 
-use crate::sim::fault_point::ProcessRun;
+use crate::sim::fault_point::SimProcess;
 use crate::sim::keys::KeyPair;
 use crate::sim::signer::{Signers, StoredKey};
 
@@ -16,14 +16,14 @@ use crate::sim::signer::{Signers, StoredKey};
 #[derive(Clone, Debug)]
 pub(super) struct Token {
     signers: Arc<Signers>,
-    process: Arc<ProcessRun>,
+    process: Arc<SimProcess>,
     pair: Arc<KeyPair>,
 }
 
 impl Token {
     pub(super) fn keystore(
         signers: &Arc<Signers>,
-        process: &Arc<ProcessRun>,
+        process: &Arc<SimProcess>,
         pair: Arc<KeyPair>,
     ) -> Arc<dyn Keystore> {
         Arc::new(Self {
@@ -82,7 +82,7 @@ impl Signer for Token {
         .boxed()
     }
 
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
+    fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         let signers = Arc::clone(&self.signers);
         let process = Arc::clone(&self.process);
         let key = self.stored_key();

@@ -9,9 +9,9 @@ use raft_store::replica::{CommitError, Committed};
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tokio::time::sleep;
 
-use crate::sim::dice::{Dice, RngStream};
 use crate::sim::network::Machine;
 use crate::sim::recorder::entry;
+use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::time::deadline_after;
 use crate::sim::world::World;
 
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct CommandSender {
     pub(super) world: Arc<World>,
-    pub(super) dice: Dice,
+    pub(super) dice: SimRng,
     /// Every command so far, from which late duplicates are drawn.
     sent: Vec<OperatorCommand>,
 }
@@ -40,7 +40,7 @@ impl CommandSender {
     pub(super) fn new(world: &Arc<World>, operator: u64) -> Self {
         Self {
             world: Arc::clone(world),
-            dice: Dice::new(world.plan.seed, RngStream::Operator, operator),
+            dice: SimRng::new(world.plan.seed, RngStream::Operator, operator),
             sent: Vec::new(),
         }
     }
@@ -121,12 +121,14 @@ impl CommandSender {
             index,
         } = committed;
         let outstanding = self.run_on(machine, move |cluster| async move {
-            cluster.outstanding(index, deadline_after(TIMEOUT)).await
+            cluster
+                .wait_for_outstanding_grants(index, deadline_after(TIMEOUT))
+                .await
         });
         let is_drained = outstanding
             .await
             .as_ref()
-            .is_some_and(OutstandingGrants::done);
+            .is_some_and(OutstandingGrants::is_drained);
         if !is_drained {
             return OperatorReply::Committed;
         }
@@ -156,7 +158,7 @@ impl CommandSender {
             &activations
         };
 
-        let command = self.dice.one_of(candidates).cloned();
+        let command = self.dice.choose(candidates).cloned();
         let machine = self.any_machine();
         if let Some(command) = command {
             self.count("operator: late duplicate");
@@ -177,7 +179,7 @@ impl CommandSender {
             .filter(|command| matches!(command, OperatorCommand::ChangeNodes { .. }))
             .cloned()
             .collect();
-        self.dice.one_of(&changes).cloned()
+        self.dice.choose(&changes).cloned()
     }
 
     /// Makes one attempt to commit a command, without recording it in the history.

@@ -90,7 +90,7 @@ impl MembershipChanger {
             if world.is_healing() {
                 return;
             }
-            new.set_off(true);
+            new.set_powered_off(true);
             start_fault(&world, "new node lost", &[new.machine], "it has no power");
             old = new;
         }
@@ -223,7 +223,7 @@ impl MembershipChanger {
 
         // If the only voter fails permanently, nobody can replace it.
         if loses_power && settled_voters(&world).is_some_and(|voters| voters.len() > 1) {
-            host.set_off(true);
+            host.set_powered_off(true);
             start_fault(&world, "node lost", &[host.machine], "it has no power");
         }
         Some(host)
@@ -353,7 +353,7 @@ impl MembershipChanger {
         }
 
         if let Some(host) = world.host(leader) {
-            host.set_off(true);
+            host.set_powered_off(true);
         }
         start_fault(&world, "node lost", &[leader], "it has no power");
         world.network.reconnect(*isolated);
@@ -382,7 +382,7 @@ impl MembershipChanger {
         }
 
         for host in removed {
-            host.set_off(false);
+            host.set_powered_off(false);
             host.start();
         }
 

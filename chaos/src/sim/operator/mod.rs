@@ -58,12 +58,12 @@ impl Operator {
 
     /// Returns whether healing has started.
     #[must_use]
-    pub fn is_over(&self) -> bool {
+    pub fn is_healing(&self) -> bool {
         self.sender.world.is_healing()
     }
 
     /// Waits for a random time between two commands.
-    pub async fn rest(&mut self) {
+    pub async fn sleep_between_commands(&mut self) {
         let pause = self.sender.dice.millis(50, 400);
         sleep(pause).await;
     }
@@ -148,7 +148,7 @@ impl Operator {
     }
 
     /// Sends a random command that suits the current state of a random key.
-    pub async fn act(&mut self) {
+    pub async fn send_random_command(&mut self) {
         let keys = self.sender.world.plan.keys.clone();
         if self.sender.dice.chance(200) {
             return self.sender.repeat_old_command().await;
@@ -156,7 +156,7 @@ impl Operator {
 
         // Leave the first key alone, because the liveness checks need it.
         let others = keys.get(1..).unwrap_or_default();
-        let Some(plan) = self.sender.dice.one_of(others) else {
+        let Some(plan) = self.sender.dice.choose(others) else {
             return;
         };
         let Some(pair) = pair(plan.curve, plan.set) else {
@@ -372,7 +372,7 @@ impl Operator {
             enabled: key.enabled,
             generation: key.generation,
             signatures: key.policy.signatures,
-            highest: key.highest(MAINNET).map(|at| at.level.get()),
+            highest: key.highest_watermark(MAINNET).map(|at| at.level.get()),
         })
     }
 }

@@ -23,7 +23,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 /// voters. If the change never completes, the run fails and the result is empty.
 pub(in crate::sim) async fn settle(world: &Arc<World>) -> Vec<Machine> {
     for host in world.hosts() {
-        host.set_off(false);
+        host.set_powered_off(false);
         host.start_later(Duration::ZERO);
     }
     // The last command may still be committed.
@@ -87,7 +87,7 @@ fn is_at_rest(world: &World, host: &Host, voters: &[Machine]) -> bool {
 
     if voters.contains(&host.machine) {
         // A newly elected leader may have a command that it hasn't applied yet.
-        return !view.is_leader || view.applied == view.last_log;
+        return !view.is_leader || view.applied == view.last_log_index;
     }
 
     // A removed node must exit, unless it can't learn of its removal because it doesn't know the
@@ -133,7 +133,7 @@ pub(in crate::sim) fn split_keys_again(world: &World, voters: &[Machine]) {
     let holders = hosts.keys().copied().collect();
 
     for key in world.plan.keys.iter().filter(|key| key.is_threshold) {
-        let Some(split) = shares::split_again(key.set, &holders) else {
+        let Some(split) = shares::resplit(key.set, &holders) else {
             return world.add_unexplained(format!("cannot split a key for nodes {holders:?}"));
         };
         for (host, share) in hosts.values().zip(split.shares.into_values()) {

@@ -10,10 +10,10 @@ use rules::state::SignatureMode;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash, Round};
 
 pub use self::upgrade::Upgrade;
-use super::dice::{Dice, RngStream};
 use super::features::Features;
 use super::key_plan::{KeyPlan, draw_keys};
 use super::network::{LinkConditions, Machine};
+use super::rng::{RngStream, SimRng};
 use super::shares;
 pub use super::theme::Theme;
 use super::theme::{DRILL_COUNT, KEYSTORE_CHANGES};
@@ -34,7 +34,7 @@ pub fn level_round(level: u32, round: u32) -> Option<LevelRound> {
 pub struct Plan {
     pub seed: u64,
     /// How long faults are injected.
-    pub span: Duration,
+    pub fault_duration: Duration,
     pub theme: Theme,
     pub features: Features,
     /// The rolling upgrade, if some nodes start on an old version.
@@ -50,7 +50,7 @@ pub struct Plan {
     /// The minimum and maximum duration of an fsync, in microseconds.
     pub fsync_us: (u64, u64),
     /// The minimum and maximum time between two faults, in milliseconds.
-    pub gap_ms: (u64, u64),
+    pub fault_interval_ms: (u64, u64),
     /// Entries between two snapshots.
     pub snapshot_every: u64,
     /// Entries that a snapshot leaves in the log.
@@ -65,10 +65,10 @@ impl Plan {
     /// Draws the plan for a seed, including the theme if none is given. [`Theme::Slow`] builds its
     /// own plans instead.
     pub(super) fn draw(seed: u64, span: Duration, theme: Option<Theme>) -> Self {
-        let mut dice = Dice::new(seed, RngStream::Plan, 0);
+        let mut dice = SimRng::new(seed, RngStream::Plan, 0);
         // Draw a theme even if one is given, so that naming a seed's own theme replays the same
         // run.
-        let drawn = dice.weighted(&Theme::WEIGHTS).copied();
+        let drawn = dice.choose_weighted(&Theme::WEIGHTS).copied();
         let theme = theme.or(drawn).unwrap_or(Theme::Mixed);
         let features = if theme == Theme::Combined {
             Features::draw(&mut dice, &[1_500, 4_000])
@@ -108,7 +108,7 @@ impl Plan {
 
         let mut plan = Self {
             seed,
-            span,
+            fault_duration: span,
             theme,
             features,
             upgrade,
@@ -117,7 +117,7 @@ impl Plan {
             max_rtt_ms: 0,
             initial_entries: 0,
             fsync_us,
-            gap_ms: fault_gap_ms(theme),
+            fault_interval_ms: fault_gap_ms(theme),
             snapshot_every,
             snapshot_keep,
             block_time,
@@ -130,7 +130,7 @@ impl Plan {
 
     /// Switches some keys to the default signature mode, unless old nodes, which lack it, take
     /// part.
-    fn draw_auto_mode(&mut self, dice: &mut Dice) {
+    fn draw_auto_mode(&mut self, dice: &mut SimRng) {
         if self.theme != Theme::Combined || self.upgrade.is_some() {
             return;
         }
@@ -147,10 +147,10 @@ impl Plan {
 
     /// Gives some runs high latency. Half of those also get a long log, which costs a new leader
     /// more round trips.
-    fn draw_latency(&mut self, dice: &mut Dice) {
+    fn draw_latency(&mut self, dice: &mut SimRng) {
         let is_far = !matches!(self.theme, Theme::Traitor | Theme::Drills) && dice.chance(200);
         if is_far {
-            self.max_rtt_ms = *dice.one_of(&[40, 120, 300]).unwrap_or(&0);
+            self.max_rtt_ms = *dice.choose(&[40, 120, 300]).unwrap_or(&0);
             self.conditions.delay_us = (100, 900);
             // Fault tolerance is zero during a handover, and the final check needs five seconds
             // without one.
@@ -168,7 +168,7 @@ impl Plan {
 
     /// Returns a machine's network latency, which depends only on the seed and the machine.
     pub fn round_trip_ms(&self, machine: Machine) -> u64 {
-        let mut dice = Dice::new(self.seed, RngStream::Plan, machine.0);
+        let mut dice = SimRng::new(self.seed, RngStream::Plan, machine.0);
         if dice.chance(500) {
             self.max_rtt_ms
         } else {
@@ -240,7 +240,7 @@ impl Plan {
              delays of {:?} us, up to {} ms apart, fsyncs of {:?} us, \
              a snapshot every {} entries, {} keys",
             self.theme,
-            self.span.as_millis(),
+            self.fault_duration.as_millis(),
             self.block_time.as_millis(),
             self.conditions.delay_us,
             self.max_rtt_ms,
@@ -271,9 +271,9 @@ const fn fault_gap_ms(theme: Theme) -> (u64, u64) {
     }
 }
 
-fn draw_block_time(dice: &mut Dice, theme: Theme, features: Features) -> Duration {
+fn draw_block_time(dice: &mut SimRng, theme: Theme, features: Features) -> Duration {
     let drawn_ms = *dice
-        .weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)])
+        .choose_weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)])
         .unwrap_or(&1_000);
 
     if features.redundant_bakers {
@@ -286,7 +286,7 @@ fn draw_block_time(dice: &mut Dice, theme: Theme, features: Features) -> Duratio
     }
 }
 
-fn draw_conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
+fn draw_conditions(dice: &mut SimRng, theme: Theme) -> LinkConditions {
     let delay_us = match dice.between(0, 3) {
         0 | 1 => (100, 900),
         2 => (300, 5_000),

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use rules::command::BAKERS_FORMAT;
+use rules::command::REDUNDANT_BAKERS_FORMAT;
 
-use crate::sim::dice::{Dice, RngStream};
 use crate::sim::features::Features;
 use crate::sim::network::Machine;
+use crate::sim::rng::{RngStream, SimRng};
 
 /// The plan for a rolling upgrade. The `Debug` output is part of the history.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Upgrade {
 impl Upgrade {
     /// Returns `None` if every node starts on the current version.
     pub(super) fn draw(seed: u64, features: Features) -> Option<Self> {
-        let mut dice = Dice::new(seed, RngStream::Upgrade, 0);
+        let mut dice = SimRng::new(seed, RngStream::Upgrade, 0);
         if !dice.chance(400) {
             return None;
         }
@@ -32,13 +32,14 @@ impl Upgrade {
         // Withholding the format, as 0.6.0 does, makes the rules for redundant bakers take effect
         // during the run.
         let format = if features.redundant_bakers && dice.chance(600) {
-            BAKERS_FORMAT - 1
+            REDUNDANT_BAKERS_FORMAT - 1
         } else {
-            BAKERS_FORMAT
+            REDUNDANT_BAKERS_FORMAT
         };
         // Healing relies on the rules for redundant bakers, and on device trials, which an old node
         // can't request.
-        let is_abandoned = format >= BAKERS_FORMAT && features.devices() == 0 && dice.chance(300);
+        let is_abandoned =
+            format >= REDUNDANT_BAKERS_FORMAT && features.devices() == 0 && dice.chance(300);
         Some(Self {
             machines,
             format,

@@ -4,8 +4,8 @@
 //! level, the baker requests a different message from each cluster, so the checker detects a double
 //! signature if both respond. Each script also specifies which cluster must be signing at the end.
 
+mod outsider;
 mod site;
-mod stranger;
 
 use std::sync::Arc;
 
@@ -114,7 +114,7 @@ async fn recovered_twice(site: &mut Site) -> ScriptResult {
     for (voter, host) in backup.voters.values_mut().zip(&earlier) {
         voter.address = host.address();
     }
-    let margin = *site.dice.one_of(&[4, 5, 6]).unwrap_or(&5);
+    let margin = *site.dice.choose(&[4, 5, 6]).unwrap_or(&5);
     let later = site.recover(backup, 3, margin).await?;
 
     site.bake([&earlier, &later], 24).await;

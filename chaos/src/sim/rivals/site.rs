@@ -15,13 +15,13 @@ use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
-use super::stranger;
-use crate::sim::dice::{Dice, RngStream};
+use super::outsider;
 use crate::sim::host::{Crash, Host, Membership};
 use crate::sim::key_plan::KeyPlan;
 use crate::sim::operator::{Operator, enrollment};
 use crate::sim::plan::{MAINNET, level_round};
 use crate::sim::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::script::{ScriptResult, ensure};
 use crate::sim::time::ms;
 use crate::sim::world::World;
@@ -34,7 +34,7 @@ pub(super) type Hosts = [Arc<Host>];
 /// One key, its baker, and the machines on which clusters for it are created.
 pub(super) struct Site {
     pub(super) world: Arc<World>,
-    pub(super) dice: Dice,
+    pub(super) dice: SimRng,
     pub(super) plan: KeyPlan,
     pub(super) key: PublicKeyHash,
     /// The current level of the chain.
@@ -85,7 +85,7 @@ pub(super) fn back_up(hosts: &Hosts) -> Result<WatermarkExport, String> {
     hosts
         .iter()
         .find_map(|host| host.cluster())
-        .and_then(|node| WatermarkExport::of_cluster(&node, false))
+        .and_then(|node| WatermarkExport::from_cluster(&node, false))
         .ok_or_else(|| "no node is running".to_owned())
 }
 
@@ -128,7 +128,7 @@ impl Site {
             .find(|key| key.is_threshold == is_threshold)?;
         Some(Self {
             world: Arc::clone(world),
-            dice: Dice::new(world.plan.seed, RngStream::Operator, 4),
+            dice: SimRng::new(world.plan.seed, RngStream::Operator, 4),
             key: plan.hash()?,
             level: plan.start_level,
             plan: plan.clone(),
@@ -208,7 +208,7 @@ impl Site {
         margin: u32,
     ) -> Result<Vec<Arc<Host>>, String> {
         let hosts = self.empty_cluster(size).await?;
-        let old = OldCluster::new(vec![backup]).map_err(|error| error.what)?;
+        let old = OldCluster::new(vec![backup]).map_err(|error| error.message)?;
         let heads = BTreeMap::from([(
             MAINNET,
             Level::new(self.level).ok_or("the level is out of range")?,
@@ -218,7 +218,7 @@ impl Site {
             given: Vec::new(),
             margin,
         };
-        let enrollments = old.enrollments(first).map_err(|error| error.what)?;
+        let enrollments = old.enrollments(first).map_err(|error| error.message)?;
 
         for (id, nodes) in old.lost {
             let command = OperatorCommand::LostCluster {
@@ -334,7 +334,7 @@ impl Site {
         };
         tokio::select! {
             [signed] = baking => signed,
-            () = stranger::send_forgeries(&world, hosts, stolen) => 0,
+            () = outsider::send_forgeries(&world, hosts, stolen) => 0,
         }
     }
 

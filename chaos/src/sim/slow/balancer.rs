@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::sim::host::Running;
+use crate::sim::host::RunningNode;
 use crate::sim::network::{Machine, Packet};
 use crate::sim::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use crate::sim::time::ms;
@@ -174,7 +174,7 @@ impl Server {
         }
     }
 
-    fn running(&self) -> Option<Running> {
+    fn running(&self) -> Option<RunningNode> {
         self.world.running(self.machine)
     }
 }

@@ -6,11 +6,11 @@ use super::baker::LEVEL;
 use super::fault::Component::{Disk, Uplink};
 use super::fault::Role::{Leader, Standby, Third};
 use super::fault::{Component, Effect, Fault};
-use crate::sim::dice::{Dice, RngStream};
 use crate::sim::features::{Features, Keystore};
 use crate::sim::key_plan::KeyPlan;
 use crate::sim::network::LinkConditions;
 use crate::sim::plan::Plan;
+use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::theme::Theme;
 use crate::sim::time::ms;
 
@@ -45,7 +45,7 @@ pub(super) struct Case {
 
 impl Case {
     pub(super) fn of_seed(seed: u64) -> Self {
-        Self::fixed(seed).unwrap_or_else(|| Self::draw(&mut Dice::new(seed, RngStream::Plan, 0)))
+        Self::fixed(seed).unwrap_or_else(|| Self::draw(&mut SimRng::new(seed, RngStream::Plan, 0)))
     }
 
     /// The first seeds are fixed cases, most of which were observed on real nodes.
@@ -169,19 +169,23 @@ impl Case {
         })
     }
 
-    fn draw(dice: &mut Dice) -> Self {
+    fn draw(dice: &mut SimRng) -> Self {
         let features = Features::draw(dice, &[20_000, 45_000]);
-        let distance_ms = *dice.weighted(&[(2, 0), (1, 40), (1, 120)]).unwrap_or(&0);
-        let device_latency = ms(*dice.weighted(&[(2, 5), (1, 300), (1, 800)]).unwrap_or(&5));
+        let distance_ms = *dice
+            .choose_weighted(&[(2, 0), (1, 40), (1, 120)])
+            .unwrap_or(&0);
+        let device_latency = ms(*dice
+            .choose_weighted(&[(2, 5), (1, 300), (1, 800)])
+            .unwrap_or(&5));
 
         let node = *dice
-            .weighted(&[(4, Leader), (1, Standby), (1, Third)])
+            .choose_weighted(&[(4, Leader), (1, Standby), (1, Third)])
             .unwrap_or(&Leader);
         let peers: Vec<_> = [Leader, Standby, Third]
             .into_iter()
             .filter(|peer| *peer != node)
             .collect();
-        let link = Component::LinkTo(*dice.one_of(&peers).unwrap_or(&Leader));
+        let link = Component::LinkTo(*dice.choose(&peers).unwrap_or(&Leader));
         let keystore_weight = match (features.keystore, node) {
             (Keystore::Files | Keystore::Threshold, _) | (Keystore::TwoDevices, Third) => 0,
             _ => 4,
@@ -192,12 +196,12 @@ impl Case {
             (3, Disk),
             (keystore_weight, Component::Keystore),
         ];
-        let component = *dice.weighted(&components).unwrap_or(&Uplink);
+        let component = *dice.choose_weighted(&components).unwrap_or(&Uplink);
 
         // The dangerous delays are long enough to miss the deadline, but too short to look like a
         // failure.
         let (low_ms, high_ms) = *dice
-            .one_of(&[(10, 10_000), (300, 2_500), (700, 1_400)])
+            .choose(&[(10, 10_000), (300, 2_500), (700, 1_400)])
             .unwrap_or(&(10, 10_000));
         let delay = log_uniform(dice, low_ms, high_ms);
         let effect = if dice.chance(500) {
@@ -244,7 +248,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
 
     Plan {
         seed,
-        span: FAULT_DURATION,
+        fault_duration: FAULT_DURATION,
         theme: Theme::Slow,
         features,
         upgrade: None,
@@ -257,7 +261,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         max_rtt_ms: distance_ms,
         initial_entries: 0,
         fsync_us: (fsync_us, fsync_us.saturating_add(2_000)),
-        gap_ms: (0, 0),
+        fault_interval_ms: (0, 0),
         snapshot_every: 2_000,
         snapshot_keep: 20_000,
         block_time: LEVEL,
@@ -266,7 +270,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
 }
 
 /// Uses rejection sampling, because floating-point functions can differ between platforms.
-fn log_uniform(dice: &mut Dice, low_ms: u64, high_ms: u64) -> Duration {
+fn log_uniform(dice: &mut SimRng, low_ms: u64, high_ms: u64) -> Duration {
     loop {
         let candidate = dice.between(low_ms, high_ms);
         if dice.between(1, candidate) <= low_ms {

@@ -21,13 +21,13 @@ use self::balancer::Balancer;
 pub(super) use self::case::plan;
 use self::case::{Case, FAULT_DURATION, Script};
 use self::fault::{Effect, Fault, Role, Roles};
-use super::dice::{Dice, RngStream};
 use super::faults::start_fault;
 use super::healing;
 use super::host::Crash;
 use super::key_plan::KeyPlan;
 use super::operator::{MembershipChanger, Operator};
 use super::recorder::key_text;
+use super::rng::{RngStream, SimRng};
 use super::setup::{create_cluster, in_virtual_time};
 use super::world::World;
 
@@ -76,7 +76,7 @@ fn levels_lost_if_dead(seed: u64, fault: Fault) -> Option<usize> {
             ..fault
         };
         trial.sustain(&[dead]).await.ok()?;
-        world.end();
+        world.shutdown();
         Some(trial.baker.lost_levels())
     };
 
@@ -89,7 +89,7 @@ fn levels_lost_if_dead(seed: u64, fault: Fault) -> Option<usize> {
 
 struct Trial {
     world: Arc<World>,
-    dice: Dice,
+    dice: SimRng,
     baker: Baker,
     /// What was done to the cluster, for the report.
     steps: Vec<String>,
@@ -100,7 +100,7 @@ impl Trial {
     /// Sets up the cluster and bakes until it is in a steady state.
     async fn prepare(world: &Arc<World>) -> Result<Self, &'static str> {
         let features = world.plan.features;
-        let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
+        let mut dice = SimRng::new(world.plan.seed, RngStream::Nemesis, 0);
         if features.membership_changes {
             let old = world.draw_machine(&mut dice);
             MembershipChanger::new(Operator::new(world))
@@ -201,7 +201,7 @@ impl Trial {
 
         for (fault, number) in faults.iter().zip(numbers) {
             fault.end(world, &roles);
-            world.history.fault_ended(number);
+            world.history.record_fault_end(number);
         }
         self.steps
             .push(format!("ended at {:.2?}", world.history.elapsed()));
@@ -278,7 +278,7 @@ impl Trial {
             }
 
             leader.start();
-            world.history.fault_ended(fault);
+            world.history.record_fault_end(fault);
             // A node that has just started neither votes nor signs for a few seconds.
             sleep(self.dice.millis(4_500, 5_500)).await;
         }

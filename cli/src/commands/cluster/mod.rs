@@ -14,7 +14,7 @@ use super::shared::args::Json;
 use crate::Result;
 use crate::local::with_node;
 use crate::operations::cluster::{change, forget};
-use crate::operations::status::settled;
+use crate::operations::status::wait_for_settled_status;
 use crate::ui::{Prompt, Style, Text, output};
 
 /// Manage cluster membership manually
@@ -145,7 +145,7 @@ fn bootstrap(file: &Path, members: &[MemberSpec], single: bool) -> Result<()> {
 }
 
 fn parse_address(text: &str) -> Result<Address, &'static str> {
-    let address = Address::typed(text, PEERS_PORT)?;
+    let address = Address::parse_user_input(text, PEERS_PORT)?;
     if !address.is_specific() {
         return Err("this is not the address of a machine");
     }
@@ -156,7 +156,7 @@ fn set_address(file: &Path, peer: &str, address: Address) -> Result<()> {
     with_node(file, async |node| {
         let status = node.status().await?;
         let id = status
-            .find(peer)
+            .resolve_node_id(peer)
             .map_err(|error| ExitError::new(Exit::Config, error))?;
 
         let request = AddressRequest { node: id, address };
@@ -189,7 +189,7 @@ fn replace(file: &Path, arguments: &[String], prompt: Prompt) -> Result<()> {
 }
 
 fn show_status(file: &Path, json: bool) -> Result<()> {
-    let status = with_node(file, async |node| settled(&node).await)?;
+    let status = with_node(file, async |node| wait_for_settled_status(&node).await)?;
     if json {
         return output::json(&status);
     }

@@ -11,9 +11,9 @@ use crate::ui::Prompt;
 
 pub(super) fn run(file: &Path, args: AddArgs) -> Result<()> {
     let add = Add::from(args);
-    Machine::with(file, async |machine| add.run(machine).await)
+    Machine::run_hardened(file, async |machine| add.run(machine).await)
 }
 
 pub(super) fn send(file: &Path, prompt: Prompt) -> Result<()> {
-    Machine::with(file, async |machine| send_and_report(machine, prompt).await)
+    Machine::run_hardened(file, async |machine| send_and_report(machine, prompt).await)
 }

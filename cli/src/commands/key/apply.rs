@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use node::exit::{Exit, ExitError};
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::input::{self, CONFIG_BYTES_MAX};
 
 use crate::commands::shared::path;
 use crate::local::with_node;
@@ -26,7 +26,7 @@ pub(in crate::commands) struct ApplyArgs {
 
 impl ApplyArgs {
     pub(in crate::commands) fn run(self, config: &Path) -> Result<()> {
-        let text = input::file(&self.file, WRITTEN_BYTES_MAX)
+        let text = input::read_text_file(&self.file, CONFIG_BYTES_MAX)
             .map_err(|error| ExitError::new(Exit::Config, error))?;
         let wanted = keys_file::parse(&text).map_err(|errors| {
             ExitError::new(Exit::Config, format!("{}: {errors}", self.file.display()))

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use node::exit::ExitError;
-use status::{Cost, numbered};
+use status::{Severity, numbered_list};
 
 use crate::Result;
 use crate::local::with_node;
@@ -28,7 +28,7 @@ pub(super) fn run(file: &Path, json: bool) -> Result<()> {
         }
     }
     if !problems.is_empty() {
-        output::note(&format!("\n{}", numbered(&problems).trim_end()));
+        output::note(&format!("\n{}", numbered_list(&problems).trim_end()));
     }
 
     if !keys.iter().all(KeyAvailability::can_sign) {
@@ -39,7 +39,9 @@ pub(super) fn run(file: &Path, json: bool) -> Result<()> {
     }
 
     // Costs are ordered from the most severe to the least.
-    let has_serious_problem = problems.iter().any(|problem| problem.cost < Cost::Little);
+    let has_serious_problem = problems
+        .iter()
+        .any(|problem| problem.cost < Severity::Little);
     if has_serious_problem || !keys.iter().all(KeyAvailability::is_complete) {
         return Err(ExitError::failed(
             "every node can sign, but some shares need attention; fix the errors above, then run \

@@ -147,8 +147,8 @@ fn read_input<T: DeserializeOwned>(expected: &str) -> Result<T> {
 }
 
 fn parse_stdin<T: DeserializeOwned>() -> Result<T, String> {
-    let bytes = input::bytes(io::stdin(), BYTES_MAX)?;
-    let text = input::text(&bytes)?;
-    let json = input::json(&text).map_err(|reason| format!("it {reason}"))?;
+    let bytes = input::read_bytes(io::stdin(), BYTES_MAX)?;
+    let text = input::decode_text(&bytes)?;
+    let json = input::extract_json(&text).map_err(|reason| format!("it {reason}"))?;
     serde_json::from_str(json).map_err(|error| error.to_string())
 }

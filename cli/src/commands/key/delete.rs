@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
 use crate::Result;
@@ -27,7 +27,7 @@ impl DeleteArgs {
 
         print_done(&format!(
             "this node no longer has the full key of {}",
-            and(&self.keys)
+            join_with_and(&self.keys)
         ));
         output::paragraph(
             "Deleted files can survive on SSDs and in backups, so continue to treat the key as \

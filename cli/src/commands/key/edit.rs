@@ -8,7 +8,7 @@ use crate::Result;
 use crate::commands::shared::args::{PolicyArgs, chain_and_first_level};
 use crate::commands::shared::key_change::KeyArgs;
 use crate::operations::key::policy_edit::{ListEdit, ListEdits, PolicyEdit};
-use crate::operations::parse::{KeyRef, copied};
+use crate::operations::parse::{KeyRef, pasted_value};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct EditArgs {
@@ -95,7 +95,7 @@ struct ListEditArgs {
     #[arg(
         long,
         value_name = "PUBLIC_KEY",
-        value_parser = copied::<PublicKey>,
+        value_parser = pasted_value::<PublicKey>,
         conflicts_with_all = ["authorized_keys", "authorized_keys_file"]
     )]
     add_authorized_key: Vec<PublicKey>,

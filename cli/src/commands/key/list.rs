@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use node::admin::{KeyPolicyReport, KeyReport, WatermarkReport};
-use node::keys::share::Holding;
+use node::keys::share::HeldShares;
 use rules::state::SignatureMode;
 use tezos::Round;
 
@@ -93,10 +93,10 @@ fn print_key(report: &KeyReport, has_competing_cluster: bool) {
     print_watermarks(enrolled);
 }
 
-fn describe_shares(holding: &Holding) -> String {
+fn describe_shares(holding: &HeldShares) -> String {
     let newest = holding.shares.last().map(ToString::to_string);
     let mut text = format!("share on this node ({})", newest.unwrap_or_default());
-    if !holding.old().is_empty() {
+    if !holding.old_split_ids().is_empty() {
         text.push_str(" and an old share");
     }
     if holding.has_whole_key {

@@ -180,7 +180,7 @@ impl Command {
 fn prove_possession(file: &Path, key: PublicKeyHash) -> Result<()> {
     let proof = with_node(file, async |node| {
         let _progress = Progress::start("Waiting for the proof of possession");
-        node.prove(key).await
+        node.prove_possession(key).await
     })?;
     output::line(&proof.to_string());
     Ok(())

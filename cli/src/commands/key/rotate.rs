@@ -9,7 +9,7 @@ use crate::Result;
 use crate::commands::shared::path;
 use crate::local::machine::Machine;
 use crate::operations::onboarding::rotate::Rotate;
-use crate::operations::parse::{item, key_hash};
+use crate::operations::parse::{key_hash, list_item};
 use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]
@@ -32,7 +32,7 @@ pub(in crate::commands) struct RotateArgs {
     password_file: Option<PathBuf>,
     /// Public key with which a baker authenticates, or `none`. Can be repeated. Default: those of
     /// the current key
-    #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
+    #[arg(long, value_name = "PUBLIC_KEY", value_parser = list_item::<PublicKey>)]
     authorized_key: Vec<Option<PublicKey>>,
     /// Confirm that no other signer has the new keys, and send them to the other nodes without
     /// asking
@@ -51,6 +51,6 @@ impl RotateArgs {
             authorized_key: self.authorized_key,
             prompt: Prompt::new(self.yes),
         };
-        Machine::with(file, async |machine| rotate.run(machine).await)
+        Machine::run_hardened(file, async |machine| rotate.run(machine).await)
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use rules::NodeId;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use crate::Result;
 use crate::commands::shared::path;
@@ -103,7 +103,7 @@ impl SplitArgs {
                 "keep the full key apart from the shares, and never delete it. To get a separate \
                  file with a generated password, split it again with `--key {} --whole-key \
                  NEW_FILE`",
-                file.map(shell).unwrap_or_default()
+                file.map(shell_quote).unwrap_or_default()
             ));
         }
         output::paragraph(EXPERIMENTAL);

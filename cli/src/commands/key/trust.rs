@@ -28,7 +28,8 @@ impl TrustArgs {
         let shares = ShareImport::from(self.args);
         shares.trust_existing(&config, &self.keys)?;
 
-        let bakers = status::words::and(shares.authorized_keys.iter().map(PublicKey::hash));
+        let bakers =
+            status::phrasing::join_with_and(shares.authorized_keys.iter().map(PublicKey::hash));
         print_done(&format!("this node signs only for {bakers}"));
         output::paragraph("Repeat this command on the other nodes, then run `quorate key check`.");
         reload(&config)

@@ -11,7 +11,7 @@ use serde::de::value::{Error, StringDeserializer};
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 
 use crate::migrate::highest;
-use crate::operations::parse::{authorized_keys, item, parse};
+use crate::operations::parse::{authorized_keys, list_item, parse};
 
 #[derive(Debug, Args)]
 pub(in crate::commands) struct Json {
@@ -56,7 +56,7 @@ pub(in crate::commands) struct PolicyArgs {
         long = "operation",
         value_delimiter = ',',
         value_name = "NAME",
-        value_parser = item::<OperationName>
+        value_parser = list_item::<OperationName>
     )]
     operations: Vec<Option<OperationName>>,
     /// Set the allowed ballots: yay, nay, pass, or `none`
@@ -65,7 +65,7 @@ pub(in crate::commands) struct PolicyArgs {
         alias = "vote",
         value_delimiter = ',',
         value_name = "BALLOT",
-        value_parser = item::<Ballot>
+        value_parser = list_item::<Ballot>
     )]
     ballots: Vec<Option<Ballot>>,
     /// Set the keys that can request signatures. Repeat for every key, or pass `none` to turn
@@ -74,7 +74,7 @@ pub(in crate::commands) struct PolicyArgs {
         long = "authorized-key",
         alias = "authorized",
         value_name = "PUBLIC_KEY",
-        value_parser = item::<PublicKey>
+        value_parser = list_item::<PublicKey>
     )]
     authorized_keys: Vec<Option<PublicKey>>,
     /// Treat each key in octez-signer's `authorized_keys` file as an `--authorized-key`

@@ -54,7 +54,7 @@ pub(in crate::commands) fn print_done(result: &str) {
 }
 
 fn print_outstanding(outstanding: &OutstandingGrants, names: &NodeNames) {
-    if outstanding.done() {
+    if outstanding.is_drained() {
         print_done("no earlier request can still be signed");
         return;
     }

@@ -9,11 +9,11 @@ use tezos::PublicKey;
 use super::path;
 use crate::Result;
 use crate::operations::key::full_key;
-use crate::operations::key::keystore::{self, KeystoreNumber, Stored};
+use crate::operations::key::keystore::{self, KeystoreNumber, StoredSecrets};
 use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::key::share_import::ShareImport;
-use crate::operations::parse::copied;
+use crate::operations::parse::pasted_value;
 use crate::ui::output;
 
 #[derive(Debug, clap::Args)]
@@ -111,7 +111,7 @@ pub(in crate::commands) struct ShareArgs {
     ///
     /// Copy it from the baker host, because a compromised node could give you its own key. This
     /// option replaces the current list, so repeat it for every key.
-    #[arg(long, value_name = "PUBLIC_KEY", value_parser = copied::<PublicKey>)]
+    #[arg(long, value_name = "PUBLIC_KEY", value_parser = pasted_value::<PublicKey>)]
     authorized_key: Vec<PublicKey>,
 }
 
@@ -126,7 +126,7 @@ impl From<ShareArgs> for ShareImport {
 /// Prints what was stored, and makes a running node load it.
 pub(in crate::commands) fn report_stored(
     config: &Config,
-    stored: &Stored,
+    stored: &StoredSecrets,
     json: bool,
 ) -> Result<()> {
     if json {

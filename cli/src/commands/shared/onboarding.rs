@@ -11,7 +11,7 @@ use crate::operations::host::{HostOptions, parse_local_address};
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::device::SignerChoice;
 use crate::operations::onboarding::secrets::KeySources;
-use crate::operations::parse::{item, key_hash};
+use crate::operations::parse::{key_hash, list_item};
 use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]
@@ -33,7 +33,7 @@ pub(in crate::commands) struct AddArgs {
     ///
     /// Defaults to the authorized keys of a local octez-signer and of the enrolled keys. If there
     /// are none, a new cluster prompts for one, and unattended runs use `none`.
-    #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
+    #[arg(long, value_name = "PUBLIC_KEY", value_parser = list_item::<PublicKey>)]
     authorized_key: Vec<Option<PublicKey>>,
     /// Confirm that no other signer uses the keys, and that the other machines are yours
     #[arg(long)]

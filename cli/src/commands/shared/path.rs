@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use node::input::argument;
+use node::input::expand_path_argument;
 
 use crate::local::user::check_links;
 
@@ -15,9 +15,9 @@ pub(crate) fn parser() -> impl TypedValueParser<Value = PathBuf> {
 
 fn parse(raw: PathBuf) -> Result<PathBuf, String> {
     let path = match raw.to_str() {
-        Some(text) => argument(text)?,
+        Some(text) => expand_path_argument(text)?,
         None => raw,
     };
-    check_links(&path).map_err(|error| error.what)?;
+    check_links(&path).map_err(|error| error.message)?;
     Ok(path)
 }

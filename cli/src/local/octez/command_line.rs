@@ -6,14 +6,14 @@ use std::path::PathBuf;
 
 use nix::unistd::{Uid, User};
 
-use crate::local::line::{Line, account};
+use crate::local::shell_command::{ShellCommand, account};
 use crate::local::systemd::{Properties, Unit};
 
 pub(super) type Environment = BTreeMap<String, String>;
 
 /// How a program is or would be started.
 pub(super) struct Invocation {
-    pub(super) words: Vec<String>,
+    pub(super) argv: Vec<String>,
     pub(super) environment: Environment,
     pub(super) user: Uid,
     pub(super) working_dir: PathBuf,
@@ -31,7 +31,7 @@ impl Invocation {
         let command = rest.split(" ; ignore_errors=").next()?;
 
         Some(Self {
-            words: split_words(&expand_variables(command, &environment)),
+            argv: split_words(&expand_variables(command, &environment)),
             environment,
             user,
             working_dir: working_dir(&properties, user)?,
@@ -116,7 +116,7 @@ fn unit_environment(unit: &Unit, properties: &Properties, user: Uid) -> Option<E
     let files: Vec<String> = properties
         .values("EnvironmentFiles")
         .filter_map(|value| value.rsplit_once(" ("))
-        .map(|(path, _flags)| Line::of(reader, ["cat", "--", path]).query())
+        .map(|(path, _flags)| ShellCommand::for_user(reader, ["cat", "--", path]).query())
         .collect();
 
     let home = format!("HOME={}", account(user)?.dir.display());

@@ -16,8 +16,8 @@ use node::keys::device::listeners::Listener;
 
 pub(super) use self::command_line::file_name;
 use self::command_line::{Invocation, Kind, parse_environment};
-use super::line::Line;
 use super::process::Process;
+use super::shell_command::ShellCommand;
 use super::systemd::Unit;
 use crate::ui::Progress;
 
@@ -54,7 +54,7 @@ pub(crate) struct Program {
     pub(crate) started_by: BTreeSet<Unit>,
     /// Its command line. This is empty for a stopped baker that we only know from a connection
     /// record.
-    pub(crate) words: Vec<String>,
+    pub(crate) argv: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ pub(crate) struct Service {
     pub(crate) unit: Unit,
     /// The unit that the operator starts and stops. In Octez's packages, this is a wrapper around
     /// `unit`.
-    pub(crate) handle: Unit,
+    pub(crate) control_unit: Unit,
 }
 
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl Program {
 
     /// Describes a stopped baker whose unit doesn't reveal its command line, but which was seen
     /// running earlier.
-    pub(crate) fn remembered(wallet: &Path, unit: &Unit) -> Option<Self> {
+    pub(crate) fn from_recorded_unit(wallet: &Path, unit: &Unit) -> Option<Self> {
         let mut baker = Self::new(true, owner(wallet)?, Vec::new());
         if !unit.exists() {
             return None;
@@ -120,7 +120,7 @@ impl Program {
             pid: None,
             is_enabled: false,
             started_by: BTreeSet::new(),
-            words,
+            argv: words,
         }
     }
 
@@ -150,7 +150,7 @@ impl Program {
     }
 
     fn from_process(process: Process) -> Option<Self> {
-        let words = process.words();
+        let words = process.argv();
         // These repeat the command line of their child, which is a separate process.
         let name = file_name(words.first()?);
         if ["sudo", "runuser", "timeout"].contains(&name) || CONTAINER_TOOLS.contains(&name) {
@@ -159,7 +159,7 @@ impl Program {
         let kind = Kind::detect(&words, words.iter().take(2))?;
 
         let invocation = Invocation {
-            words,
+            argv: words,
             environment: parse_environment(process.read("environ")?.split('\0')),
             user: process.user()?,
             working_dir: process.working_dir(),
@@ -182,11 +182,11 @@ impl Program {
 
     pub(super) fn from_unit(unit: &Unit) -> Option<Self> {
         let invocation = Invocation::from_unit(unit)?;
-        let kind = Kind::detect(&invocation.words, invocation.words.iter())?;
+        let kind = Kind::detect(&invocation.argv, invocation.argv.iter())?;
         let mut program = Self::from_invocation(kind, invocation);
 
         let starts_container = program
-            .words
+            .argv
             .iter()
             .any(|word| CONTAINER_TOOLS.contains(&file_name(word)));
         if starts_container {
@@ -216,14 +216,17 @@ impl Program {
         let handle = wrapper.unwrap_or_else(|| unit.clone());
         Self {
             is_enabled,
-            service: Some(Service { unit, handle }),
+            service: Some(Service {
+                unit,
+                control_unit: handle,
+            }),
             ..self
         }
     }
 
     fn from_invocation(kind: Kind, invocation: Invocation) -> Self {
         let Invocation {
-            words,
+            argv: words,
             environment,
             user,
             working_dir,
@@ -251,7 +254,7 @@ impl Program {
     pub(crate) fn belongs_to(&self, unit: &Unit) -> bool {
         self.service
             .as_ref()
-            .is_some_and(|service| service.unit == *unit || service.handle == *unit)
+            .is_some_and(|service| service.unit == *unit || service.control_unit == *unit)
     }
 
     /// Returns whether it is running or starts at boot.
@@ -283,7 +286,7 @@ impl Program {
     }
 
     fn executable_name(&self) -> Option<&str> {
-        Some(file_name(self.words.first()?))
+        Some(file_name(self.argv.first()?))
     }
 
     pub(crate) fn has_own_network(&self) -> bool {
@@ -306,7 +309,7 @@ impl Program {
 
     /// Returns the value of an option, by its long and its short name.
     pub(crate) fn option(&self, names: [&str; 2]) -> Option<String> {
-        let mut words = self.words.iter();
+        let mut words = self.argv.iter();
         while let Some(word) = words.next() {
             if let Some((name, value)) = word.split_once('=')
                 && names.contains(&name)
@@ -321,9 +324,9 @@ impl Program {
     }
 
     /// Returns the octez-client that is installed next to a baker's executable.
-    pub(crate) fn client(&self) -> Option<String> {
+    pub(crate) fn octez_client_path(&self) -> Option<String> {
         let executable = self
-            .words
+            .argv
             .iter()
             .find(|word| word.starts_with('/') && file_name(word).contains("baker"))?;
 
@@ -356,7 +359,7 @@ impl Program {
     /// Derives the address from `launch PROTOCOL signer` and its options.
     fn octez_signer_address(&self) -> Option<String> {
         let protocol = self
-            .words
+            .argv
             .iter()
             .skip_while(|word| *word != "launch")
             .nth(1)?;
@@ -402,7 +405,7 @@ impl Program {
             return false;
         };
         if let Some(pid) = self.pid
-            && Listener::of(pid).any(|listener| listener.is_at(signer))
+            && Listener::for_process(pid).any(|listener| listener.is_at(signer))
         {
             return true;
         }
@@ -420,14 +423,14 @@ impl Program {
 
     /// Returns the command that starts or restarts it. `start` would do nothing while a wrapper
     /// unit counts as active.
-    pub(crate) fn restart(&self) -> Option<Line> {
-        Some(self.service.as_ref()?.handle.systemctl("restart"))
+    pub(crate) fn restart_command(&self) -> Option<ShellCommand> {
+        Some(self.service.as_ref()?.control_unit.systemctl("restart"))
     }
 
     /// Names its unit, or else its process, for use in messages.
     pub(crate) fn name(&self) -> String {
         match &self.service {
-            Some(service) => service.handle.name.clone(),
+            Some(service) => service.control_unit.name.clone(),
             None => format!("process {}", self.pid.unwrap_or_default()),
         }
     }
@@ -440,7 +443,7 @@ fn record_dependencies(programs: &mut [Program]) {
         .iter()
         .filter(|program| program.is_baker)
         .filter_map(|baker| baker.service.clone())
-        .flat_map(|service| [service.unit, service.handle])
+        .flat_map(|service| [service.unit, service.control_unit])
         .collect();
 
     for baker_unit in baker_units {

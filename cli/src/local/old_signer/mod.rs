@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use node::admin::KeyReports;
 use node::config::{Config, KeystoreConfig, SignerAddress};
-use node::keys::device::listeners::{Listener, open_to_others};
+use node::keys::device::listeners::{Listener, diagnose_exposure};
 use node::keys::secret_files;
 use tezos::PublicKeyHash;
 
@@ -19,11 +19,11 @@ pub(crate) use self::probe::{NO_KEY, OldSigner};
 use super::machine::Machine;
 use super::octez::Program;
 use super::stopping::stop_command;
-use super::wallets::{Signs, Wallet};
+use super::wallets::{SigningMethod, Wallet};
 use crate::ui::Progress;
 
 /// A signer that has, or might have, one of the keys.
-pub(crate) enum Sighting<'a> {
+pub(crate) enum DetectedSigner<'a> {
     /// It responds with the key at this address.
     Serves(OldSigner, PublicKeyHash, Option<&'a Program>),
     /// It has the key in its wallet, and is running or will start again.
@@ -36,7 +36,7 @@ pub(crate) enum Sighting<'a> {
     Unclear(OldSigner, String),
 }
 
-impl<'a> Sighting<'a> {
+impl<'a> DetectedSigner<'a> {
     pub(crate) const fn program(&self) -> Option<&'a Program> {
         match self {
             Self::Serves(_, _, program) => *program,
@@ -51,9 +51,9 @@ impl<'a> Sighting<'a> {
 pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be
     /// ruled out.
-    pub(crate) dangers: Vec<String>,
+    pub(crate) conflicting_signers: Vec<String>,
     /// Listeners that could be signers, but don't report any of the keys.
-    pub(crate) doubts: Vec<String>,
+    pub(crate) unidentified_listeners: Vec<String>,
 }
 
 /// What belongs to the local node, and must not be mistaken for an old signer.
@@ -71,7 +71,7 @@ impl LocalNode {
     pub(crate) fn on_baker_host(machine: &Machine, keys: &[PublicKeyHash]) -> Self {
         Self {
             listener: None,
-            signers: machine.signers(),
+            signers: machine.upstream_signers(),
             keys: keys.to_vec(),
         }
     }
@@ -119,7 +119,7 @@ pub(crate) async fn search<'a>(
     named: &[OldSigner],
     keys: &[PublicKeyHash],
     node: &LocalNode,
-) -> Vec<Sighting<'a>> {
+) -> Vec<DetectedSigner<'a>> {
     let mut sightings = Vec::new();
     if keys.is_empty() {
         return sightings;
@@ -153,12 +153,12 @@ pub(crate) async fn search<'a>(
         }
 
         match address.probe(keys, &node.keys).await {
-            Ok(Probe::HasKey(key)) => sightings.push(Sighting::Serves(address, key, owner)),
+            Ok(Probe::HasKey(key)) => sightings.push(DetectedSigner::Serves(address, key, owner)),
             Ok(Probe::Harmless) => {}
             // Such a signer is reported once below, instead of once for each of its ports.
             _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
-            Ok(Probe::LacksKeys) => sightings.push(Sighting::Listens(address)),
-            Err(reason) => sightings.push(Sighting::Unclear(address, reason)),
+            Ok(Probe::LacksKeys) => sightings.push(DetectedSigner::Listens(address)),
+            Err(reason) => sightings.push(DetectedSigner::Unclear(address, reason)),
         }
     }
 
@@ -168,20 +168,20 @@ pub(crate) async fn search<'a>(
             continue;
         }
         let Some(stored) = stored_keys(signer) else {
-            sightings.push(Sighting::Opaque(signer));
+            sightings.push(DetectedSigner::Opaque(signer));
             continue;
         };
         if let Some(key) = stored.into_iter().find(|key| keys.contains(key)) {
-            sightings.push(Sighting::Stores(signer, key));
+            sightings.push(DetectedSigner::Stores(signer, key));
         }
     }
     sightings
 }
 
-fn is_sighted(sightings: &[Sighting<'_>], signer: &Program) -> bool {
+fn is_sighted(sightings: &[DetectedSigner<'_>], signer: &Program) -> bool {
     sightings
         .iter()
-        .filter_map(Sighting::program)
+        .filter_map(DetectedSigner::program)
         .any(|sighted| std::ptr::eq(sighted, signer))
 }
 
@@ -203,7 +203,7 @@ pub(crate) fn stored_keys(program: &Program) -> Option<Vec<PublicKeyHash>> {
     Some(
         aliases
             .iter()
-            .filter(|alias| alias.signs != Signs::Never)
+            .filter(|alias| alias.signing_method != SigningMethod::WatchOnly)
             .map(|alias| alias.key)
             .collect(),
     )
@@ -215,9 +215,9 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
         return Scan::default();
     }
 
-    let mut scan = Scan::of(&search(&Program::all(), named, keys, node).await, named);
-    let exposed = node.signers.iter().filter_map(open_to_others);
-    scan.dangers.splice(
+    let mut scan = Scan::from_detected(&search(&Program::all(), named, keys, node).await, named);
+    let exposed = node.signers.iter().filter_map(diagnose_exposure);
+    scan.conflicting_signers.splice(
         ..0,
         exposed.map(|(problem, fix)| format!("{problem}. {fix}")),
     );
@@ -225,50 +225,53 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
 }
 
 impl Scan {
-    pub(crate) fn of(sightings: &[Sighting<'_>], named: &[OldSigner]) -> Self {
+    pub(crate) fn from_detected(sightings: &[DetectedSigner<'_>], named: &[OldSigner]) -> Self {
         let mut dangers = Vec::new();
         let mut doubts = Vec::new();
         for sighting in sightings {
             match sighting {
-                Sighting::Serves(address, key, signer) => {
+                DetectedSigner::Serves(address, key, signer) => {
                     dangers.push(still_serving(address, *key, *signer));
                 }
-                Sighting::Unclear(address, reason) if named.contains(address) => {
+                DetectedSigner::Unclear(address, reason) if named.contains(address) => {
                     dangers.push(format!(
                         "cannot tell whether the old signer is stopped: {address} {reason}. \
                          Correct the address or stop that signer. If you are sure that it is \
                          stopped, omit `--old-signer`"
                     ));
                 }
-                Sighting::Unclear(address, reason) => {
+                DetectedSigner::Unclear(address, reason) => {
                     doubts.push(format!(
                         "{address} {reason}; if that is your old signer, stop it"
                     ));
                 }
-                Sighting::Listens(address) => doubts.push(format!(
+                DetectedSigner::Listens(address) => doubts.push(format!(
                     "something is listening at {address} but did not report the key. If it is a \
                      signer whose device is unplugged, stop it"
                 )),
-                Sighting::Stores(signer, key) => {
+                DetectedSigner::Stores(signer, key) => {
                     doubts.push(format!(
                         "the signer {} has {key}, and has not been stopped permanently",
                         signer.name()
                     ));
                 }
                 // It may only be hiding the key behind TLS or authentication.
-                Sighting::Opaque(signer) if signer.pid.is_some() => doubts.push(format!(
+                DetectedSigner::Opaque(signer) if signer.pid.is_some() => doubts.push(format!(
                     "the signer {} is running, but did not report the key; if that is your old \
                      signer, stop it",
                     signer.name()
                 )),
-                Sighting::Opaque(signer) => doubts.push(format!(
+                DetectedSigner::Opaque(signer) => doubts.push(format!(
                     "the signer {} will start again; if that is your old signer, see \
                      `quorate connect --show`",
                     signer.name()
                 )),
             }
         }
-        Self { dangers, doubts }
+        Self {
+            conflicting_signers: dangers,
+            unidentified_listeners: doubts,
+        }
     }
 }
 
@@ -280,7 +283,7 @@ fn addresses_of(signer: &Program) -> Vec<OldSigner> {
     };
     match signer.address().and_then(|address| address.parse().ok()) {
         Some(address) => vec![address],
-        None => Listener::of(pid)
+        None => Listener::for_process(pid)
             .filter_map(|listener| listener.address.to_string().parse().ok())
             .collect(),
     }
@@ -300,7 +303,7 @@ fn still_serving(address: &OldSigner, key: PublicKeyHash, signer: Option<&Progra
 
 /// Returns the addresses on this machine at which signers usually listen.
 fn usual_addresses(own_listener: Option<SocketAddr>) -> Vec<OldSigner> {
-    let ports = SignerAddress::USUAL_PORTS;
+    let ports = SignerAddress::COMMON_SIGNER_PORTS;
     let mut addresses = Vec::new();
     for port in ports {
         addresses.push(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
-use node::keys::device::{WireError, ask_public_key};
+use node::keys::device::{UpstreamError, ask_public_key};
 use node::{http_client, input};
 use reqwest::redirect::Policy;
 use reqwest::{StatusCode, Url};
@@ -47,7 +47,7 @@ impl FromStr for OldSigner {
         let base = base.trim_end_matches("?pkh").trim_end_matches("/keys");
 
         if let Some(path) = base.strip_prefix("unix:") {
-            return input::path(path).map(Self::Unix);
+            return input::expand_path(path).map(Self::Unix);
         }
         let url = match base.split_once("://").unwrap_or(("tcp", base)) {
             ("http" | "https", _) => base.parse().ok(),
@@ -177,7 +177,7 @@ impl OldSigner {
     async fn is_quorate(&self) -> bool {
         let Self::Port(url) = self else { return false };
         let response = ask_http(url, NO_KEY).await;
-        response.is_some_and(|(_, body)| body.contains(node::request::reply::UNKNOWN_KEY_MARK))
+        response.is_some_and(|(_, body)| body.contains(node::request::reply::UNKNOWN_KEY_MARKER))
     }
 }
 
@@ -209,7 +209,7 @@ async fn ask_socket(
     key: PublicKeyHash,
 ) -> Option<bool> {
     match ask_public_key(signer, key).await {
-        Err(WireError::Silent(_)) => None,
+        Err(UpstreamError::NoResponse(_)) => None,
         response => Some(response.is_ok()),
     }
 }

@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use node::input::{self, EXPORT_BYTES_MAX};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Kind};
 
-use crate::migrate::all;
+use crate::migrate::collect_all_errors;
 use crate::migrate::octez::{FILES, kind_of};
 use crate::migrate::octez_baker::chain_of;
 
@@ -36,8 +36,8 @@ impl SignerFile {
         let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
         fs::metadata(path).map_err(unreadable)?;
 
-        let text = input::file(path, EXPORT_BYTES_MAX)?;
-        let json = input::json(&text).map_err(|error| format!("{name}: {error}"))?;
+        let text = input::read_text_file(path, EXPORT_BYTES_MAX)?;
+        let json = input::extract_json(&text).map_err(|error| format!("{name}: {error}"))?;
 
         // Get the time after reading, so that we notice a concurrent write.
         let modified = fs::metadata(path)
@@ -69,7 +69,7 @@ impl SignerFile {
             Err(_) => format!(
                 "its modification time is in the future, so {program} may still be running. Stop \
                  it, run `touch {}`",
-                shell(name)
+                shell_quote(name)
             ),
         };
 
@@ -90,7 +90,10 @@ pub(crate) fn now() -> SystemTime {
 }
 
 /// Reads octez-signer's watermarks, given its base directory or a single file.
-pub(crate) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, SignerFile)>, String> {
+pub(crate) fn read_octez_signer(
+    path: &Path,
+    now: SystemTime,
+) -> Result<Vec<(Kind, SignerFile)>, String> {
     if path.is_file() {
         let Some(kind) = path.file_name().and_then(|name| kind_of(name.to_str()?)) else {
             return Err(format!(
@@ -144,14 +147,14 @@ fn octez_files(dir: &Path) -> Vec<(Kind, PathBuf)> {
 }
 
 /// Reads octez-baker's watermarks, given its base directory or a single file.
-pub(crate) fn of_octez_baker(
+pub(crate) fn read_octez_baker(
     path: &Path,
     now: SystemTime,
 ) -> Result<Vec<(ChainId, SignerFile)>, String> {
     let paths = if path.is_file() {
         vec![path.to_owned()]
     } else {
-        listed(path)?
+        list_dir(path)?
     };
     let files: Vec<_> = paths
         .into_iter()
@@ -172,10 +175,10 @@ pub(crate) fn of_octez_baker(
 }
 
 /// Reads a DynamoDB table that was exported to a directory.
-pub(crate) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
+pub(crate) fn read_dynamodb_export(path: &Path) -> Result<Vec<SignerFile>, String> {
     // An export to S3 keeps the rows in `data`, and adds manifests and marker files.
     let data = path.join("data");
-    let mut paths = listed(if data.is_dir() { &data } else { path })?;
+    let mut paths = list_dir(if data.is_dir() { &data } else { path })?;
     paths.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         path.is_file() && !name.starts_with("manifest") && !name.starts_with('_')
@@ -184,11 +187,11 @@ pub(crate) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
     if paths.is_empty() {
         return Err(format!("{} has no exported files", path.display()));
     }
-    all(paths.iter().map(|path| SignerFile::read(path)))
+    collect_all_errors(paths.iter().map(|path| SignerFile::read(path)))
 }
 
 /// Reads Signatory's watermarks, given its base directory, its `watermark_v2` or a single file.
-pub(crate) fn of_signatory(
+pub(crate) fn read_signatory(
     path: &Path,
     now: SystemTime,
 ) -> Result<Vec<(ChainId, SignerFile)>, String> {
@@ -227,7 +230,7 @@ fn signatory_candidates(path: &Path) -> Result<Vec<PathBuf>, String> {
 
     let current = path.join("watermark_v2");
     if current.is_dir() {
-        return listed(&current);
+        return list_dir(&current);
     }
     if path.join("watermark_v1").is_dir() || path.join("watermark").is_dir() {
         return Err(format!(
@@ -236,7 +239,7 @@ fn signatory_candidates(path: &Path) -> Result<Vec<PathBuf>, String> {
             path.display()
         ));
     }
-    listed(path)
+    list_dir(path)
 }
 
 /// Returns `false` only if a path is definitely absent. A broken link or an inaccessible file could
@@ -249,7 +252,7 @@ pub(crate) fn exists(path: &Path) -> bool {
 }
 
 /// Returns the sorted paths in a directory.
-pub(crate) fn listed(directory: &Path) -> Result<Vec<PathBuf>, String> {
+pub(crate) fn list_dir(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let cannot_list = |error: io::Error| {
         format!(
             "{}: cannot be listed: {}",
@@ -272,7 +275,7 @@ fn read_all<T>(
     program: &str,
     now: SystemTime,
 ) -> Result<Vec<(T, SignerFile)>, String> {
-    all(files.into_iter().map(|(label, path)| {
+    collect_all_errors(files.into_iter().map(|(label, path)| {
         let file = SignerFile::read(&path)?.check_not_in_use(program, now)?;
         Ok((label, file))
     }))

@@ -29,10 +29,10 @@ fn a_file_that_changed_in_the_last_minute_is_refused_r42() {
     let now = now();
 
     write_aged(&file, WATERMARKS, now, 61);
-    assert_eq!(of_octez(directory.path(), now).unwrap().len(), 1);
+    assert_eq!(read_octez_signer(directory.path(), now).unwrap().len(), 1);
 
     write_aged(&file, WATERMARKS, now, 59);
-    let error = of_octez(directory.path(), now).unwrap_err();
+    let error = read_octez_signer(directory.path(), now).unwrap_err();
     assert!(
         error.contains("the old signer may still be running"),
         "{error}"
@@ -41,7 +41,7 @@ fn a_file_that_changed_in_the_last_minute_is_refused_r42() {
 
     let signatory = directory.path().join("watermark_v2/NetXdQprcVkpaWU.json");
     write_aged(&signatory, "{}", now, 3);
-    let error = of_signatory(directory.path(), now).unwrap_err();
+    let error = read_signatory(directory.path(), now).unwrap_err();
     assert!(error.contains("changed 3 seconds ago"), "{error}");
 }
 
@@ -58,7 +58,7 @@ fn a_file_from_the_future_is_refused() {
         0,
     );
     assert!(
-        of_octez(directory.path(), now)
+        read_octez_signer(directory.path(), now)
             .unwrap_err()
             .contains("run `touch ")
     );
@@ -72,7 +72,10 @@ fn all_files_that_changed_are_listed() {
         write_aged(&directory.path().join(name), WATERMARKS, now, 5);
     }
     assert_eq!(
-        of_octez(directory.path(), now).unwrap_err().lines().count(),
+        read_octez_signer(directory.path(), now)
+            .unwrap_err()
+            .lines()
+            .count(),
         5
     );
 }
@@ -83,19 +86,19 @@ fn a_directory_or_one_file_can_be_read() {
     let now = now();
     let file = directory.path().join("endorsement_high_watermarks");
     write_aged(&file, WATERMARKS, now, 90);
-    let [(kind, found)] = &of_octez(directory.path(), now).unwrap()[..] else {
+    let [(kind, found)] = &read_octez_signer(directory.path(), now).unwrap()[..] else {
         panic!("expected one file");
     };
     assert_eq!(
         (*kind, found.text.as_str()),
         (Kind::Attestation, WATERMARKS)
     );
-    assert_eq!(of_octez(&file, now).unwrap().len(), 1);
+    assert_eq!(read_octez_signer(&file, now).unwrap().len(), 1);
 
     let file = directory.path().join("watermark_v2/NetXdQprcVkpaWU.json");
     write_aged(&file, "{}", now, 90);
     for path in [directory.path(), file.parent().unwrap(), &file] {
-        let [(chain, _)] = &of_signatory(path, now).unwrap()[..] else {
+        let [(chain, _)] = &read_signatory(path, now).unwrap()[..] else {
             panic!("expected one file");
         };
         assert_eq!(*chain, ChainId::MAINNET);
@@ -106,18 +109,18 @@ fn a_directory_or_one_file_can_be_read() {
 fn a_directory_without_watermarks_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
-    let error = of_octez(directory.path(), now).unwrap_err();
+    let error = read_octez_signer(directory.path(), now).unwrap_err();
     assert!(error.contains("has no *_high_watermarks"), "{error}");
     assert!(
-        of_signatory(directory.path(), now)
+        read_signatory(directory.path(), now)
             .unwrap_err()
             .contains("has no watermark_v2")
     );
 
     let gone = directory.path().join("gone");
-    assert!(of_octez(&gone, now).unwrap_err().contains("gone"));
+    assert!(read_octez_signer(&gone, now).unwrap_err().contains("gone"));
     assert!(
-        of_signatory(&gone, now)
+        read_signatory(&gone, now)
             .unwrap_err()
             .contains("cannot be listed")
     );
@@ -134,7 +137,7 @@ fn old_formats_of_signatory_are_refused() {
             now(),
             90,
         );
-        let error = of_signatory(directory.path(), now()).unwrap_err();
+        let error = read_signatory(directory.path(), now()).unwrap_err();
         assert!(
             error.contains("start a current version of Signatory once"),
             "{error}"
@@ -155,8 +158,8 @@ fn a_file_with_another_name_is_not_read() {
     );
 
     for error in [
-        of_octez(&file, now()).unwrap_err(),
-        of_signatory(&file, now()).unwrap_err(),
+        read_octez_signer(&file, now()).unwrap_err(),
+        read_signatory(&file, now()).unwrap_err(),
     ] {
         assert!(!error.contains("edsk"), "{error}");
         assert!(error.contains("secret_keys"), "{error}");
@@ -176,7 +179,7 @@ fn a_broken_link_is_refused_r42() {
     );
     let link = directory.path().join("attestation_high_watermarks");
     std::os::unix::fs::symlink("/nowhere/attestation_high_watermarks", &link).unwrap();
-    let error = of_octez(directory.path(), now).unwrap_err();
+    let error = read_octez_signer(directory.path(), now).unwrap_err();
     assert!(error.contains("attestation_high_watermarks"), "{error}");
 }
 
@@ -186,7 +189,7 @@ fn an_old_file_does_not_replace_a_missing_new_one_r42() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
     let kinds = || {
-        let read = of_octez(directory.path(), now).unwrap();
+        let read = read_octez_signer(directory.path(), now).unwrap();
         read.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>()
     };
 

@@ -83,7 +83,7 @@ fn key() -> ExportedKey {
 }
 
 fn only_key(state: &State) -> ExportedKey {
-    let watermarks = WatermarkExport::of(
+    let watermarks = WatermarkExport::from_state(
         state,
         7,
         (ClusterId([7; 16]), NodeId(1)),

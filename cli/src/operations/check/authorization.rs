@@ -1,22 +1,22 @@
 //! Checks that a wallet can authenticate its requests, if the cluster requires that.
 
 use node::facts::RosterKey;
-use status::Cost;
-use status::words::and;
+use status::Severity;
+use status::phrasing::join_with_and;
 use tezos::PublicKey;
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
-use crate::baker_host::client::Client;
+use crate::baker_host::client::WalletClient;
 use crate::local::http::get;
-use crate::local::wallets::{REQUESTS, Wallet};
+use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Wallet};
 
 /// `keys` are the cluster's keys that the wallet requests at `url`, as far as they are known.
 pub(super) async fn check(
     report: &mut Report,
     url: &str,
-    client: &Client<'_>,
+    client: &WalletClient<'_>,
     keys: &[&RosterKey],
 ) {
     let Ok(listed) = get(&format!("{url}/authorized_keys"), None).await else {
@@ -55,7 +55,7 @@ pub(super) async fn check(
         .aliases
         .iter()
         .find(|alias| Some(alias.key) == used)
-        .map_or(REQUESTS, |alias| &alias.name);
+        .map_or(AUTHORIZED_KEY_ALIAS, |alias| &alias.name);
     report.add(match wallet.public_key(alias) {
         Some(public_key) if can_add => not_authorized(wallet, &public_key, &refusing),
         Some(_) | None => no_authorized_key(wallet, is_threshold),
@@ -70,7 +70,7 @@ fn no_authorized_key(wallet: &Wallet, is_threshold: bool) -> Finding {
     let fix = format!(
         "To create one, run `quorate connect --request-key --base-dir {}`.\n\
          Then run this on a node for each key",
-        shell(&wallet.0)
+        shell_quote(&wallet.0)
     );
     // A threshold key must have only one baker, so its authorized key is replaced.
     let option = if is_threshold {
@@ -78,7 +78,7 @@ fn no_authorized_key(wallet: &Wallet, is_threshold: bool) -> Finding {
     } else {
         "--add-authorized-key"
     };
-    Finding::new(LocalCode::NoAuthorizedKey, Cost::Now, diagnosis)
+    Finding::new(LocalCode::NoAuthorizedKey, Severity::Now, diagnosis)
         .with_command(fix, format!("quorate key edit KEY {option} PUBLIC_KEY"))
 }
 
@@ -86,7 +86,7 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
     let diagnosis = format!(
         "The wallet {} is not authorized for {} yet",
         wallet.0.display(),
-        and(keys.iter().map(|key| key.key))
+        join_with_and(keys.iter().map(|key| key.key))
     );
 
     let mut steps = vec![
@@ -109,6 +109,6 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
             )
         })
         .collect();
-    Finding::new(LocalCode::NotAuthorized, Cost::Now, diagnosis)
+    Finding::new(LocalCode::NotAuthorized, Severity::Now, diagnosis)
         .with_command(steps.join("\n"), edits.join(" && "))
 }

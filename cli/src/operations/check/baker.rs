@@ -7,7 +7,7 @@ use futures_util::future::join;
 use node::exit::{Exit, ExitError};
 use node::facts::RosterKey;
 use reqwest::Url;
-use status::Cost;
+use status::Severity;
 use tezos::PublicKeyHash;
 
 use super::connected::Evidence;
@@ -18,22 +18,22 @@ use super::report::Report;
 use super::wallets::WalletCheck;
 use super::{authorization, baker_process, cluster, connected, load_balancer, remote_cluster};
 use crate::Result;
-use crate::baker_host::client::{Client, real_path};
+use crate::baker_host::client::{WalletClient, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::Frontend;
-use crate::baker_host::instances::Instance;
+use crate::baker_host::instances::BakerInstance;
+use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes;
-use crate::baker_host::survey::Survey;
 use crate::local::machine::Machine;
-use crate::local::old_signer::Sighting;
+use crate::local::old_signer::DetectedSigner;
 use crate::ui::Progress;
 
 /// Checks the signer at a URL, which doesn't have to come from `quorate connect`.
 pub(crate) async fn check_url(
     report: &mut Report,
     machine: &Machine,
-    survey: &Survey,
+    survey: &HostInventory,
     typed: &str,
 ) -> Result<()> {
     let (url, requested_key) = parse_signer_url(typed)?;
@@ -104,7 +104,7 @@ fn parse_signer_url(typed: &str) -> Result<(String, Option<PublicKeyHash>)> {
 pub(crate) async fn check(
     report: &mut Report,
     machine: &Machine,
-    survey: &Survey,
+    survey: &HostInventory,
     connection: &Connection,
     named_wallet: Option<&Path>,
 ) {
@@ -159,7 +159,7 @@ pub(crate) async fn check(
         }
     }
 
-    let instances = Instance::all(&clients, &frontend, &keys);
+    let instances = BakerInstance::all(&clients, &frontend, &keys);
     let bakers = BakerCheck {
         connection,
         clients: &clients,
@@ -180,9 +180,9 @@ pub(crate) async fn check(
 /// Checks the bakers of the wallets that should use a connection.
 struct BakerCheck<'a> {
     connection: &'a Connection,
-    clients: &'a [Client<'a>],
+    clients: &'a [WalletClient<'a>],
     keys: &'a [&'a RosterKey],
-    signers: &'a [Sighting<'a>],
+    signers: &'a [DetectedSigner<'a>],
     named_wallet: Option<&'a Path>,
     evidence: Evidence<'a>,
 }
@@ -200,7 +200,7 @@ impl BakerCheck<'_> {
         }
     }
 
-    async fn check_wallet(&self, report: &mut Report, client: &Client<'_>) {
+    async fn check_wallet(&self, report: &mut Report, client: &WalletClient<'_>) {
         let frontend = self.evidence.frontend;
         let requested = client.requested_keys(frontend, self.keys);
         let is_superseded = self.is_superseded(client);
@@ -217,8 +217,9 @@ impl BakerCheck<'_> {
             return;
         }
 
-        let expects_baker =
-            client.is_recorded_in(self.connection) && !client.needed.is_empty() && !is_superseded;
+        let expects_baker = client.is_recorded_in(self.connection)
+            && !client.needed_keys.is_empty()
+            && !is_superseded;
         if !expects_baker && !self.is_named(client) && !client.may_bake(self.clients) {
             report.note(format!(
                 "Not checked: whether {} can bake, because no baker was found for it.",
@@ -235,7 +236,7 @@ impl BakerCheck<'_> {
     }
 
     /// Returns whether a wallet is idle, and other bakers on this host have taken over its keys.
-    fn is_superseded(&self, client: &Client<'_>) -> bool {
+    fn is_superseded(&self, client: &WalletClient<'_>) -> bool {
         let successors = || self.clients.iter().filter(|other| other.is_in_use());
         if client.is_in_use() {
             return false;
@@ -244,7 +245,7 @@ impl BakerCheck<'_> {
         let wanted: Vec<_> = self
             .keys
             .iter()
-            .filter(|key| client.wants(key.key))
+            .filter(|key| client.has_or_needs_key(key.key))
             .map(|key| WantedKey {
                 is_due: connected::is_due(Some(client), key),
                 has_successor: successors().any(|other| other.can_sign_with(key.key)),
@@ -253,7 +254,7 @@ impl BakerCheck<'_> {
         are_taken_over(&wanted)
     }
 
-    fn is_named(&self, client: &Client<'_>) -> bool {
+    fn is_named(&self, client: &WalletClient<'_>) -> bool {
         self.named_wallet
             .is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0))
     }
@@ -284,16 +285,16 @@ fn are_taken_over(keys: &[WantedKey]) -> bool {
 
 /// Returns whether a wallet is meant to get its signatures through this connection.
 fn should_use(
-    client: &Client<'_>,
+    client: &WalletClient<'_>,
     connection: &Connection,
-    survey: &Survey,
+    survey: &HostInventory,
     keys: &[&RosterKey],
 ) -> bool {
-    if client.is_in_use() && !client.needed.is_empty() {
+    if client.is_in_use() && !client.needed_keys.is_empty() {
         return true;
     }
 
-    let has_moved = !keys.iter().any(|key| client.wants(key.key))
+    let has_moved = !keys.iter().any(|key| client.has_or_needs_key(key.key))
         && survey
             .connections
             .iter()
@@ -303,7 +304,7 @@ fn should_use(
 
 fn missing_wallet(dir: &Path) -> Finding {
     let diagnosis = format!("The wallet {} is missing or inaccessible", dir.display());
-    Finding::new(LocalCode::WalletMissing, Cost::Later, diagnosis).with_command(
+    Finding::new(LocalCode::WalletMissing, Severity::Later, diagnosis).with_command(
         "If you have moved it, add `--base-dir DIR` to this command",
         "quorate connect",
     )
@@ -321,7 +322,7 @@ fn no_wallet(frontend: &Frontend, keys: &[&RosterKey]) -> Finding {
     });
 
     let diagnosis = "No Octez wallet on this host uses the cluster";
-    Finding::new(LocalCode::NoWallet, Cost::Now, diagnosis).with_commands(
+    Finding::new(LocalCode::NoWallet, Severity::Now, diagnosis).with_commands(
         "Run `quorate connect ADDRESS --base-dir DIR`. If the wallet isn't on this host's file \
          system, back it up, run this for each of the baker's keys with its alias as NAME, and \
          restart the baker",

@@ -1,16 +1,16 @@
 //! Checks that a wallet's baker is running, starts at boot, and keeps up with a redundant baker.
 
 use node::facts::RosterKey;
-use status::words::and;
-use status::{BEHIND_MAX, Code, Cost};
-use tezos::printed::shell;
+use status::phrasing::join_with_and;
+use status::{Code, LAG_LEVELS_MAX, Severity};
+use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
-use super::signers::revived_by;
-use crate::baker_host::client::Client;
+use super::signers::restart_dependency_advice;
+use crate::baker_host::client::WalletClient;
 use crate::local::octez::{Program, is_dedicated};
-use crate::local::old_signer::Sighting;
+use crate::local::old_signer::DetectedSigner;
 
 /// Whether a baker with a different authorized key uses the same consensus keys.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -23,13 +23,13 @@ enum OtherBaker {
 /// `keys` are the cluster's keys that the wallet requests, as far as they are known.
 pub(super) fn check(
     report: &mut Report,
-    client: &Client<'_>,
+    client: &WalletClient<'_>,
     keys: &[&RosterKey],
-    signers: &[Sighting<'_>],
+    signers: &[DetectedSigner<'_>],
 ) {
     if let Some(baker) = client.bakers.first() {
         let other = other_baker(client, keys);
-        if other != OtherBaker::Absent && !baker.words.is_empty() {
+        if other != OtherBaker::Absent && !baker.argv.is_empty() {
             report.record(
                 "your baker keeps its lock across restarts",
                 forgets_lock(baker),
@@ -48,7 +48,7 @@ pub(super) fn check(
     }
 }
 
-pub(super) fn check_starts_at_boot(report: &mut Report, client: &Client<'_>) {
+pub(super) fn check_starts_at_boot(report: &mut Report, client: &WalletClient<'_>) {
     let Some((baker, service)) = client
         .bakers
         .iter()
@@ -61,15 +61,15 @@ pub(super) fn check_starts_at_boot(report: &mut Report, client: &Client<'_>) {
     };
 
     let command = if !baker.is_enabled {
-        service.handle.systemctl("enable").text()
+        service.control_unit.systemctl("enable").text()
     } else if let Some(user) = service.unit.waits_for_login() {
-        format!("loginctl enable-linger {}", shell(user))
+        format!("loginctl enable-linger {}", shell_quote(user))
     } else {
         report.record("your baker starts at boot", None);
         return;
     };
 
-    let cost = report.unless_connecting(Cost::Later);
+    let cost = report.unless_connecting(Severity::Later);
     let diagnosis = format!("Your baker {} won't start after a reboot", baker.name());
     report.add(
         Finding::new(LocalCode::BakerDisabled, cost, diagnosis)
@@ -77,7 +77,7 @@ pub(super) fn check_starts_at_boot(report: &mut Report, client: &Client<'_>) {
     );
 }
 
-fn other_baker(client: &Client<'_>, keys: &[&RosterKey]) -> OtherBaker {
+fn other_baker(client: &WalletClient<'_>, keys: &[&RosterKey]) -> OtherBaker {
     let mut other = OtherBaker::Absent;
     for key in keys.iter().filter(|key| !key.shared) {
         for (authorized_key, level) in &key.bakers {
@@ -93,24 +93,27 @@ fn other_baker(client: &Client<'_>, keys: &[&RosterKey]) -> OtherBaker {
     other
 }
 
-fn stopped(baker: &Program, other: OtherBaker, signers: &[Sighting<'_>]) -> Option<Finding> {
+fn stopped(baker: &Program, other: OtherBaker, signers: &[DetectedSigner<'_>]) -> Option<Finding> {
     if baker.pid.is_some() {
         return None;
     }
 
-    let restart = baker.restart()?;
+    let restart = baker.restart_command()?;
     let (cost, fix) = match other {
-        OtherBaker::Absent => (Cost::Now, "If no other baker uses its keys, run"),
-        OtherBaker::Idle => (Cost::Now, "If no other host has its authorized key, run"),
+        OtherBaker::Absent => (Severity::Now, "If no other baker uses its keys, run"),
+        OtherBaker::Idle => (
+            Severity::Now,
+            "If no other host has its authorized key, run",
+        ),
         OtherBaker::Active => (
-            Cost::Later,
+            Severity::Later,
             "If no other host has its authorized key, start it before the next cycle begins",
         ),
     };
 
     let diagnosis = format!("Your baker {} is not running", baker.name());
     let finding = Finding::new(LocalCode::BakerStopped, cost, diagnosis);
-    Some(match revived_by(baker, signers) {
+    Some(match restart_dependency_advice(baker, signers) {
         Some(advice) => finding.with_fix(advice),
         None if !is_dedicated(&baker.service.as_ref()?.unit) => finding.with_fix(
             "If no other baker has replaced it, start it with the command in that unit's script.",
@@ -120,7 +123,7 @@ fn stopped(baker: &Program, other: OtherBaker, signers: &[Sighting<'_>]) -> Opti
 }
 
 fn forgets_lock(baker: &Program) -> Option<Finding> {
-    if baker.words.iter().any(|word| word == "--record-state") {
+    if baker.argv.iter().any(|word| word == "--record-state") {
         return None;
     }
 
@@ -129,14 +132,14 @@ fn forgets_lock(baker: &Program) -> Option<Finding> {
         baker.name()
     );
     Some(
-        Finding::new(LocalCode::NoRecordState, Cost::Later, diagnosis).with_fix(
+        Finding::new(LocalCode::NoRecordState, Severity::Later, diagnosis).with_fix(
             "Add `--record-state` to its command line, after `run ...`. Restart it if it is \
              running.",
         ),
     )
 }
 
-fn check_lag(report: &mut Report, client: &Client<'_>, key: &RosterKey) {
+fn check_lag(report: &mut Report, client: &WalletClient<'_>, key: &RosterKey) {
     let levels = key.bakers.iter().map(|(baker, level)| {
         let host = if client.can_sign_with(*baker) {
             "this baker"
@@ -145,14 +148,14 @@ fn check_lag(report: &mut Report, client: &Client<'_>, key: &RosterKey) {
         };
         format!("level {level} for {host} ({baker})")
     });
-    report.note(format!("{} has signed {}.", key.key, and(levels)));
+    report.note(format!("{} has signed {}.", key.key, join_with_and(levels)));
 
     let Some(own_level) = client.signing_keys().find_map(|own| key.bakers.get(&own)) else {
         return;
     };
     let highest = key.bakers.values().max().unwrap_or(own_level);
     let lag = highest.get().saturating_sub(own_level.get());
-    if lag <= BEHIND_MAX || key.is_current(*own_level) {
+    if lag <= LAG_LEVELS_MAX || key.is_current(*own_level) {
         report.record("your baker keeps up with the other one", None);
         return;
     }
@@ -162,7 +165,7 @@ fn check_lag(report: &mut Report, client: &Client<'_>, key: &RosterKey) {
         key.key
     );
     report.add(
-        Finding::cluster(Code::BakerBehind, Cost::Later, diagnosis).with_fix(
+        Finding::cluster(Code::BakerBehind, Severity::Later, diagnosis).with_fix(
             "Start it before the next cycle begins. If it is running, read its log, and check \
              its octez-node and its DAL node.",
         ),

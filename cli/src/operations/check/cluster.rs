@@ -5,10 +5,10 @@
 
 use node::admin::KeyReports;
 use node::config::Config;
-use node::keys::device::listeners::open_to_others;
+use node::keys::device::listeners::diagnose_exposure;
 use node::octez_node::OctezNode;
-use status::words::{and, duration};
-use status::{Code, Cost, Headline, Problem, Status, needed_keys};
+use status::phrasing::{duration, join_with_and};
+use status::{Code, Headline, Problem, Severity, Status, diagnose_registered_keys};
 use tezos::{ChainId, Level, OperationName, PublicKeyHash};
 
 use super::finding::{Finding, LocalCode};
@@ -18,13 +18,13 @@ use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
-use crate::local::old_signer::{self, LocalNode, Scan, Sighting};
+use crate::local::old_signer::{self, DetectedSigner, LocalNode, Scan};
 use crate::ui::Progress;
 
 pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Status) -> Result<()> {
     let _progress = Progress::start("Checking the chain and searching for other signers");
     let config = machine.config()?;
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let is_older_node = node.overview().await.is_err();
     report.set_headline(if is_older_node {
         Headline::from_older_node(&status.signing, &status.problems())
@@ -35,7 +35,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Statu
     // Without current state, further checks would only report side effects. And if the cluster has
     // deferred to another signer, their advice would bring it back into conflict.
     let mut problems = status.problems();
-    if has_current_state(status) && !status.has_given_way() {
+    if has_current_state(status) && !status.has_deferred_to_other_signer() {
         let keys = node.keys().await?;
         let cluster = Cluster {
             machine,
@@ -81,7 +81,7 @@ pub(super) fn can_register_keys(key: PublicKeyHash) -> Finding {
     let diagnosis = format!(
         "{key} can register consensus keys, so an attacker on the baker host could take your tez"
     );
-    Finding::new(LocalCode::CanRegisterKeys, Cost::Nothing, diagnosis).with_command(
+    Finding::new(LocalCode::CanRegisterKeys, Severity::Nothing, diagnosis).with_command(
         "Unless you are rotating keys right now, remove `update_consensus_key` from its \
          operations. On a node, run",
         format!("quorate key edit {key} --remove-operation update_consensus_key"),
@@ -127,7 +127,7 @@ impl Cluster<'_> {
                 let diagnosis = format!("Cannot check your keys against the chain: {error}");
                 report.add(Finding::new(
                     LocalCode::ChainUnavailable,
-                    Cost::Later,
+                    Severity::Later,
                     diagnosis,
                 ));
             }
@@ -144,7 +144,7 @@ impl Cluster<'_> {
 
         // The node fetches the delegate's keys only every few minutes.
         let registered = match self.config.baker {
-            Some(baker) => octez_node.keys_of(baker).await?,
+            Some(baker) => octez_node.delegate_keys(baker).await?,
             None => Vec::new(),
         };
         let enrolled = |hash| {
@@ -152,11 +152,12 @@ impl Cluster<'_> {
                 .enrolled(hash)
                 .map(|key| (key.enabled, &key.policy))
         };
-        let mut needed = needed_keys(&registered, chain, enrolled, &self.status.rivals);
+        let mut needed =
+            diagnose_registered_keys(&registered, chain, enrolled, &self.status.rivals);
         needed.retain(|new| {
             !problems
                 .iter()
-                .any(|known| known.key == new.key && known.cost <= Cost::Soon)
+                .any(|known| known.key == new.key && known.cost <= Severity::Soon)
         });
         problems.extend(needed);
 
@@ -208,22 +209,22 @@ impl Cluster<'_> {
             .keys
             .signers
             .iter()
-            .any(|signer| open_to_others(signer).is_some())
+            .any(|signer| diagnose_exposure(signer).is_some())
         {
             return;
         }
 
         let mut programs = Program::find(self.machine.is_service());
-        programs.retain(|program| !program.is_one_of(&self.machine.signers()));
+        programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
         let local_node = LocalNode::running(&self.config, &self.keys);
         let sightings = old_signer::search(&programs, &[], &self.keys.enabled(), &local_node).await;
 
-        let scan = Scan::of(&sightings, &[]);
-        for doubt in &scan.doubts {
+        let scan = Scan::from_detected(&sightings, &[]);
+        for doubt in &scan.unidentified_listeners {
             report.note(format!("Note: {doubt}."));
         }
-        let finding = match scan.dangers.first() {
-            Some(danger) => Some(Finding::new(LocalCode::OldSigner, Cost::Stake, danger)),
+        let finding = match scan.conflicting_signers.first() {
+            Some(danger) => Some(Finding::new(LocalCode::OldSigner, Severity::Stake, danger)),
             None => self.most_serious_signer(&sightings),
         };
         report.record(
@@ -232,7 +233,7 @@ impl Cluster<'_> {
         );
     }
 
-    fn most_serious_signer(&self, sightings: &[Sighting<'_>]) -> Option<Finding> {
+    fn most_serious_signer(&self, sightings: &[DetectedSigner<'_>]) -> Option<Finding> {
         let findings = sightings.iter().filter_map(|sighting| {
             let mut finding = signers::finding(sighting)?;
             // On a packaged node, every release has failed the check while a signer with unknown
@@ -241,7 +242,7 @@ impl Cluster<'_> {
                 .program()
                 .is_some_and(|signer| signer.pid.is_some());
             if is_running && self.machine.is_service() {
-                finding.problem.cost = finding.problem.cost.min(Cost::Later);
+                finding.problem.cost = finding.problem.cost.min(Severity::Later);
             }
             Some(finding)
         });
@@ -275,7 +276,7 @@ impl Cluster<'_> {
 
 fn foreign_attestation(key: PublicKeyHash, level: Level) -> Finding {
     let diagnosis = format!("Another signer has attested level {level} with {key}");
-    Finding::cluster(Code::OtherSigner, Cost::Stake, diagnosis).with_command(
+    Finding::cluster(Code::OtherSigner, Severity::Stake, diagnosis).with_command(
         "You could be slashed for double signing. Unless you have just stopped that signer, run \
          this now",
         format!("quorate key disable {key}"),
@@ -293,7 +294,7 @@ fn check_drills(report: &mut Report, status: &Status) {
     });
     report.note(format!(
         "Last successful `quorate drill`: {}.",
-        and(history)
+        join_with_and(history)
     ));
 
     for node in status.nodes.iter().filter(|node| node.drill_failed) {
@@ -301,7 +302,7 @@ fn check_drills(report: &mut Report, status: &Status) {
         let diagnosis =
             format!("The last drill on {name} failed, so baking may stop if that node goes down");
         report.add(
-            Finding::new(LocalCode::DrillFailed, Cost::Later, diagnosis).with_command(
+            Finding::new(LocalCode::DrillFailed, Severity::Later, diagnosis).with_command(
                 format!(
                     "Run `quorate check` on the baker host. Once it passes, run this on {name}"
                 ),

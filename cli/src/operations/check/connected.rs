@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;
-use status::words::{and, duration};
-use status::{Cost, LEVEL_S};
+use status::phrasing::{duration, join_with_and};
+use status::{BLOCK_TIME_S, Severity};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
-use crate::baker_host::client::Client;
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Signatures, Verdict, judge};
 use crate::baker_host::frontend::Frontend;
-use crate::baker_host::instances::Instance;
+use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::nodes::HostReports;
 use crate::local::octez::Program;
 use crate::local::wallets::Alias;
@@ -25,7 +25,7 @@ const STARTUP: Duration = Duration::from_secs(60);
 pub(super) struct Evidence<'a> {
     pub(super) frontend: &'a Frontend,
     pub(super) nodes: &'a HostReports,
-    pub(super) instances: &'a [Instance<'a>],
+    pub(super) instances: &'a [BakerInstance<'a>],
 }
 
 impl Evidence<'_> {
@@ -34,14 +34,14 @@ impl Evidence<'_> {
     pub(super) fn check(
         &self,
         report: &mut Report,
-        client: Option<&Client<'_>>,
+        client: Option<&WalletClient<'_>>,
         keys: &[&RosterKey],
     ) {
         let baker = client.and_then(|client| client.bakers.first().copied());
         if keys.is_empty() {
             report.add(not_connected(
                 LocalCode::WalletNotConnected,
-                Cost::Now,
+                Severity::Now,
                 &format!(
                     "{} uses none of the cluster's enabled keys",
                     describe(baker)
@@ -74,7 +74,7 @@ impl Evidence<'_> {
         report.extend(explain(
             verdict,
             &describe(baker),
-            report.unless_connecting(Cost::Now),
+            report.unless_connecting(Severity::Now),
         ));
     }
 
@@ -85,7 +85,7 @@ impl Evidence<'_> {
             .any(|age_s| age_s <= AGE_S_MAX)
     }
 
-    fn check_instance(&self, report: &mut Report, instance: &Instance<'_>) {
+    fn check_instance(&self, report: &mut Report, instance: &BakerInstance<'_>) {
         let name = describe(Some(instance.program));
         if instance.keys.is_empty() {
             report.note(format!(
@@ -101,7 +101,11 @@ impl Evidence<'_> {
             .collect();
         let verdict = judge(state_of(instance, self.frontend), &evidence);
         let Verdict::Connected { age_s } = verdict else {
-            report.extend(explain(verdict, &name, report.unless_connecting(Cost::Now)));
+            report.extend(explain(
+                verdict,
+                &name,
+                report.unless_connecting(Severity::Now),
+            ));
             return;
         };
 
@@ -112,7 +116,7 @@ impl Evidence<'_> {
         report.extend(unloaded_pending_key(instance));
     }
 
-    fn signatures_for(&self, instance: &Instance<'_>, key: &RosterKey) -> Option<Signatures> {
+    fn signatures_for(&self, instance: &BakerInstance<'_>, key: &RosterKey) -> Option<Signatures> {
         let signatures = signatures(Some(instance.client), key, self.nodes)?;
         let Signatures::ForThisHost { age_s } = signatures else {
             return Some(signatures);
@@ -121,12 +125,13 @@ impl Evidence<'_> {
         let has_twin = self
             .instances
             .iter()
-            .any(|other| instance.is_twin_of(other, key));
+            .any(|other| instance.is_indistinguishable_from(other, key));
         // The signature may also have been for a baker that has exited. The sign of that is a wallet
         // whose watermark keeps rising without the cluster.
         let has_moved_on = instance.has_stale_keys()
-            && age_s > 2 * LEVEL_S
-            && instance.client.wallet.asked_up_to(key.key) > key.attested.first().copied();
+            && age_s > 2 * BLOCK_TIME_S
+            && instance.client.wallet.highest_requested_level(key.key)
+                > key.attested.first().copied();
         if has_twin || has_moved_on {
             return Some(Signatures::ForEitherBaker { age_s });
         }
@@ -142,14 +147,14 @@ fn describe(baker: Option<&Program>) -> String {
 }
 
 /// `silence_cost` applies if the baker should have requested a signature by now.
-fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding> {
+fn explain(verdict: Verdict, baker: &str, silence_cost: Severity) -> Option<Finding> {
     let finding = match verdict {
         // The advice for a stopped baker depends on the other bakers, so `baker_process` reports
         // it.
         Verdict::Connected { .. } | Verdict::Stopped => return None,
         Verdict::Unattributed { age_s } => Finding::new(
             LocalCode::BakerUnconfirmed,
-            Cost::Nothing,
+            Severity::Nothing,
             format!(
                 "Not confirmed: the cluster signed for this host {} ago, but maybe not for {baker}",
                 duration(age_s)
@@ -161,7 +166,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         ),
         Verdict::CutOff => not_connected(
             LocalCode::BakerCutOff,
-            Cost::Now,
+            Severity::Now,
             &format!("{baker} can't reach this host's loopback address from its container"),
         )
         .with_command(
@@ -170,7 +175,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         ),
         Verdict::NeedsRestart => not_connected(
             LocalCode::BakerNeedsRestart,
-            Cost::Now,
+            Severity::Now,
             &format!("{baker} started before its wallet last changed"),
         )
         .with_fix(
@@ -180,7 +185,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         ),
         Verdict::Unverifiable => Finding::new(
             LocalCode::BakerUnconfirmed,
-            Cost::Nothing,
+            Severity::Nothing,
             format!("The cluster can't confirm that it signs for {baker}"),
         )
         .with_fix(
@@ -188,7 +193,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         ),
         Verdict::WaitingForActivation => not_connected(
             LocalCode::AwaitingActivation,
-            Cost::Nothing,
+            Severity::Nothing,
             "none of the wallet's keys in Quorate is an active consensus key",
         )
         .with_command("Once one is active, run", "quorate check"),
@@ -203,7 +208,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         ),
         Verdict::BakesElsewhere => not_connected(
             LocalCode::BakerElsewhere,
-            Cost::Nothing,
+            Severity::Nothing,
             "no baker was found here, and the cluster signs for another host",
         )
         .with_fix("That is normal if this host only votes or pays rewards."),
@@ -218,7 +223,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
         .with_fix("Read the baker's log, and check its octez-node."),
         Verdict::WaitingForRequest => not_connected(
             LocalCode::AwaitingRequest,
-            Cost::Nothing,
+            Severity::Nothing,
             &format!("the cluster hasn't signed for {baker} recently"),
         )
         .with_command(
@@ -230,19 +235,23 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding>
     Some(finding)
 }
 
-fn not_connected(code: LocalCode, cost: Cost, reason: &str) -> Finding {
+fn not_connected(code: LocalCode, cost: Severity, reason: &str) -> Finding {
     Finding::new(code, cost, format!("Not connected yet: {reason}"))
 }
 
 /// Checks that the wallet and the baker's command line have every key that the delegate uses, or
 /// soon will.
-pub(super) fn check_needed_keys(report: &mut Report, client: &Client<'_>, keys: &[&RosterKey]) {
+pub(super) fn check_needed_keys(
+    report: &mut Report,
+    client: &WalletClient<'_>,
+    keys: &[&RosterKey],
+) {
     if let Some(baker) = client.bakers.first() {
         check_command_line(report, baker, client, keys);
     }
 
     let dir = client.wallet.0.display();
-    if client.needed.is_empty() {
+    if client.needed_keys.is_empty() {
         report.note(format!(
             "Not checked: whether {dir} has all of its baker's active and pending keys."
         ));
@@ -250,13 +259,13 @@ pub(super) fn check_needed_keys(report: &mut Report, client: &Client<'_>, keys: 
     }
 
     let mut findings = Vec::new();
-    for key in &client.needed {
+    for key in &client.needed_keys {
         if client.can_sign_with(key.hash) {
             continue;
         }
         let (cost, when) = match key.pending {
-            Some(cycle) => (Cost::Soon, format!("from cycle {cycle} on")),
-            None => (Cost::Now, "now".to_owned()),
+            Some(cycle) => (Severity::Soon, format!("from cycle {cycle} on")),
+            None => (Severity::Now, "now".to_owned()),
         };
         let diagnosis = format!(
             "The wallet {dir} lacks {}, which its baker needs {when}",
@@ -273,7 +282,7 @@ pub(super) fn check_needed_keys(report: &mut Report, client: &Client<'_>, keys: 
     );
 }
 
-fn state_of(instance: &Instance<'_>, frontend: &Frontend) -> BakerState {
+fn state_of(instance: &BakerInstance<'_>, frontend: &Frontend) -> BakerState {
     let is_host_only = |alias: &Alias| frontend.serves(alias) && frontend.is_host_only(alias);
     BakerState::Running {
         age_s: instance.age.as_secs(),
@@ -285,7 +294,7 @@ fn state_of(instance: &Instance<'_>, frontend: &Frontend) -> BakerState {
 
 /// Returns `None` for a key that isn't expected to sign.
 fn signatures(
-    client: Option<&Client<'_>>,
+    client: Option<&WalletClient<'_>>,
     key: &RosterKey,
     nodes: &HostReports,
 ) -> Option<Signatures> {
@@ -307,9 +316,9 @@ fn signatures(
 
 /// Returns whether a key is active or pending, as far as we know. The last signature of a replaced
 /// key says nothing about its successor.
-fn is_registered(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
+fn is_registered(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
     let registered = match (client, &key.delegate) {
-        (Some(client), _) if !client.needed.is_empty() => &client.needed,
+        (Some(client), _) if !client.needed_keys.is_empty() => &client.needed_keys,
         (_, Some(delegate)) if !delegate.keys.is_empty() => &delegate.keys,
         _ => return true,
     };
@@ -317,13 +326,13 @@ fn is_registered(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
 }
 
 /// Returns whether a key is expected to attest.
-pub(super) fn is_due(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
+pub(super) fn is_due(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
     // A companion key signs only when there is DAL content.
     if key.never_attests || key.role == KeyRole::Companion {
         return false;
     }
 
-    let mut needed = client.into_iter().flat_map(|client| &client.needed);
+    let mut needed = client.into_iter().flat_map(|client| &client.needed_keys);
     match needed.find(|needed| needed.hash == key.key) {
         Some(needed) => needed.pending.is_none(),
         None => key
@@ -334,7 +343,11 @@ pub(super) fn is_due(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
 }
 
 /// Returns how many seconds ago a key last signed for this baker.
-fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -> Option<u64> {
+fn signed_s(
+    client: Option<&WalletClient<'_>>,
+    key: &RosterKey,
+    nodes: &HostReports,
+) -> Option<u64> {
     let to_this_address = nodes
         .reports
         .iter()
@@ -358,7 +371,8 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
 
     // Nodes forget addresses when they restart. Octez stores each level before it asks, which rules
     // out a copied wallet.
-    let has_asked = key.is_latest(level) && client.wallet.asked_up_to(key.key) >= Some(level);
+    let has_asked =
+        key.is_latest(level) && client.wallet.highest_requested_level(key.key) >= Some(level);
     to_this_address
         .into_iter()
         .chain(key.attested_s.filter(|_| has_asked))
@@ -366,18 +380,18 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
 }
 
 /// Signatures with the current key don't show that a running baker has loaded the next one.
-fn unloaded_pending_key(instance: &Instance<'_>) -> Option<Finding> {
+fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
     let client = instance.client;
     let key = client
-        .needed
+        .needed_keys
         .iter()
         .find(|key| key.pending.is_some() && client.can_sign_with(key.hash))?;
     let changed_after = instance.age.checked_sub(client.wallet.keys_age()?)?;
 
     let cost = if changed_after > STARTUP {
-        Cost::Soon
+        Severity::Soon
     } else {
-        Cost::Nothing
+        Severity::Nothing
     };
     let diagnosis = format!(
         "Your baker started before its wallet last changed, so it may not have loaded {}",
@@ -393,7 +407,7 @@ fn unloaded_pending_key(instance: &Instance<'_>) -> Option<Finding> {
 fn check_command_line(
     report: &mut Report,
     baker: &Program,
-    client: &Client<'_>,
+    client: &WalletClient<'_>,
     keys: &[&RosterKey],
 ) {
     let mut named = client.keys_named_by(baker);
@@ -419,17 +433,17 @@ fn check_command_line(
     // Unless the chain confirms that it is needed, a missing key could just as well be a retired
     // one.
     let needed = client
-        .needed
+        .needed_keys
         .iter()
         .map(|key| key.hash)
         .find(|hash| missing.contains(hash));
     let cost = if needed.is_some() || report.is_connecting {
-        Cost::Soon
+        Severity::Soon
     } else {
-        Cost::Nothing
+        Severity::Nothing
     };
 
-    let aliases = and(missing.iter().map(|key| client.alias_for(*key)));
+    let aliases = join_with_and(missing.iter().map(|key| client.alias_for(*key)));
     let diagnosis = format!(
         "The command line of {} names its keys, but not {aliases}",
         baker.name()

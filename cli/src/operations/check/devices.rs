@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use node::config::SignerAddress;
 use node::exit::ExitError;
-use node::keys::device::listeners::open_to_others;
-use status::Cost;
+use node::keys::device::listeners::diagnose_exposure;
+use status::Severity;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
-use crate::local::wallets::{Signs, Wallet};
+use crate::local::wallets::{SigningMethod, Wallet};
 
 pub(crate) fn check(report: &mut Report, machine: &Machine) {
-    let signers = BTreeSet::from_iter(machine.signers());
+    let signers = BTreeSet::from_iter(machine.upstream_signers());
     if signers.is_empty() {
         return;
     }
@@ -45,7 +45,7 @@ pub(crate) fn check(report: &mut Report, machine: &Machine) {
 
 /// Checks that the old baker has lost access to a signer, before the node starts using it.
 pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()> {
-    let has_fixed_address = signer.socket() == Some(SignerAddress::CABLE);
+    let has_fixed_address = signer.socket() == Some(SignerAddress::USB_LINK_ADDRESS);
     let bypass = if has_fixed_address && machine.is_service() {
         unprotected(signer)
     } else {
@@ -67,8 +67,8 @@ pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()>
 }
 
 fn exposed(signer: &SignerAddress) -> Option<Finding> {
-    let (diagnosis, fix) = open_to_others(signer)?;
-    Some(Finding::new(LocalCode::DeviceExposed, Cost::Stake, diagnosis).with_fix(fix))
+    let (diagnosis, fix) = diagnose_exposure(signer)?;
+    Some(Finding::new(LocalCode::DeviceExposed, Severity::Stake, diagnosis).with_fix(fix))
 }
 
 fn used_directly(signer: &SignerAddress) -> Option<Finding> {
@@ -83,7 +83,7 @@ fn used_directly(signer: &SignerAddress) -> Option<Finding> {
         baker.name()
     );
     Some(
-        Finding::new(LocalCode::DeviceBypassed, Cost::Stake, diagnosis).with_command(
+        Finding::new(LocalCode::DeviceBypassed, Severity::Stake, diagnosis).with_command(
             "You could be slashed for double signing. Remove that address from the baker's \
              command line, then run this with a node's address",
             "quorate connect ADDRESS",
@@ -95,7 +95,7 @@ fn uses_signer(baker: &Program, signer: &SignerAddress) -> bool {
     let mut urls = Vec::from_iter(baker.option(["--remote-signer", "-R"]));
     let aliases = baker.wallet.clone().and_then(|dir| Wallet(dir).aliases());
     for alias in aliases.unwrap_or_default() {
-        if let Signs::At(url) = alias.signs {
+        if let SigningMethod::Remote(url) = alias.signing_method {
             urls.push(url);
         }
     }
@@ -111,10 +111,10 @@ fn unprotected(signer: &SignerAddress) -> Option<Finding> {
     TcpStream::connect_timeout(&socket, Duration::from_secs(1)).ok()?;
 
     // A device on a USB cable has a fixed address, so an old wallet still points at it.
-    let cost = if socket == SignerAddress::CABLE {
-        Cost::Stake
+    let cost = if socket == SignerAddress::USB_LINK_ADDRESS {
+        Severity::Stake
     } else {
-        Cost::Nothing
+        Severity::Nothing
     };
     let diagnosis = format!("Every user on this host can reach the signer at {signer}");
     Some(

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use status::{Code, Cost, Problem};
+use status::{Code, Problem, Severity};
 
 /// Identifies a problem that only the CLI can detect. The nodes' own problems have a [`Code`].
 ///
@@ -97,7 +97,7 @@ pub(crate) struct Finding {
 
 impl Finding {
     /// `diagnosis` is a sentence without its final period.
-    pub(crate) fn new(code: LocalCode, cost: Cost, diagnosis: impl Into<String>) -> Self {
+    pub(crate) fn new(code: LocalCode, cost: Severity, diagnosis: impl Into<String>) -> Self {
         Self {
             local_code: Some(code),
             ..Problem::new(Code::Other, cost, diagnosis).into()
@@ -105,7 +105,7 @@ impl Finding {
     }
 
     /// Creates a finding for a condition that the nodes can report too, under the same code.
-    pub(super) fn cluster(code: Code, cost: Cost, diagnosis: impl Into<String>) -> Self {
+    pub(super) fn cluster(code: Code, cost: Severity, diagnosis: impl Into<String>) -> Self {
         Problem::new(code, cost, diagnosis).into()
     }
 
@@ -125,7 +125,7 @@ impl Finding {
     }
 
     pub(super) fn fails_check(&self) -> bool {
-        self.problem.cost != Cost::Nothing && !self.is_advisory
+        self.problem.cost != Severity::Nothing && !self.is_advisory
     }
 
     /// Has the fields of a problem in `status --json`, and `fails`.

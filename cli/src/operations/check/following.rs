@@ -1,10 +1,10 @@
 //! Checks that a load balancer has the cluster's current nodes, and will keep up with them.
 
-use node::facts::{Roster, Server};
+use node::facts::{Roster, RosterNode};
 use rules::names::NodeName;
-use status::Cost;
-use status::words::and;
-use tezos::printed::shell;
+use status::Severity;
+use status::phrasing::join_with_and;
+use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -50,12 +50,12 @@ pub(super) async fn check_node_list(
     roster
 }
 
-fn unusable_address(advertised: &Server, kept: &Node) -> Finding {
+fn unusable_address(advertised: &RosterNode, kept: &Node) -> Finding {
     let diagnosis = format!(
         "{} advertises {}, which this host can't reach",
         advertised.name, advertised.signer
     );
-    Finding::new(LocalCode::AddressUnusable, Cost::Nothing, diagnosis).with_fix(format!(
+    Finding::new(LocalCode::AddressUnusable, Severity::Nothing, diagnosis).with_fix(format!(
         "The load balancer keeps using {}. If the node has moved, check the route and the firewall \
          for its new address.",
         kept.signer
@@ -105,9 +105,9 @@ fn outdated(unknown: &[NodeName]) -> Option<Finding> {
         return None;
     }
 
-    let diagnosis = format!("The load balancer does not know {}", and(unknown));
+    let diagnosis = format!("The load balancer does not know {}", join_with_and(unknown));
     Some(
-        Finding::new(LocalCode::BalancerOutdated, Cost::Soon, diagnosis)
+        Finding::new(LocalCode::BalancerOutdated, Severity::Soon, diagnosis)
             .with_command("To update it, run", "quorate connect"),
     )
 }
@@ -116,12 +116,12 @@ fn stalled(report: &Report, refusal: &Refusal) -> Finding {
     let diagnosis = format!("The load balancer can't follow the cluster: {refusal}");
     match refusal {
         Refusal::OldVersion => {
-            Finding::new(LocalCode::FollowerUnsupported, Cost::Nothing, diagnosis).with_fix(
+            Finding::new(LocalCode::FollowerUnsupported, Severity::Nothing, diagnosis).with_fix(
                 "Until you upgrade them, run `quorate connect ADDRESS` whenever the nodes change.",
             )
         }
         Refusal::NoMajority(_) => {
-            let cost = report.unless_connecting(Cost::Soon);
+            let cost = report.unless_connecting(Severity::Soon);
             Finding::new(LocalCode::NodeListUnconfirmed, cost, diagnosis).with_command(
                 "It keeps its current nodes. If you have recovered the cluster, or replaced or \
                  moved most of its nodes at once, run this with the address of a current node",
@@ -138,7 +138,7 @@ fn disabled_haproxy(connection: &Connection) -> Option<Finding> {
 
     let diagnosis = "The load balancer won't start after a reboot";
     Some(
-        Finding::new(LocalCode::BalancerDisabled, Cost::Later, diagnosis)
+        Finding::new(LocalCode::BalancerDisabled, Severity::Later, diagnosis)
             .with_command("To enable it, run", "quorate connect"),
     )
 }
@@ -151,13 +151,13 @@ fn stopped_follower_unit(report: &Report) -> Option<Finding> {
 
     // The operator has masked the unit, or hasn't run `connect` since version 0.7.0.
     if !unit.exists() {
-        return Some(not_following(Cost::Nothing).with_command(
+        return Some(not_following(Severity::Nothing).with_command(
             format!("To install {FOLLOWER_UNIT}, run"),
             "quorate connect",
         ));
     }
     Some(
-        not_following(report.unless_connecting(Cost::Later))
+        not_following(report.unless_connecting(Severity::Later))
             .with_command("Run", unit.systemctl("enable --now").text()),
     )
 }
@@ -170,15 +170,18 @@ fn stopped_follower_process(machine: &Machine) -> Option<Finding> {
     let command = if machine.is_installed() {
         "quorate connect --follow".to_owned()
     } else {
-        format!("quorate --config {} connect --follow", shell(&machine.file))
+        format!(
+            "quorate --config {} connect --follow",
+            shell_quote(&machine.config_file)
+        )
     };
-    Some(not_following(Cost::Nothing).with_command(
+    Some(not_following(Severity::Nothing).with_command(
         "Keep this command running, and start it at boot. It also starts HAProxy",
         command,
     ))
 }
 
-fn not_following(cost: Cost) -> Finding {
+fn not_following(cost: Severity) -> Finding {
     Finding::new(
         LocalCode::FollowerStopped,
         cost,

@@ -1,10 +1,10 @@
 //! Finds out whether this host runs a node, is a baker host, or both.
 
-use status::Cost;
+use status::Severity;
 
 use super::finding::{Finding, LocalCode};
 use crate::baker_host::connection::Connection;
-use crate::baker_host::slot::Slot;
+use crate::baker_host::slot::ConnectionSlot;
 use crate::local::machine::Machine;
 
 #[derive(Default)]
@@ -23,12 +23,12 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn inspect(machine: &Machine) -> Self {
         let mut host = Self::default();
-        for slot in Slot::used(machine) {
+        for slot in ConnectionSlot::used(machine) {
             match Connection::load(&slot) {
                 Ok(Some(connection)) => host.connections.push(connection),
                 Err(error) if slot.record_file().exists() => host.unreadable.push(Finding::new(
                     LocalCode::ConnectionUnreadable,
-                    Cost::Soon,
+                    Severity::Soon,
                     error.to_string(),
                 )),
                 Err(error) if slot.has_our_config() => host.unrecognized.push(error.to_string()),
@@ -37,7 +37,7 @@ impl Host {
             }
         }
 
-        let is_config_missing = machine.file.try_exists().is_ok_and(|exists| !exists);
+        let is_config_missing = machine.config_file.try_exists().is_ok_and(|exists| !exists);
         let is_config_optional = machine.is_installed() || host.is_baker_host();
         host.expects_node = !(is_config_missing && is_config_optional);
         host

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use node::facts::Roster;
-use node::request::reply::UNKNOWN_KEY_MARK;
+use node::request::reply::UNKNOWN_KEY_MARKER;
 use reqwest::Url;
-use status::words::and;
-use status::{Code, Cost};
+use status::phrasing::join_with_and;
+use status::{Code, Severity};
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, LocalCode};
@@ -18,7 +18,7 @@ use crate::baker_host::connection::Connection;
 use crate::baker_host::nodes::NoRoster;
 use crate::baker_host::services;
 use crate::local::http::get;
-use crate::local::machine::{Machine, PAUSE};
+use crate::local::machine::{Machine, POLL_INTERVAL};
 use crate::local::old_signer::NO_KEY;
 
 /// How long HAProxy may take to notice that a node is ready.
@@ -34,10 +34,11 @@ pub(super) async fn check(
     let url = connection.frontend().url;
     if roster.is_ok_and(|roster| roster.keys.is_empty()) {
         report.add(
-            Finding::cluster(Code::NoKey, Cost::Now, "The cluster has no enabled key").with_fix(
-                "This is expected if you have migrated to another signer. Otherwise, run \
+            Finding::cluster(Code::NoKey, Severity::Now, "The cluster has no enabled key")
+                .with_fix(
+                    "This is expected if you have migrated to another signer. Otherwise, run \
                  `quorate status` on a node to see the next step.",
-            ),
+                ),
         );
         // We have only one node's word for that, so the wallets are still worth checking.
         return probe(&url, true).await.is_ok();
@@ -96,26 +97,27 @@ pub(crate) async fn probe(url: &str, is_managed: bool) -> Result<(), Finding> {
         .await
         .map_err(|error| {
             let diagnosis = format!("No signer is responding at {origin} ({error})");
-            Finding::new(LocalCode::BalancerDown, Cost::Now, diagnosis).with_command(fix, command)
+            Finding::new(LocalCode::BalancerDown, Severity::Now, diagnosis)
+                .with_command(fix, command)
         })?;
 
     if (502..=504).contains(&response.status) {
         let diagnosis =
             format!("The load balancer at {origin} cannot reach any node that is ready");
         return Err(
-            Finding::new(LocalCode::NoReadyNode, Cost::Now, diagnosis).with_command(
+            Finding::new(LocalCode::NoReadyNode, Severity::Now, diagnosis).with_command(
                 "Your baker cannot get signatures. On a node, run",
                 "quorate status",
             ),
         );
     }
-    if !response.body.contains(UNKNOWN_KEY_MARK) {
+    if !response.body.contains(UNKNOWN_KEY_MARKER) {
         let diagnosis = format!(
             "The server at {origin} does not look like Quorate: {}",
             excerpt(&response.body)
         );
         return Err(
-            Finding::new(LocalCode::NotQuorate, Cost::Now, diagnosis).with_command(
+            Finding::new(LocalCode::NotQuorate, Severity::Now, diagnosis).with_command(
                 format!("If it is your old signer, stop and disable it. {fix}"),
                 command,
             ),
@@ -133,7 +135,7 @@ pub(crate) async fn probe_node(url: &str, name: &str) -> Result<(), Finding> {
             Ok(response) if response.node.as_deref() != Some(name) => {
                 format!("{name} is not ready, so the load balancer is not using it")
             }
-            Ok(response) if response.body.contains(UNKNOWN_KEY_MARK) => return Ok(()),
+            Ok(response) if response.body.contains(UNKNOWN_KEY_MARKER) => return Ok(()),
             Ok(response) => format!(
                 "{name} returned HTTP {} through the load balancer: {}",
                 response.status,
@@ -143,10 +145,12 @@ pub(crate) async fn probe_node(url: &str, name: &str) -> Result<(), Finding> {
         };
 
         if started.elapsed() > HEALTH_CHECK_DELAY {
-            return Err(Finding::new(LocalCode::NodeNotReady, Cost::Soon, diagnosis)
-                .with_command(format!("On {name}, run"), "quorate status"));
+            return Err(
+                Finding::new(LocalCode::NodeNotReady, Severity::Soon, diagnosis)
+                    .with_command(format!("On {name}, run"), "quorate status"),
+            );
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -160,7 +164,7 @@ pub(crate) fn cluster_unreachable(
 ) -> Finding {
     if let NoRoster::OtherCluster(address) = reason {
         let diagnosis = format!("{address} now belongs to another cluster");
-        return Finding::new(LocalCode::ClusterReplaced, Cost::Now, diagnosis).with_command(
+        return Finding::new(LocalCode::ClusterReplaced, Severity::Now, diagnosis).with_command(
             "After a recovery, run",
             format!("quorate connect {address}"),
         );
@@ -171,7 +175,7 @@ pub(crate) fn cluster_unreachable(
         .nodes
         .iter()
         .map(|node| format!("{} ({})", node.name, node.signer.bare_host()));
-    let diagnosis = format!("The cluster is not responding at {}", and(names));
+    let diagnosis = format!("The cluster is not responding at {}", join_with_and(names));
     let mut fix = String::from(
         "Run `quorate status` on a node. If that node is healthy, run `quorate connect ADDRESS` \
          here with its address.",
@@ -180,7 +184,7 @@ pub(crate) fn cluster_unreachable(
         fix.push('\n');
         fix.push_str(&services::how_to_disconnect(&connection.slot, machine));
     }
-    Finding::new(LocalCode::ClusterUnreachable, Cost::Now, diagnosis).with_fix(fix)
+    Finding::new(LocalCode::ClusterUnreachable, Severity::Now, diagnosis).with_fix(fix)
 }
 
 /// Strips the path and any credentials from a URL.

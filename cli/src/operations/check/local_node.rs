@@ -7,12 +7,12 @@ use std::os::unix::net::UnixStream;
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::keys::{Keyring, credential};
-use status::{Code, Cost, Headline, Outlook, Status};
+use status::{Code, Headline, Outlook, Severity, Status};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::Result;
-use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
+use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};
 use crate::local::user;
 use crate::local::worker::Task;
 use crate::ui::Progress;
@@ -34,11 +34,11 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     let _progress = Progress::start("Checking this node");
 
     let invalid_config = Task::CheckConfig
-        .run::<()>(&machine.file)
+        .run::<()>(&machine.config_file)
         .err()
         .map(|error| {
             let diagnosis = "This node cannot start with its current configuration";
-            Finding::new(LocalCode::ConfigInvalid, Cost::Later, diagnosis)
+            Finding::new(LocalCode::ConfigInvalid, Severity::Later, diagnosis)
                 .with_fix(error.to_string())
         });
     let is_config_valid = invalid_config.is_none();
@@ -59,8 +59,13 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     }
 
     // Decrypting key files is slow, so prefer to ask the node, which only decrypts changed ones.
-    let node_opens_files =
-        status.is_some() && machine.node().ok()?.files_open(&config.keystores).await == Ok(true);
+    let node_opens_files = status.is_some()
+        && machine
+            .admin_client()
+            .ok()?
+            .can_open_key_files(&config.keystores)
+            .await
+            == Ok(true);
     credential::load(&config.keystores);
     let secrets = user::on_own_thread(|| open_secrets(&config, node_opens_files));
 
@@ -76,7 +81,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 
     let unreadable = secrets.err().map(|error| {
         let diagnosis = "This node won't be able to sign after a restart";
-        Finding::new(LocalCode::SecretsUnreadable, Cost::Later, diagnosis)
+        Finding::new(LocalCode::SecretsUnreadable, Severity::Later, diagnosis)
             .with_fix(error.to_string())
     });
     report.record(
@@ -108,7 +113,7 @@ pub(crate) fn diagnose_outage(
     if !machine.has_node() {
         return Finding::new(
             LocalCode::NoNode,
-            Cost::Now,
+            Severity::Now,
             "No node is set up on this host",
         )
         .with_command(
@@ -121,18 +126,18 @@ pub(crate) fn diagnose_outage(
     let ip = config.peers_listen.ip();
     if UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
         let diagnosis = format!("This host no longer has the node's address, {ip}");
-        return Finding::cluster(Code::NewAddress, Cost::Now, diagnosis).with_command(
+        return Finding::cluster(Code::NewAddress, Severity::Now, diagnosis).with_command(
             "If the network is up and the address has changed, run",
             "quorate setup",
         );
     }
 
-    let (reason, exit) = machine.why_off();
-    if !NEVER_RETURNS.contains(&exit) || !is_setup_verified {
+    let (reason, exit) = machine.last_exit_error();
+    if !PERMANENT_EXIT_CODES.contains(&exit) || !is_setup_verified {
         return stopped(machine, config, &reason);
     }
     let diagnosis = format!("This node cannot start: {reason}");
-    Finding::new(LocalCode::NodeDamaged, Cost::Now, diagnosis).with_command(
+    Finding::new(LocalCode::NodeDamaged, Severity::Now, diagnosis).with_command(
         "If no node can start, shut down all the others permanently, then run `quorate recover \
          --backup FILE` on one host only.\n\
          Otherwise, replace this node, on the same host or a new one. On a working node, run",
@@ -151,7 +156,7 @@ pub(crate) fn outage_headline() -> Headline {
 
 fn removed() -> Finding {
     let diagnosis = "This node was removed from its cluster and cannot rejoin it";
-    Finding::cluster(Code::Removed, Cost::Now, diagnosis).with_command(
+    Finding::cluster(Code::Removed, Severity::Now, diagnosis).with_command(
         "To delete the node and its secret keys from this host, run",
         "quorate erase",
     )
@@ -162,7 +167,7 @@ fn unresponsive(machine: &Machine) -> Finding {
                persists, check `dmesg` and restart the node";
     let finding = Finding::new(
         LocalCode::NodeUnresponsive,
-        Cost::Now,
+        Severity::Now,
         "This node is running but not responding",
     );
     if machine.is_service() {
@@ -194,7 +199,7 @@ fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
     };
     Finding::new(
         LocalCode::NodeStopped,
-        Cost::Now,
+        Severity::Now,
         format!("{diagnosis}: {reason}"),
     )
     .with_command(fix, command)
@@ -222,7 +227,7 @@ fn open_secrets(config: &Config, node_opens_files: bool) -> Result<()> {
 fn check_service(report: &mut Report) {
     let no_restart = Finding::new(
         LocalCode::NodeDisabled,
-        Cost::Later,
+        Severity::Later,
         "This node won't start after a reboot",
     );
     report.record(
@@ -232,7 +237,7 @@ fn check_service(report: &mut Report) {
 
     let no_backups = Finding::new(
         LocalCode::BackupTimerDisabled,
-        Cost::Little,
+        Severity::Little,
         "Automatic backups are disabled on this node",
     );
     report.record(
@@ -264,7 +269,7 @@ fn low_limit(limit: &str, minimum: u64) -> Option<Finding> {
 
     let diagnosis = format!("This node may stop under load, because {limit} is too low");
     Some(
-        Finding::new(LocalCode::ServiceLimit, Cost::Later, diagnosis).with_command(
+        Finding::new(LocalCode::ServiceLimit, Severity::Later, diagnosis).with_command(
             format!("Set {limit}={minimum} or more with"),
             "systemctl edit quorate; systemctl restart quorate",
         ),

@@ -26,7 +26,7 @@ use self::host::Host;
 use self::report::Report;
 use crate::Result;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
-use crate::baker_host::survey::Survey;
+use crate::baker_host::inventory::HostInventory;
 use crate::local::machine::Machine;
 use crate::local::runtime;
 
@@ -36,7 +36,7 @@ use crate::local::runtime;
 /// node.
 pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
     let machine = Machine {
-        file: file.to_owned(),
+        config_file: file.to_owned(),
     };
     let host = Host::inspect(&machine);
 
@@ -49,19 +49,19 @@ pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
     // A host without any of our files may still have a load balancer that was set up manually.
     if url.is_some() || !(host.expects_node || host.is_baker_host()) {
         let url = url.map_or_else(|| DEFAULT_ADDRESS.to_string(), str::to_owned);
-        let survey = Survey::take(host.connections);
+        let survey = HostInventory::collect(host.connections);
         runtime()?.block_on(baker::check_url(&mut report, &machine, &survey, &url))?;
         return Ok(vec![report]);
     }
 
     if host.expects_node {
-        Machine::with(file, async |machine| check_node(&mut report, machine).await)?;
+        Machine::run_hardened(file, async |machine| check_node(&mut report, machine).await)?;
     }
     if host.connections.is_empty() {
         return Ok(vec![report]);
     }
 
-    let survey = Survey::take(host.connections);
+    let survey = HostInventory::collect(host.connections);
     let runtime = runtime()?;
     let mut reports = Vec::new();
     for connection in &survey.connections {

@@ -1,13 +1,13 @@
 //! Checks for bakers besides the intended one: duplicates, and those that we can't inspect.
 
-use status::Cost;
-use status::words::and;
+use status::Severity;
+use status::phrasing::join_with_and;
 
 use super::connected::is_due;
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
-use crate::baker_host::instances::Instance;
-use crate::baker_host::survey::Survey;
+use crate::baker_host::instances::BakerInstance;
+use crate::baker_host::inventory::HostInventory;
 use crate::local::octez::{starts_baker, unidentified_units};
 use crate::local::systemd::Unit;
 
@@ -21,11 +21,11 @@ pub(super) enum IntendedBaker {
     Missing,
 }
 
-pub(super) async fn check_duplicates(report: &mut Report, instances: &[Instance<'_>]) {
+pub(super) async fn check_duplicates(report: &mut Report, instances: &[BakerInstance<'_>]) {
     for (index, later) in instances.iter().enumerate() {
         for earlier in instances.iter().take(index) {
             let shares_key = earlier.keys.iter().any(|key| {
-                is_due(Some(earlier.client), key) && earlier.is_mistakable_for(later, key)
+                is_due(Some(earlier.client), key) && earlier.shares_credentials_with(later, key)
             });
             if shares_key && earlier.competes_with(later).await {
                 report.add(duplicate([earlier, later]));
@@ -34,10 +34,10 @@ pub(super) async fn check_duplicates(report: &mut Report, instances: &[Instance<
     }
 }
 
-fn duplicate(bakers: [&Instance<'_>; 2]) -> Finding {
+fn duplicate(bakers: [&BakerInstance<'_>; 2]) -> Finding {
     let diagnosis = format!(
         "Two bakers on this host use the same key: {}",
-        and(bakers.map(Instance::name))
+        join_with_and(bakers.map(BakerInstance::name))
     );
     let oldest_stale = bakers
         .into_iter()
@@ -45,12 +45,12 @@ fn duplicate(bakers: [&Instance<'_>; 2]) -> Finding {
         .max_by_key(|baker| baker.age);
 
     match oldest_stale {
-        Some(baker) => Finding::new(LocalCode::DuplicateBaker, Cost::Stake, diagnosis).with_fix(format!(
+        Some(baker) => Finding::new(LocalCode::DuplicateBaker, Severity::Stake, diagnosis).with_fix(format!(
             "Stop {} now, and keep it stopped. It is older than the last change to its wallet, so \
              it may still have the secret key and double sign.",
             baker.name()
         )),
-        None => Finding::new(LocalCode::DuplicateBaker, Cost::Now, diagnosis).with_fix(
+        None => Finding::new(LocalCode::DuplicateBaker, Severity::Now, diagnosis).with_fix(
             "Stop and disable one of them. Unless each has its own authorized key, the cluster \
              can't tell them apart, and they could harm consensus. See two-bakers.md.",
         ),
@@ -59,7 +59,7 @@ fn duplicate(bakers: [&Instance<'_>; 2]) -> Finding {
 
 /// Points out every process, container and stopped unit that could hold a baker whose wallet we
 /// haven't seen.
-pub(super) fn check_hidden(report: &mut Report, survey: &Survey, intended: IntendedBaker) {
+pub(super) fn check_hidden(report: &mut Report, survey: &HostInventory, intended: IntendedBaker) {
     let mut units = unidentified_units(&survey.programs);
     if intended != IntendedBaker::Missing {
         units.retain(Unit::starts_at_boot);
@@ -69,10 +69,10 @@ pub(super) fn check_hidden(report: &mut Report, survey: &Survey, intended: Inten
     // rewards.
     let mut suspects = Vec::new();
     let mut unchecked = Vec::new();
-    let mut cost = Cost::Nothing;
+    let mut cost = Severity::Nothing;
     for unit in units {
         if intended != IntendedBaker::Named && starts_baker(&unit) {
-            cost = Cost::Now;
+            cost = Severity::Now;
             suspects.push(unit.name);
         } else if intended == IntendedBaker::Missing {
             suspects.push(unit.name);
@@ -83,7 +83,7 @@ pub(super) fn check_hidden(report: &mut Report, survey: &Survey, intended: Inten
 
     for baker in survey.uninspected_bakers() {
         if intended == IntendedBaker::Missing && baker.wallet.is_none() {
-            cost = Cost::Now;
+            cost = Severity::Now;
             suspects.push(baker.name());
         } else {
             unchecked.push(baker.name());
@@ -93,7 +93,7 @@ pub(super) fn check_hidden(report: &mut Report, survey: &Survey, intended: Inten
     if !unchecked.is_empty() {
         report.note(format!(
             "Not checked: {}, which may bake with a wallet that Quorate can't see.",
-            and(&unchecked)
+            join_with_and(&unchecked)
         ));
     }
     if !suspects.is_empty() {
@@ -101,10 +101,10 @@ pub(super) fn check_hidden(report: &mut Report, survey: &Survey, intended: Inten
     }
 }
 
-fn hidden(places: &[String], cost: Cost) -> Finding {
+fn hidden(places: &[String], cost: Severity) -> Finding {
     let diagnosis = format!(
         "Your baker may be in {}, where Quorate can't see which wallet it uses",
-        and(places)
+        join_with_and(places)
     );
     Finding::new(LocalCode::BakerHidden, cost, diagnosis).with_command(
         "That wallet may still sign without Quorate. If you have retired that baker, disable it. \

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use node::facts::{Roster, Server};
+use node::facts::{Roster, RosterNode};
 use rules::names::Address;
-use status::Cost;
-use status::words::and;
+use status::Severity;
+use status::phrasing::join_with_and;
 use tokio::net::lookup_host;
 
 use super::finding::{Finding, LocalCode};
@@ -15,11 +15,11 @@ use crate::local::network::address_towards;
 
 #[derive(Default)]
 pub(crate) struct Reachability<'a> {
-    reachable: Vec<&'a Server>,
+    reachable: Vec<&'a RosterNode>,
     /// The nodes that their peers can't reach either.
-    down: Vec<&'a Server>,
+    down: Vec<&'a RosterNode>,
     /// The nodes that only this host can't reach, which points to a firewall.
-    blocked: Vec<&'a Server>,
+    blocked: Vec<&'a RosterNode>,
     blocked_ports: BTreeSet<u16>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Reachability<'a> {
                 names(&self.down)
             );
             findings.push(
-                Finding::new(LocalCode::NodeUnreachable, Cost::Soon, diagnosis)
+                Finding::new(LocalCode::NodeUnreachable, Severity::Soon, diagnosis)
                     .with_command("On a working node, run", "quorate status"),
             );
         }
@@ -77,10 +77,10 @@ impl<'a> Reachability<'a> {
             let diagnosis = format!(
                 "This host cannot reach {} on port {}",
                 names(&self.blocked),
-                and(&self.blocked_ports)
+                join_with_and(&self.blocked_ports)
             );
             findings.push(
-                Finding::new(LocalCode::PortBlocked, Cost::Soon, diagnosis).with_commands(
+                Finding::new(LocalCode::PortBlocked, Severity::Soon, diagnosis).with_commands(
                     "Your baker cannot fail over to a node that it can't reach. If a firewall is \
                      the cause, run this on each affected node",
                     rules,
@@ -104,8 +104,10 @@ pub(crate) async fn firewall_rule(signer: &Address, ops_port: u16) -> String {
     )
 }
 
-fn names(nodes: &[&Server]) -> String {
-    and(nodes
-        .iter()
-        .map(|node| format!("{} ({})", node.name, node.signer.bare_host())))
+fn names(nodes: &[&RosterNode]) -> String {
+    join_with_and(
+        nodes
+            .iter()
+            .map(|node| format!("{} ({})", node.name, node.signer.bare_host())),
+    )
 }

@@ -1,11 +1,11 @@
 //! Brings the cluster's own headline and problems into the report on a baker host.
 
-use status::{Code, Cost, Outlook, Problem};
+use status::{Code, Outlook, Problem, Severity};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::health::{Health, View, unreachable_headline};
-use crate::baker_host::record::Record;
+use crate::baker_host::record::ConnectionRecord;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Strictness {
@@ -15,7 +15,7 @@ pub(super) enum Strictness {
     Advisory,
 }
 
-pub(super) async fn check(report: &mut Report, record: &Record, strictness: Strictness) {
+pub(super) async fn check(report: &mut Report, record: &ConnectionRecord, strictness: Strictness) {
     let Some(health) = Health::fetch(record).await else {
         report.set_headline(unreachable_headline());
         return;
@@ -35,7 +35,7 @@ pub(super) async fn check(report: &mut Report, record: &Record, strictness: Stri
             report.set_headline(legacy.headline());
             if legacy.is_alerting && !report.is_connecting {
                 let diagnosis = format!("{} reports an urgent problem", health.source.name);
-                let mut finding = Finding::new(LocalCode::ClusterAlert, Cost::Now, diagnosis)
+                let mut finding = Finding::new(LocalCode::ClusterAlert, Severity::Now, diagnosis)
                     .with_command("On a node, run", "quorate check");
                 finding.is_advisory = strictness == Strictness::Advisory;
                 report.add(finding);
@@ -61,7 +61,7 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
              octez-node. `quorate status` on a node shows whether requests were refused.",
         );
     } else {
-        finding.is_advisory = finding.problem.cost > Cost::Soon;
+        finding.is_advisory = finding.problem.cost > Severity::Soon;
     }
     finding.is_advisory |= strictness == Strictness::Advisory;
     report.add(finding);
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn checking_a_url_lists_cluster_problems_without_failing() {
         for code in [Code::BakerSilent, Code::Missed, Code::KeyDisabled] {
-            for cost in [Cost::Stake, Cost::Now, Cost::Later] {
+            for cost in [Severity::Stake, Severity::Now, Severity::Later] {
                 let mut report = Report::default();
                 add_problem(
                     &mut report,
@@ -95,7 +95,7 @@ mod tests {
             (Code::Missed, true),
             (Code::DiskSlow, false),
         ] {
-            let problem = Problem::new(code, Cost::Later, "A problem");
+            let problem = Problem::new(code, Severity::Later, "A problem");
 
             let mut report = Report::default();
             add_problem(&mut report, problem.clone(), Strictness::Strict);

@@ -3,7 +3,7 @@
 use node::exit::ExitError;
 use node::input::without_secrets;
 use serde_json::{Value, json};
-use status::{Cost, Headline, Outlook};
+use status::{Headline, Outlook, Severity};
 
 use super::finding::Finding;
 use crate::Result;
@@ -34,9 +34,9 @@ impl Report {
 
     /// Returns the cost for a problem that should fail `check`, but doesn't stand in the way of
     /// `connect`.
-    pub(super) const fn unless_connecting(&self, cost: Cost) -> Cost {
+    pub(super) const fn unless_connecting(&self, cost: Severity) -> Severity {
         if self.is_connecting {
-            Cost::Nothing
+            Severity::Nothing
         } else {
             cost
         }
@@ -117,7 +117,7 @@ impl Report {
 
         self.findings.push(finding);
         self.findings
-            .sort_by_key(|finding| (finding.problem.urgency(), finding.problem.code));
+            .sort_by_key(|finding| (finding.problem.display_severity(), finding.problem.code));
     }
 
     /// Fails if any finding does. The error has no message, because the report explains it.
@@ -185,7 +185,7 @@ mod tests {
         report.set_headline(Headline::new(Outlook::Good, "Quorate is signing", ""));
         report.add(Finding::new(
             LocalCode::SecretInBackup,
-            Cost::Nothing,
+            Severity::Nothing,
             "A hint",
         ));
         report.outcome().unwrap();
@@ -193,7 +193,7 @@ mod tests {
 
         report.add(Finding::new(
             LocalCode::OldSigner,
-            Cost::Stake,
+            Severity::Stake,
             "A signer at http://user:hunter2@localhost",
         ));
         report.outcome().unwrap_err();

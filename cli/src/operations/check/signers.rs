@@ -1,35 +1,35 @@
 //! Reports other signers on this host that hold one of the cluster's keys.
 
-use status::Cost;
+use status::Severity;
 
 use super::finding::{Finding, LocalCode};
 use crate::local::octez::Program;
-use crate::local::old_signer::Sighting;
+use crate::local::old_signer::DetectedSigner;
 use crate::local::stopping::{how_to_unbind, stop_command};
 
-pub(super) fn finding(sighting: &Sighting<'_>) -> Option<Finding> {
+pub(super) fn finding(sighting: &DetectedSigner<'_>) -> Option<Finding> {
     let diagnosis = match sighting {
-        Sighting::Serves(address, key, signer) => {
+        DetectedSigner::Serves(address, key, signer) => {
             let name = signer.map_or_else(|| format!("at {address}"), Program::name);
             format!("The signer {name} is serving {key} on this host")
         }
-        Sighting::Stores(signer, key) => format!("{}, and has {key}", describe(signer)),
+        DetectedSigner::Stores(signer, key) => format!("{}, and has {key}", describe(signer)),
         // Signatory has no wallet that we could read, and often serves unrelated keys such as a
         // payout key. It only fails the check if it responds for one of our keys.
-        Sighting::Opaque(signer) => {
+        DetectedSigner::Opaque(signer) => {
             let diagnosis = format!("{}, and its keys are unknown", describe(signer));
-            let finding = Finding::new(LocalCode::UnknownSigner, Cost::Nothing, diagnosis);
+            let finding = Finding::new(LocalCode::UnknownSigner, Severity::Nothing, diagnosis);
             return Some(with_stop_command(
                 finding,
                 sighting,
                 "If it has your key, stop it permanently",
             ));
         }
-        Sighting::Listens(_) | Sighting::Unclear(..) => return None,
+        DetectedSigner::Listens(_) | DetectedSigner::Unclear(..) => return None,
     };
 
     Some(with_stop_command(
-        Finding::new(LocalCode::OldSigner, Cost::Stake, diagnosis),
+        Finding::new(LocalCode::OldSigner, Severity::Stake, diagnosis),
         sighting,
         "If a baker uses it too, you could be slashed. Remove the key from it, or stop it \
          permanently",
@@ -45,7 +45,7 @@ fn describe(signer: &Program) -> String {
     format!("The signer {} {state}", signer.name())
 }
 
-fn with_stop_command(finding: Finding, sighting: &Sighting<'_>, advice: &str) -> Finding {
+fn with_stop_command(finding: Finding, sighting: &DetectedSigner<'_>, advice: &str) -> Finding {
     match sighting.program().map(stop_command) {
         Some(Ok(command)) => finding.with_command(advice, command.text()),
         Some(Err(steps)) => finding.with_fix(format!("{advice}.\n{steps}")),
@@ -54,8 +54,11 @@ fn with_stop_command(finding: Finding, sighting: &Sighting<'_>, advice: &str) ->
 }
 
 /// Explains what to change if starting this baker would bring back a stopped signer.
-pub(crate) fn revived_by(baker: &Program, signers: &[Sighting<'_>]) -> Option<String> {
-    for signer in signers.iter().filter_map(Sighting::program) {
+pub(crate) fn restart_dependency_advice(
+    baker: &Program,
+    signers: &[DetectedSigner<'_>],
+) -> Option<String> {
+    for signer in signers.iter().filter_map(DetectedSigner::program) {
         if signer.pid.is_none()
             && let Some(service) = &signer.service
             && let Some(dependent) = signer.started_by.iter().find(|unit| baker.belongs_to(unit))

@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 
 use node::facts::RosterKey;
-use status::Cost;
-use status::words::and;
+use status::Severity;
+use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use super::signers;
-use crate::baker_host::client::Client;
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
-use crate::baker_host::survey::Survey;
+use crate::baker_host::inventory::HostInventory;
 use crate::local::http::get;
-use crate::local::line::Line;
 use crate::local::machine::Machine;
 use crate::local::octez::owner;
-use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
-use crate::local::wallets::{Alias, Signs, Wallet};
+use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
+use crate::local::shell_command::ShellCommand;
+use crate::local::wallets::{Alias, SigningMethod, Wallet};
 
 pub(super) struct WalletCheck<'a, 'survey> {
     pub(super) machine: &'a Machine,
-    pub(super) survey: &'survey Survey,
-    pub(super) clients: &'a [Client<'survey>],
+    pub(super) survey: &'survey HostInventory,
+    pub(super) clients: &'a [WalletClient<'survey>],
     pub(super) frontend: &'a Frontend,
     /// Empty if we only know the load balancer's URL.
     pub(super) cluster_keys: &'a [&'a RosterKey],
@@ -41,7 +41,7 @@ struct KeyLookups {
 
 impl<'survey> WalletCheck<'_, 'survey> {
     /// Returns the other signers that might have the cluster's keys.
-    pub(super) async fn run(self, report: &mut Report) -> Vec<Sighting<'survey>> {
+    pub(super) async fn run(self, report: &mut Report) -> Vec<DetectedSigner<'survey>> {
         let keys = self.look_up_keys().await;
         self.check_wallets(report, &keys);
         self.check_requested_keys(report, &keys);
@@ -105,18 +105,18 @@ impl<'survey> WalletCheck<'_, 'survey> {
         for client in self.clients {
             for alias in &client.aliases {
                 if keys.enrolled.contains(&alias.key)
-                    && alias.signs != Signs::Never
+                    && alias.signing_method != SigningMethod::WatchOnly
                     && !self.frontend.serves(alias)
                 {
                     findings.push(bypass(&client.wallet, alias));
                 }
                 findings.extend(key_mismatch(&client.wallet, alias, self.frontend));
             }
-            for backup in client.wallet.copies() {
+            for backup in client.wallet.backups() {
                 if keys
                     .enrolled
                     .iter()
-                    .any(|key| backup.secret_of(*key).is_some())
+                    .any(|key| backup.secret_key_alias(*key).is_some())
                 {
                     report.extend(secret_in_backup(&backup));
                 }
@@ -133,7 +133,7 @@ impl<'survey> WalletCheck<'_, 'survey> {
             report.note("No Octez wallet was found on this host.");
             report.extend(findings);
         } else {
-            report.note(format!("Wallets checked: {}.", and(dirs)));
+            report.note(format!("Wallets checked: {}.", join_with_and(dirs)));
             report.record("none of the checked wallets bypasses Quorate", findings);
         }
     }
@@ -151,7 +151,7 @@ impl<'survey> WalletCheck<'_, 'survey> {
 
         let findings = requested.intersection(&keys.not_enrolled).map(|key| {
             let diagnosis = format!("Your baker requests {key}, which is not enrolled");
-            Finding::new(LocalCode::KeyNotEnrolled, Cost::Now, diagnosis)
+            Finding::new(LocalCode::KeyNotEnrolled, Severity::Now, diagnosis)
                 .with_command("On a node, run", "quorate status")
         });
         report.record("the keys that your baker requests are enrolled", findings);
@@ -164,7 +164,7 @@ impl<'survey> WalletCheck<'_, 'survey> {
 
 fn unreadable(wallet: &Wallet) -> Finding {
     let diagnosis = format!("The wallet {} cannot be read", wallet.0.display());
-    Finding::new(LocalCode::WalletUnreadable, Cost::Later, diagnosis).with_fix(
+    Finding::new(LocalCode::WalletUnreadable, Severity::Later, diagnosis).with_fix(
         "It may contain your secret key. Run this command as root, and check that the wallet \
          works with octez-client.",
     )
@@ -172,7 +172,7 @@ fn unreadable(wallet: &Wallet) -> Finding {
 
 fn lookup_failed(key: &PublicKeyHash) -> Finding {
     let diagnosis = format!("Could not determine whether {key} is enrolled");
-    Finding::new(LocalCode::KeyLookupFailed, Cost::Later, diagnosis)
+    Finding::new(LocalCode::KeyLookupFailed, Severity::Later, diagnosis)
         .with_command("Try again", "quorate check")
 }
 
@@ -183,7 +183,7 @@ fn bypass(wallet: &Wallet, alias: &Alias) -> Finding {
         alias.key,
         alias.name
     );
-    Finding::new(LocalCode::WalletBypasses, Cost::Stake, diagnosis).with_command(
+    Finding::new(LocalCode::WalletBypasses, Severity::Stake, diagnosis).with_command(
         "If a baker uses that alias, you could be slashed. Unless you have migrated back to that \
          signer, run this with a node's address",
         "quorate connect ADDRESS",
@@ -204,7 +204,7 @@ fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<F
         alias.key
     );
     Some(
-        Finding::new(LocalCode::WalletKeyMismatch, Cost::Stake, diagnosis).with_command(
+        Finding::new(LocalCode::WalletKeyMismatch, Severity::Stake, diagnosis).with_command(
             "A node returned the wrong key, and may be compromised. Send no funds to that alias, \
              and keep the baker stopped. Replace the compromised node, run this as the wallet's \
              owner, and check again",
@@ -215,7 +215,7 @@ fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<F
 
 fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
     let file = backup.0.join("secret_keys");
-    let shred = Line::of(
+    let shred = ShellCommand::for_user(
         owner(backup.0.parent()?)?,
         ["shred", "-u", &file.to_string_lossy()],
     );
@@ -225,7 +225,7 @@ fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
         backup.0.display()
     );
     Some(
-        Finding::new(LocalCode::SecretInBackup, Cost::Nothing, diagnosis).with_command(
+        Finding::new(LocalCode::SecretInBackup, Severity::Nothing, diagnosis).with_command(
             "Copy it to offline storage first, because the nodes may have the only other copy. \
              Then delete it",
             shred.text(),

@@ -15,7 +15,7 @@ use rules::NodeId;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
-use status::{NodeReport, Silence, Status, unknown_to};
+use status::{NodeReport, Status, UnreachableReason, unknown_members_fix};
 use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
@@ -25,7 +25,7 @@ use crate::Result;
 use crate::local::{AdminClient, with_node};
 use crate::operations::key::check;
 use crate::operations::next_steps::fault_tolerance;
-use crate::operations::status::settled;
+use crate::operations::status::wait_for_settled_status;
 use crate::ui::{Progress, Prompt, Style, Text, output};
 
 /// How long to keep watching a change that makes no progress.
@@ -45,7 +45,7 @@ pub(crate) fn run(
         let status = node.status().await?;
         let leave = leave
             .iter()
-            .map(|name| status.find(name))
+            .map(|name| status.resolve_node_id(name))
             .collect::<Result<BTreeSet<_>, _>>()
             .map_err(|error| ExitError::new(Exit::Config, error))?;
 
@@ -82,7 +82,7 @@ pub(crate) fn show_connect(config: &Config, purpose: &str) {
 }
 
 async fn show_next_steps(node: &AdminClient, config: &Config, status: &Status) -> Result<()> {
-    for line in load_balancers::lines(config, &status.hosts()) {
+    for line in load_balancers::update_instructions(config, &status.hosts()) {
         output::line(&line);
     }
     show_connect(
@@ -96,7 +96,7 @@ async fn show_next_steps(node: &AdminClient, config: &Config, status: &Status) -
     }
 
     check::print_missing(node, &check::enabled_keys(node).await?).await;
-    let status = settled(node).await?;
+    let status = wait_for_settled_status(node).await?;
     if let Some(problem) = &status.not_baking {
         output::print(&Text::plain(problem));
     }
@@ -264,10 +264,10 @@ impl PendingChange {
 
 fn diagnose_unreachable(status: &Status, node: &NodeReport) -> String {
     let description = describe(node);
-    if node.silence == Some(Silence::Stranger) {
+    if node.silence == Some(UnreachableReason::Stranger) {
         return format!(
             "{description} does not know this cluster. {}",
-            unknown_to(status, node)
+            unknown_members_fix(status, node)
         );
     }
 
@@ -298,7 +298,7 @@ fn describe(node: &NodeReport) -> String {
         "{} (node {} at {})",
         node.name,
         node.id,
-        node.address.short()
+        node.address.without_default_port()
     )
 }
 

@@ -6,7 +6,7 @@ use node::exit::ExitError;
 use rules::NodeId;
 use rules::state::NodeStatus;
 use status::Status;
-use status::words::and;
+use status::phrasing::join_with_and;
 
 use super::is_reachable;
 use crate::Result;
@@ -70,7 +70,7 @@ pub(crate) fn confirm_stranding(
         let warning = format!(
             "this removes the last node that the load balancer on {} knows. A baker there will \
              receive no signatures until you run `quorate connect ADDRESS` on that host.",
-            and(stranded)
+            join_with_and(stranded)
         );
         return prompt.confirm_despite(&[warning], "Continue anyway?");
     }

@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 
 use node::exit::ExitError;
 use rules::command::OperatorCommand;
-use rules::lost_cluster::{LostCluster, LostNode, Orders};
+use rules::lost_cluster::{FencingSignatures, LostCluster, LostNode};
 use rules::member::Member;
 use rules::names::Address;
 use status::OldNode;
-use status::words::and;
+use status::phrasing::join_with_and;
 
 use crate::Result;
 use crate::local::AdminClient;
 use crate::ui::Prompt;
-use crate::ui::prompt::number;
+use crate::ui::prompt::singular_or_plural;
 
 /// Forgets the old node at an address, or all old nodes. Returns a phrase that describes them.
 pub(crate) async fn forget(
@@ -64,8 +64,8 @@ pub(crate) async fn forget(
 fn describe(old_nodes: &[OldNode]) -> String {
     format!(
         "the old {} at {}",
-        number(old_nodes.len(), "node", "nodes"),
-        and(old_nodes.iter().map(|old| &old.address))
+        singular_or_plural(old_nodes.len(), "node", "nodes"),
+        join_with_and(old_nodes.iter().map(|old| &old.address))
     )
 }
 
@@ -82,7 +82,7 @@ fn mark_stopped(node: OldNode) -> Result<OperatorCommand> {
         id: node.cluster_id.parse().map_err(ExitError::failed)?,
         add: Box::new(LostCluster {
             nodes: BTreeMap::from([(node.id, lost_node)]),
-            orders: Orders::new(),
+            orders: FencingSignatures::new(),
         }),
         signed: Vec::new(),
     })

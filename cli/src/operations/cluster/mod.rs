@@ -12,5 +12,5 @@ fn find_node(status: &Status, id: NodeId) -> Option<&NodeReport> {
 }
 
 fn is_reachable(status: &Status, node: &NodeReport) -> bool {
-    status.me == Some(node.id) || node.answers()
+    status.me == Some(node.id) || node.is_responsive()
 }

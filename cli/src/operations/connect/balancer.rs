@@ -5,16 +5,16 @@ use std::net::{SocketAddr, TcpListener};
 use futures_util::future::join_all;
 use node::exit::ExitError;
 use node::facts::Roster;
-use status::words::and;
+use status::phrasing::join_with_and;
 
 use crate::Result;
-use crate::baker_host::choice::{Candidate, Choice, Profile, choose};
+use crate::baker_host::choice::{Candidate, Choice, ClusterProfile, choose};
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
+use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::nodes::NoRoster;
-use crate::baker_host::record::{Node, Record};
-use crate::baker_host::slot::Slot;
-use crate::baker_host::survey::Survey;
+use crate::baker_host::record::{ConnectionRecord, Node};
+use crate::baker_host::slot::ConnectionSlot;
 use crate::baker_host::{addresses, nodes, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::active_signers;
@@ -24,19 +24,19 @@ use crate::ui::{Progress, Prompt, output};
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
     machine: &Machine,
-    survey: &Survey,
+    survey: &HostInventory,
     roster: &Roster,
     listen: Option<SocketAddr>,
     prompt: Prompt,
 ) -> Result<Connection> {
-    let new = Profile::of(roster);
+    let new = ClusterProfile::from_roster(roster);
     let existing = find_existing(survey, &new, listen, prompt).await?;
     let mut connection = match existing {
         Some(existing) => with_listen(survey, existing, listen)?,
         None => {
-            let record = Record::new(free_address(survey, listen)?, [].into());
+            let record = ConnectionRecord::new(free_address(survey, listen)?, [].into());
             Connection {
-                slot: Slot::free(machine),
+                slot: ConnectionSlot::first_free(machine),
                 record,
                 config: None,
             }
@@ -56,8 +56,8 @@ pub(super) async fn select(
 /// Returns the load balancer that the cluster takes over, if any. The operator must confirm if it
 /// served a different cluster.
 async fn find_existing<'a>(
-    survey: &'a Survey,
-    new: &Profile,
+    survey: &'a HostInventory,
+    new: &ClusterProfile,
     listen: Option<SocketAddr>,
     prompt: Prompt,
 ) -> Result<Option<&'a Connection>> {
@@ -86,7 +86,7 @@ async fn find_existing<'a>(
 
 /// One node's claim to be a successor is suspect while a majority still vouches for the old
 /// cluster.
-async fn is_contested(old: &Connection, new: &Profile) -> bool {
+async fn is_contested(old: &Connection, new: &ClusterProfile) -> bool {
     old.record.cluster_id.is_some()
         && old.record.cluster_id != new.id
         && nodes::majority_list(&old.record).await.is_some()
@@ -113,7 +113,7 @@ pub(super) async fn start(
     output::paragraph(&format!(
         "HAProxy at {} forwards to {}. Its configuration is in {}.",
         connection.frontend().url,
-        and(servers.iter().map(|server| &server.name)),
+        join_with_and(servers.iter().map(|server| &server.name)),
         connection.slot.haproxy_file("cfg").display()
     ));
 
@@ -128,7 +128,7 @@ pub(super) async fn start(
 }
 
 /// Finds out whether an existing load balancer's cluster is still running, or still needed.
-async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidate {
+async fn candidate(survey: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
     let listen = old.record.listen;
     let mut remaining = old.record.clone();
     remaining
@@ -139,9 +139,9 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
     if let Ok(roster) = &response
         && nodes::has_quorum(roster)
     {
-        let live = Profile::of(roster);
+        let live = ClusterProfile::from_roster(roster);
         if !live.keys.is_empty() && live.addresses != new.addresses {
-            let cluster = Profile {
+            let cluster = ClusterProfile {
                 keys: live.keys,
                 chains: live.chains,
                 ..old.profile()
@@ -186,11 +186,11 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
     }
 }
 
-fn confirm_replacement(old: &Profile, new: &Profile, prompt: Prompt) -> Result<()> {
+fn confirm_replacement(old: &ClusterProfile, new: &ClusterProfile, prompt: Prompt) -> Result<()> {
     output::paragraph(&format!(
         "The load balancer currently forwards to {}. It will forward to {} instead.",
-        and(&old.addresses),
-        and(&new.addresses)
+        join_with_and(&old.addresses),
+        join_with_and(&new.addresses)
     ));
     if old.has_other_keys(new) {
         output::danger("the new cluster has none of the keys that your baker uses.");
@@ -200,7 +200,7 @@ fn confirm_replacement(old: &Profile, new: &Profile, prompt: Prompt) -> Result<(
 
 /// Applies `--listen` to an existing load balancer, unless that would disconnect a wallet.
 fn with_listen(
-    survey: &Survey,
+    survey: &HostInventory,
     old: &Connection,
     listen: Option<SocketAddr>,
 ) -> Result<Connection> {
@@ -239,7 +239,7 @@ fn with_listen(
 
 /// Returns the requested address if it is free, or else the first free port starting at the
 /// default.
-fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<SocketAddr> {
+fn free_address(survey: &HostInventory, requested: Option<SocketAddr>) -> Result<SocketAddr> {
     let claim = |address: SocketAddr| {
         // Another cluster's load balancer may be stopped at the moment.
         if survey

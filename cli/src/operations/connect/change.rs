@@ -1,17 +1,17 @@
 //! Works out the commands that connect one wallet, and whether we can safely run them ourselves.
 
-use status::Cost;
-use status::words::capital;
+use status::Severity;
+use status::phrasing::capitalize;
 use tezos::PublicKeyHash;
 
 use super::target::Target;
 use crate::baker_host::frontend::Frontend;
-use crate::local::line::Line;
-use crate::local::old_signer::Sighting;
+use crate::local::old_signer::DetectedSigner;
+use crate::local::shell_command::ShellCommand;
 use crate::local::stopping::{can_restart, stop_command};
-use crate::local::wallets::{Alias, Signs};
+use crate::local::wallets::{Alias, SigningMethod};
 use crate::operations::check::finding::{Finding, LocalCode};
-use crate::operations::check::signers::revived_by;
+use crate::operations::check::signers::restart_dependency_advice;
 
 /// What has to change in one wallet.
 pub(super) struct Change<'a> {
@@ -22,7 +22,7 @@ pub(super) struct Change<'a> {
     /// The entries that still bypass the load balancer.
     pub(super) replaced: Vec<&'a Alias>,
     pub(super) imports: Vec<(String, PublicKeyHash)>,
-    create_authorized_key: Option<Line>,
+    create_authorized_key: Option<ShellCommand>,
 }
 
 impl<'a> Change<'a> {
@@ -37,10 +37,9 @@ impl<'a> Change<'a> {
                 .or_else(|| Some(frontend.url.clone())),
         };
 
-        let signing = client
-            .aliases
-            .iter()
-            .filter(|alias| target.has_key(alias.key) && alias.signs != Signs::Never);
+        let signing = client.aliases.iter().filter(|alias| {
+            target.has_key(alias.key) && alias.signing_method != SigningMethod::WatchOnly
+        });
         let needs_external_url =
             url.is_some() && client.bakers.iter().any(|baker| baker.has_own_network());
         let replaced = Vec::from_iter(signing.filter(|alias| {
@@ -76,13 +75,13 @@ impl<'a> Change<'a> {
         }
     }
 
-    pub(super) fn commands(&self) -> Vec<Line> {
+    pub(super) fn commands(&self) -> Vec<ShellCommand> {
         let client = self.target.client;
         let mut lines = Vec::new();
         if let Some(url) = &self.url
             && !self.imports.is_empty()
         {
-            lines.extend(client.backup().map(|(line, _)| line));
+            lines.extend(client.backup_command().map(|(line, _)| line));
             for (name, key) in &self.imports {
                 lines.push(client.command([
                     "import",
@@ -99,18 +98,18 @@ impl<'a> Change<'a> {
     }
 
     /// Returns instructions for the operator if we can't safely make this change ourselves.
-    pub(super) fn manual_steps(&self, signers: &[Sighting<'_>]) -> Option<Finding> {
+    pub(super) fn manual_steps(&self, signers: &[DetectedSigner<'_>]) -> Option<Finding> {
         let client = self.target.client;
         if self.imports.is_empty()
-            && (self.create_authorized_key.is_none() || client.obstacle.is_none())
+            && (self.create_authorized_key.is_none() || client.unrunnable_reason.is_none())
         {
             return None;
         }
 
         let cost = if self.replaced.is_empty() {
-            Cost::Now
+            Severity::Now
         } else {
-            Cost::Stake
+            Severity::Stake
         };
         let finding = Finding::new(
             LocalCode::WalletNotConnected,
@@ -124,7 +123,7 @@ impl<'a> Change<'a> {
         if let Some(advice) = client
             .bakers
             .first()
-            .and_then(|baker| revived_by(baker, signers))
+            .and_then(|baker| restart_dependency_advice(baker, signers))
         {
             return Some(finding.with_command(format!("{advice}\nThen run"), "quorate connect"));
         }
@@ -143,15 +142,15 @@ impl<'a> Change<'a> {
         );
 
         // The import overwrites a secret key, so it must not run if the backup fails.
-        let script = Vec::from_iter(self.commands().iter().map(Line::text)).join(" &&\n  ");
+        let script = Vec::from_iter(self.commands().iter().map(ShellCommand::text)).join(" &&\n  ");
         Some(finding.with_command(fix, script))
     }
 
     /// Explains why we can't edit the wallet, or can't stop and restart its bakers.
     fn obstacle(&self) -> Option<String> {
         let client = self.target.client;
-        if let Some(obstacle) = client.obstacle {
-            return Some(format!("{}.", capital(obstacle)));
+        if let Some(obstacle) = client.unrunnable_reason {
+            return Some(format!("{}.", capitalize(obstacle)));
         }
 
         client
@@ -168,17 +167,17 @@ impl<'a> Change<'a> {
 
     pub(super) fn describe_backup(&self) -> Option<String> {
         let client = self.target.client;
-        let (_, copy) = client.backup()?;
+        let (_, copy) = client.backup_command()?;
         let content = if self
             .replaced
             .iter()
-            .any(|alias| alias.signs == Signs::Itself)
+            .any(|alias| alias.signing_method == SigningMethod::LocalSecret)
         {
             "It contains your baker's secret key."
         } else if client
             .aliases
             .iter()
-            .any(|alias| alias.signs == Signs::Itself)
+            .any(|alias| alias.signing_method == SigningMethod::LocalSecret)
         {
             "It contains the same secret keys as the wallet."
         } else {

@@ -9,13 +9,13 @@ use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use node::exit::{Exit, ExitError};
 use raft_store::disk;
-use status::words::and;
+use status::phrasing::join_with_and;
 use tokio::time::{sleep, timeout};
 
 use crate::Result;
 use crate::baker_host::connection::{Connection, WriteLock};
-use crate::baker_host::record::{Node, Record};
-use crate::baker_host::slot::Slot;
+use crate::baker_host::record::{ConnectionRecord, Node};
+use crate::baker_host::slot::ConnectionSlot;
 use crate::baker_host::{addresses, nodes, services, trust};
 use crate::local::machine::Machine;
 use crate::ui::output::note;
@@ -38,7 +38,7 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
     let mut slots = Vec::new();
     let mut followers = FuturesUnordered::new();
     loop {
-        for slot in Slot::used(machine) {
+        for slot in ConnectionSlot::used(machine) {
             if !slots.contains(&slot) {
                 slots.push(slot.clone());
                 followers.push(Follower { machine, slot }.run());
@@ -52,7 +52,7 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
 
 struct Follower<'a> {
     machine: &'a Machine,
-    slot: Slot,
+    slot: ConnectionSlot,
 }
 
 impl Follower<'_> {
@@ -60,7 +60,7 @@ impl Follower<'_> {
         let mut last_outcome = String::new();
         let mut membership = nodes::MembershipWatch::default();
         loop {
-            let outcome = self.refresh().await.unwrap_or_else(|error| error.what);
+            let outcome = self.refresh().await.unwrap_or_else(|error| error.message);
             if outcome != last_outcome {
                 note(&format!(
                     "{}: {outcome}",
@@ -100,9 +100,11 @@ impl Follower<'_> {
                 record.cluster_id = Some(list.cluster_id);
                 record.nodes = list.nodes;
                 let servers = servers_for(&record, config.servers()).await;
-                let names = and(servers
-                    .iter()
-                    .map(|server| format!("{} ({})", server.name, server.signer)));
+                let names = join_with_and(
+                    servers
+                        .iter()
+                        .map(|server| format!("{} ({})", server.name, server.signer)),
+                );
                 (servers, format!("following {names}"))
             }
             Err(refusal) => (
@@ -142,7 +144,7 @@ impl Follower<'_> {
 }
 
 /// Returns the `server` entries for the recorded nodes. Their order changes only when the nodes do.
-async fn servers_for(record: &Record, current: Vec<Node>) -> Vec<Node> {
+async fn servers_for(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node> {
     let mut servers = join_all(
         record
             .nodes
@@ -165,7 +167,7 @@ async fn servers_for(record: &Record, current: Vec<Node>) -> Vec<Node> {
 
 /// Follows DNS changes, but otherwise leaves the entries alone, because the operator may have
 /// repaired them manually.
-async fn resolve_again(record: &Record, current: Vec<Node>) -> Vec<Node> {
+async fn resolve_again(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node> {
     let resolve = async |server: &Node| match record
         .nodes
         .iter()

@@ -21,7 +21,7 @@ use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
 use rules::names::Address;
-use status::Cost;
+use status::Severity;
 use tezos::PublicKeyHash;
 
 use self::plan::Plan;
@@ -31,17 +31,17 @@ use super::check::ports::{Reachability, firewall_rule};
 use super::check::report::Report;
 use super::check::{baker, load_balancer};
 use crate::Result;
-use crate::baker_host::client::{Client, real_path};
+use crate::baker_host::client::{WalletClient, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
+use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes::{self, NoRoster, RosterError};
-use crate::baker_host::survey::Survey;
 use crate::baker_host::{addresses, services};
-use crate::local::line::Line;
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
-use crate::local::wallets::Signs;
+use crate::local::shell_command::ShellCommand;
+use crate::local::wallets::SigningMethod;
 use crate::ui::{Progress, Prompt, Screen, Style, Text, output};
 
 /// What to connect. Anything that is left out is discovered on this host.
@@ -55,7 +55,7 @@ pub(crate) struct Connect {
 
 /// The wallets that are candidates for the cluster's keys.
 struct Wallets<'a> {
-    clients: Vec<Client<'a>>,
+    clients: Vec<WalletClient<'a>>,
     /// Whether nothing shows that a baker uses any of them.
     is_guess: bool,
     /// Whether this host has bakers that we won't connect.
@@ -64,7 +64,7 @@ struct Wallets<'a> {
 
 impl Connect {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
-        let survey = take_survey(machine);
+        let survey = collect_inventory(machine);
         let has_wallet = self.named_wallet(&survey)?.is_some() || !survey.clients().is_empty();
         if survey.connections.is_empty()
             && !has_wallet
@@ -112,7 +112,7 @@ impl Connect {
     async fn reconnect(
         &self,
         machine: &Machine,
-        survey: &Survey,
+        survey: &HostInventory,
         unreadable: Option<ExitError>,
     ) -> Result<()> {
         let needs_address = |context: &str| {
@@ -147,7 +147,12 @@ impl Connect {
         errors.into_iter().reduce(merge).map_or(Ok(()), Err)
     }
 
-    async fn connect(&self, machine: &Machine, survey: &Survey, roster: &Roster) -> Result<()> {
+    async fn connect(
+        &self,
+        machine: &Machine,
+        survey: &HostInventory,
+        roster: &Roster,
+    ) -> Result<()> {
         let keys: Vec<_> = roster.keys.iter().map(|key| key.key).collect();
         if let Some(key) = self.key.iter().find(|key| !keys.contains(key)) {
             return Err(ExitError::failed(format!(
@@ -207,7 +212,7 @@ impl Connect {
 
     async fn find_wallets<'a>(
         &self,
-        survey: &'a Survey,
+        survey: &'a HostInventory,
         connection: &Connection,
         roster: &Roster,
     ) -> Result<Wallets<'a>> {
@@ -240,7 +245,7 @@ impl Connect {
         mut report: Report,
     ) -> Result<()> {
         // Bakers and signers may have been started or stopped since the first survey.
-        let survey = take_survey(machine);
+        let survey = collect_inventory(machine);
         baker::check(
             &mut report,
             machine,
@@ -267,10 +272,10 @@ impl Connect {
         Ok(())
     }
 
-    fn named_wallet<'a>(&self, survey: &'a Survey) -> Result<Option<Client<'a>>> {
+    fn named_wallet<'a>(&self, survey: &'a HostInventory) -> Result<Option<WalletClient<'a>>> {
         self.base_dir
             .as_deref()
-            .map(|dir| Client::named(&survey.programs, dir))
+            .map(|dir| WalletClient::from_base_dir(&survey.programs, dir))
             .transpose()
     }
 
@@ -281,20 +286,24 @@ impl Connect {
 
         output::paragraph("HAProxy is not installed.");
         let commands = ["apt-get update", "apt-get install -y haproxy"]
-            .map(|words| Line::of(Uid::effective(), words.split(' ')));
+            .map(|words| ShellCommand::for_user(Uid::effective(), words.split(' ')));
         script::confirm(&commands, self.prompt)?;
         let _progress = Progress::start("Installing HAProxy");
         script::run(&commands, &[])
     }
 }
 
-pub(crate) fn take_survey(machine: &Machine) -> Survey {
-    Survey::take(Connection::all(machine).into_iter().flatten().collect())
+pub(crate) fn collect_inventory(machine: &Machine) -> HostInventory {
+    HostInventory::collect(Connection::all(machine).into_iter().flatten().collect())
 }
 
 /// Returns whether a baker outside the `selected` wallets may depend on another signer for one of
 /// the cluster's keys.
-fn leaves_baker_behind(survey: &Survey, connection: &Connection, selected: &[Client<'_>]) -> bool {
+fn leaves_baker_behind(
+    survey: &HostInventory,
+    connection: &Connection,
+    selected: &[WalletClient<'_>],
+) -> bool {
     let is_selected = |dir: &Path| {
         selected
             .iter()
@@ -309,13 +318,13 @@ fn leaves_baker_behind(survey: &Survey, connection: &Connection, selected: &[Cli
     }
 
     let frontend = connection.frontend();
-    let may_use_other_signer = |client: &Client<'_>| {
+    let may_use_other_signer = |client: &WalletClient<'_>| {
         let is_stale = client
             .running_bakers()
             .any(|baker| client.has_changed_since_start_of(baker));
         client.aliases.iter().any(|alias| {
             connection.record.keys.contains(&alias.key)
-                && matches!(alias.signs, Signs::At(_))
+                && matches!(alias.signing_method, SigningMethod::Remote(_))
                 && (is_stale || !frontend.serves(alias))
         })
     };
@@ -358,7 +367,8 @@ async fn roster_from(node: &Address) -> Result<Roster> {
             )))
         }
         Err(RosterError::Unreachable) => {
-            let signer = Address::typed(node.host(), DEFAULT_ADDRESS.port()).unwrap_or_default();
+            let signer =
+                Address::parse_user_input(node.host(), DEFAULT_ADDRESS.port()).unwrap_or_default();
             let rule = firewall_rule(&signer, node.port()).await;
             Err(ExitError::failed(format!(
                 "cannot reach {} on port {}. Check that Quorate is running there. If your nodes \
@@ -385,7 +395,7 @@ async fn require_reachable_node(roster: &Roster) -> Result<()> {
         .collect();
     Err(ExitError::failed(format!(
         "no node is reachable, so nothing was changed.\n\n{}",
-        status::numbered(&problems).trim_end()
+        status::numbered_list(&problems).trim_end()
     )))
 }
 
@@ -399,7 +409,7 @@ async fn has_ready_node(url: &str, roster: &Roster) -> bool {
 }
 
 /// Removes the wallets whose octez-node is on another chain, and returns whether there were any.
-async fn remove_other_networks(clients: &mut Vec<Client<'_>>, roster: &Roster) -> bool {
+async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Roster) -> bool {
     let verdicts = join_all(clients.iter().map(|client| client.has_other_chain(roster))).await;
     for (client, has_other_chain) in std::mem::take(clients).into_iter().zip(&verdicts) {
         if *has_other_chain {
@@ -429,7 +439,7 @@ fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
 }
 
 /// Points out a load balancer that the operator has set up manually at the default address.
-async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Finding> {
+async fn earlier_balancer(survey: &HostInventory, connection: &Connection) -> Option<Finding> {
     if survey
         .connections
         .iter()
@@ -444,7 +454,7 @@ async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Fi
 
     let diagnosis = format!("Quorate also responds at {url}, which was left unchanged");
     Some(
-        Finding::new(LocalCode::OtherBalancer, Cost::Nothing, diagnosis).with_fix(
+        Finding::new(LocalCode::OtherBalancer, Severity::Nothing, diagnosis).with_fix(
             "If that is your previous load balancer, remove Quorate from it once no wallet uses \
              it.",
         ),

@@ -8,18 +8,18 @@
 use std::collections::BTreeSet;
 
 use node::exit::ExitError;
-use status::Cost;
-use status::words::TWO_BAKERS;
+use status::Severity;
+use status::phrasing::REDUNDANT_BAKERS_ADVICE;
 use tezos::PublicKeyHash;
 
 use super::change::Change;
 use super::script;
 use super::target::Target;
 use crate::Result;
-use crate::baker_host::client::Client;
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
-use crate::local::line::{Line, account};
-use crate::local::old_signer::{Sighting, stored_keys};
+use crate::local::old_signer::{DetectedSigner, stored_keys};
+use crate::local::shell_command::{ShellCommand, account};
 use crate::local::stopping::stop_command;
 use crate::local::wallets::Wallet;
 use crate::operations::check::finding::{Finding, LocalCode};
@@ -30,13 +30,13 @@ use crate::ui::{Progress, Prompt, output};
 #[derive(Default)]
 pub(super) struct Plan {
     /// These stop the old signers and the bakers, and edit the wallets.
-    pub(super) changes: Vec<Line>,
+    pub(super) changes: Vec<ShellCommand>,
     /// These start the bakers, once the wallets are as they should be.
-    starts: Vec<Line>,
+    starts: Vec<ShellCommand>,
     /// The key that each imported alias must end up with.
     imported: Vec<(Wallet, String, PublicKeyHash)>,
     /// Each requests a signature the way that a baker does.
-    tests: Vec<Line>,
+    tests: Vec<ShellCommand>,
     manual_steps: Vec<Finding>,
     notes: Vec<String>,
 }
@@ -46,7 +46,7 @@ impl Plan {
     pub(super) async fn new(
         targets: &[Target<'_>],
         frontend: &Frontend,
-        signers: &[Sighting<'_>],
+        signers: &[DetectedSigner<'_>],
         retirable: &[PublicKeyHash],
     ) -> Self {
         let mut plan = Self::default();
@@ -55,7 +55,7 @@ impl Plan {
         for target in targets {
             let change = Change::new(target, frontend).await;
             if target.has_remote_twin() {
-                plan.notes.push(format!("\n{TWO_BAKERS}"));
+                plan.notes.push(format!("\n{REDUNDANT_BAKERS_ADVICE}"));
             }
             match change.manual_steps(signers) {
                 Some(steps) => {
@@ -75,10 +75,10 @@ impl Plan {
         plan
     }
 
-    fn disable_signers(&mut self, signers: &[Sighting<'_>], retirable: &[PublicKeyHash]) {
+    fn disable_signers(&mut self, signers: &[DetectedSigner<'_>], retirable: &[PublicKeyHash]) {
         for signer in signers
             .iter()
-            .filter_map(Sighting::program)
+            .filter_map(DetectedSigner::program)
             .filter(|signer| signer.service.is_some())
         {
             if stored_keys(signer)
@@ -94,7 +94,7 @@ impl Plan {
         }
     }
 
-    fn add(&mut self, change: &Change<'_>, signers: &[Sighting<'_>]) {
+    fn add(&mut self, change: &Change<'_>, signers: &[DetectedSigner<'_>]) {
         let client = change.target.client;
         self.tests.extend(change.target.test_command());
         self.starts
@@ -102,7 +102,7 @@ impl Plan {
 
         if !change.imports.is_empty() {
             output::paragraph(&introduce(client));
-            self.changes.insert(0, client.prepare());
+            self.changes.insert(0, client.probe_command());
 
             // A baker keeps its keys in memory. If we are interrupted, it must be off rather than
             // signing the old way.
@@ -120,7 +120,9 @@ impl Plan {
                     .map(|(name, key)| (client.wallet.clone(), name.clone(), *key)),
             );
             self.starts.extend(BTreeSet::from_iter(
-                client.running_bakers().filter_map(|baker| baker.restart()),
+                client
+                    .running_bakers()
+                    .filter_map(|baker| baker.restart_command()),
             ));
         }
         self.changes.extend(change.commands());
@@ -166,20 +168,20 @@ impl Plan {
     }
 }
 
-fn failed_test(test: &Line) -> Option<Finding> {
+fn failed_test(test: &ShellCommand) -> Option<Finding> {
     let _progress = Progress::start("Requesting a test signature");
-    let error = test.run_for("60").err()?;
+    let error = test.run_with_timeout("60").err()?;
 
     let diagnosis = "Your baker's wallet could not get a test signature";
     Some(
-        Finding::new(LocalCode::TestSignatureFailed, Cost::Now, diagnosis).with_command(
+        Finding::new(LocalCode::TestSignatureFailed, Severity::Now, diagnosis).with_command(
             format!("{error}\nThe test also needs the baker's octez-node. To repeat it, run"),
             test.text(),
         ),
     )
 }
 
-fn introduce(client: &Client<'_>) -> String {
+fn introduce(client: &WalletClient<'_>) -> String {
     let dir = client.wallet.0.display();
     let user = account(client.user)
         .map(|account| account.name)

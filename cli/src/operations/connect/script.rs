@@ -3,10 +3,10 @@
 use node::exit::{Exit, ExitError};
 
 use crate::Result;
-use crate::local::line::Line;
+use crate::local::shell_command::ShellCommand;
 use crate::ui::{Progress, Prompt, Style, Text, output};
 
-pub(super) fn confirm(commands: &[Line], prompt: Prompt) -> Result<()> {
+pub(super) fn confirm(commands: &[ShellCommand], prompt: Prompt) -> Result<()> {
     if commands.is_empty() {
         return Ok(());
     }
@@ -25,7 +25,7 @@ pub(super) fn confirm(commands: &[Line], prompt: Prompt) -> Result<()> {
 }
 
 /// Stops at the first failure. The error lists the remaining commands, followed by `later`.
-pub(super) fn run(commands: &[Line], later: &[Line]) -> Result<()> {
+pub(super) fn run(commands: &[ShellCommand], later: &[ShellCommand]) -> Result<()> {
     for (index, command) in commands.iter().enumerate() {
         let _progress = Progress::start(&format!(
             "Running command {} of {}",
@@ -44,7 +44,7 @@ pub(super) fn run(commands: &[Line], later: &[Line]) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn listing<'a>(commands: impl IntoIterator<Item = &'a Line>) -> String {
+pub(super) fn listing<'a>(commands: impl IntoIterator<Item = &'a ShellCommand>) -> String {
     let lines: Vec<_> = commands
         .into_iter()
         .map(|command| format!("    {}", command.text()))

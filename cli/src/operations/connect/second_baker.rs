@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use rules::command::BAKERS_FORMAT;
+use rules::command::REDUNDANT_BAKERS_FORMAT;
 use rules::state::KeyRole;
-use status::LEVEL_S;
+use status::BLOCK_TIME_S;
 use tezos::{Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
 use crate::Result;
-use crate::baker_host::client::Client;
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::nodes;
-use crate::baker_host::record::Record;
+use crate::baker_host::record::ConnectionRecord;
 use crate::local::http::get;
-use crate::local::line::Line;
+use crate::local::shell_command::ShellCommand;
 use crate::local::stopping::stop_command;
-use crate::local::wallets::{REQUESTS, Signs};
+use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, SigningMethod};
 use crate::ui::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,18 +30,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// This must run before the load balancer starts, because a running baker would use it right away.
 /// `named` are the values of `--key`.
 pub(super) async fn check(
-    clients: &[Client<'_>],
+    clients: &[WalletClient<'_>],
     roster: &Roster,
-    record: &Record,
+    record: &ConnectionRecord,
     named: &[PublicKeyHash],
 ) -> Result<()> {
     for key in roster.keys.iter().filter(|key| key.is_baking()) {
         let mut users: Vec<_> = clients
             .iter()
-            .filter(|client| client.may_bake(clients) && client.wants(key.key))
+            .filter(|client| client.may_bake(clients) && client.has_or_needs_key(key.key))
             .collect();
-        if users.is_empty() && (named.contains(&key.key) || roster.only_key().is_some()) {
-            users.extend(Client::only_baker(clients).ok());
+        if users.is_empty()
+            && (named.contains(&key.key) || roster.sole_non_companion_key().is_some())
+        {
+            users.extend(WalletClient::only_baker(clients).ok());
         }
 
         let mut refusals = Vec::new();
@@ -73,10 +75,10 @@ pub(super) async fn check(
 
 /// Explains why this wallet must not bake with a key that is already in use.
 async fn refusal(
-    client: &Client<'_>,
+    client: &WalletClient<'_>,
     key: &RosterKey,
     roster: &Roster,
-    record: &Record,
+    record: &ConnectionRecord,
 ) -> Option<String> {
     let is_newcomer = last_level(client, key).is_none();
     // Without request authentication, a wallet that no baker uses might just be for voting.
@@ -93,7 +95,7 @@ async fn refusal(
                 .to_owned(),
         );
     }
-    if roster.log_format < BAKERS_FORMAT {
+    if roster.log_format < REDUNDANT_BAKERS_FORMAT {
         return Some(
             "Redundant bakers can harm consensus until all nodes are upgraded. To see their \
              versions, run `quorate status --verbose` on a node."
@@ -114,17 +116,19 @@ async fn refusal(
     None
 }
 
-fn how_to_replace_copied_key(client: &Client<'_>, key: &RosterKey) -> String {
+fn how_to_replace_copied_key(client: &WalletClient<'_>, key: &RosterKey) -> String {
     let stops: BTreeSet<_> = client.running_bakers().flat_map(stop_command).collect();
     let mut commands = Vec::from_iter(stops);
-    commands.extend(client.backup().map(|(command, _)| command));
+    commands.extend(client.backup_command().map(|(command, _)| command));
     for alias in &client.aliases {
-        if (key.authorizes(alias.key) || alias.name == REQUESTS) && alias.signs != Signs::Never {
+        if (key.authorizes(alias.key) || alias.name == AUTHORIZED_KEY_ALIAS)
+            && alias.signing_method != SigningMethod::WatchOnly
+        {
             commands.push(client.command(["forget", "address", &alias.name, "--force"]));
         }
     }
 
-    let script: Vec<_> = commands.iter().map(Line::text).collect();
+    let script: Vec<_> = commands.iter().map(ShellCommand::text).collect();
     format!(
         "Both wallets have the same authorized key, so the cluster can't tell the bakers apart, \
          and they could harm consensus. These commands back up this wallet and remove that key; \
@@ -135,7 +139,7 @@ fn how_to_replace_copied_key(client: &Client<'_>, key: &RosterKey) -> String {
 }
 
 /// Returns the last level that the cluster signed for a client with this wallet's credentials.
-fn last_level(client: &Client<'_>, key: &RosterKey) -> Option<Level> {
+fn last_level(client: &WalletClient<'_>, key: &RosterKey) -> Option<Level> {
     if key.bakers.is_empty() && client.is_authorized_for(key) {
         return Some(key.attested.first().copied().unwrap_or(Level::ZERO));
     }
@@ -148,13 +152,17 @@ fn last_level(client: &Client<'_>, key: &RosterKey) -> Option<Level> {
 }
 
 /// Returns whether another wallet is baking with this wallet's credentials.
-async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) -> bool {
+async fn bakes_elsewhere(
+    client: &WalletClient<'_>,
+    key: &RosterKey,
+    record: &ConnectionRecord,
+) -> bool {
     let Some(level) = last_level(client, key).filter(|level| key.is_current(*level)) else {
         return false;
     };
 
     // Octez records each level in the wallet before it requests the signature.
-    let requested = client.wallet.asked_up_to(key.key);
+    let requested = client.wallet.highest_requested_level(key.key);
     if requested.is_some_and(|own| own < level) {
         return true;
     }
@@ -169,7 +177,7 @@ async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) 
 
     // This wallet can't be baking now, but it may have been until a moment ago. Only another baker
     // can make the level rise further.
-    let wait = Duration::from_secs((2 * LEVEL_S).saturating_sub(key.attested_s.unwrap_or(0)));
+    let wait = Duration::from_secs((2 * BLOCK_TIME_S).saturating_sub(key.attested_s.unwrap_or(0)));
     let _progress = Progress::countdown("Checking whether another baker is using the key", wait);
     let started = Instant::now();
     while started.elapsed() < wait {
@@ -184,9 +192,9 @@ async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) 
     false
 }
 
-async fn may_reach_signer(client: &Client<'_>, key: PublicKeyHash) -> bool {
+async fn may_reach_signer(client: &WalletClient<'_>, key: PublicKeyHash) -> bool {
     for alias in client.aliases.iter().filter(|alias| alias.key == key) {
-        let Signs::At(url) = &alias.signs else {
+        let SigningMethod::Remote(url) = &alias.signing_method else {
             continue;
         };
 

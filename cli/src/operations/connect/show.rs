@@ -2,10 +2,10 @@
 
 use std::slice;
 
-use crate::local::line::account;
 use crate::local::machine::Machine;
 use crate::local::octez::{Program, unidentified_units};
 use crate::local::old_signer::active_signers;
+use crate::local::shell_command::account;
 use crate::local::stopping::stop_command;
 use crate::ui::{Style, Text, output};
 
@@ -13,7 +13,7 @@ pub(crate) fn run(machine: &Machine, programs: &[Program]) {
     let mut listed = Vec::from_iter(
         programs
             .iter()
-            .filter(|program| !program.is_one_of(&machine.signers())),
+            .filter(|program| !program.is_one_of(&machine.upstream_signers())),
     );
     listed.sort_by_key(|program| !program.is_baker);
 

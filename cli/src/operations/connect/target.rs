@@ -2,20 +2,20 @@
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
 use crate::Result;
-use crate::baker_host::client::Client;
-use crate::local::line::Line;
-use crate::local::old_signer::Sighting;
+use crate::baker_host::client::WalletClient;
+use crate::local::old_signer::DetectedSigner;
+use crate::local::shell_command::ShellCommand;
 use crate::local::stopping::stop_command;
-use crate::local::wallets::{Alias, REQUESTS, Signs};
-use crate::operations::check::signers::revived_by;
+use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Alias, SigningMethod};
+use crate::operations::check::signers::restart_dependency_advice;
 
 /// A wallet, and the keys that it should request from the cluster.
 pub(super) struct Target<'a> {
-    pub(super) client: &'a Client<'a>,
+    pub(super) client: &'a WalletClient<'a>,
     /// Whether a baker may use this wallet.
     pub(super) bakes: bool,
     pub(super) keys: Vec<&'a RosterKey>,
@@ -27,7 +27,7 @@ pub(super) struct Target<'a> {
 /// Assigns the cluster's keys to the wallets. `named` are the keys that the baker must get in any
 /// case.
 pub(super) fn assign_keys<'a>(
-    clients: &'a [Client<'a>],
+    clients: &'a [WalletClient<'a>],
     roster: &'a Roster,
     named: &[PublicKeyHash],
 ) -> Result<Vec<Target<'a>>> {
@@ -39,7 +39,7 @@ pub(super) fn assign_keys<'a>(
     let user_count = |key| {
         clients
             .iter()
-            .filter(|client| client.may_bake(clients) && client.wants(key))
+            .filter(|client| client.may_bake(clients) && client.has_or_needs_key(key))
             .count()
     };
     let is_new = keys.iter().all(|key| user_count(*key) == 0);
@@ -47,7 +47,7 @@ pub(super) fn assign_keys<'a>(
     // With a single consensus key, it is obvious what the baker needs. The exception is a key that
     // bakes elsewhere without request authentication, because nothing would keep a second baker
     // out.
-    let can_add_unasked = roster.only_key().is_some_and(|key| {
+    let can_add_unasked = roster.sole_non_companion_key().is_some_and(|key| {
         user_count(key.key) > 0 || !key.is_baking() || !key.authorized_keys.is_empty()
     });
     let missing = Vec::from_iter(
@@ -56,7 +56,7 @@ pub(super) fn assign_keys<'a>(
             .filter(|key| user_count(*key) == 0 && (can_add_unasked || named.contains(key))),
     );
 
-    let only_baker = match Client::only_baker(clients) {
+    let only_baker = match WalletClient::only_baker(clients) {
         Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
         found => found.ok(),
     };
@@ -65,15 +65,16 @@ pub(super) fn assign_keys<'a>(
             "no baker on this host uses {}.\n\
              Add `--key KEY` for each key that this baker should use. If another baker already \
              uses that key, read two-bakers.md first.",
-            and(&keys)
+            join_with_and(&keys)
         );
         return Err(ExitError::new(Exit::Config, message));
     }
 
-    let target = |client: &'a Client<'a>| {
+    let target = |client: &'a WalletClient<'a>| {
         let is_only_baker = only_baker.is_some_and(|baker| baker.wallet == client.wallet);
-        let is_wanted =
-            |key: &&RosterKey| client.wants(key.key) || is_only_baker && missing.contains(&key.key);
+        let is_wanted = |key: &&RosterKey| {
+            client.has_or_needs_key(key.key) || is_only_baker && missing.contains(&key.key)
+        };
         let keys = Vec::from_iter(roster.keys.iter().filter(is_wanted));
         let has_twin = keys.iter().any(|key| user_count(key.key) > 1);
         Target {
@@ -108,9 +109,9 @@ impl Target<'_> {
         self.is_only_baker && self.keys.iter().any(has_other)
     }
 
-    pub(super) fn test_command(&self) -> Option<Line> {
+    pub(super) fn test_command(&self) -> Option<ShellCommand> {
         let client = self.client;
-        if !client.has_baker() || client.obstacle.is_some() {
+        if !client.has_baker() || client.unrunnable_reason.is_some() {
             return None;
         }
 
@@ -122,14 +123,17 @@ impl Target<'_> {
         let alias = client
             .aliases
             .iter()
-            .find(|alias| alias.key == key && alias.signs != Signs::Never);
+            .find(|alias| alias.key == key && alias.signing_method != SigningMethod::WatchOnly);
         let name = alias.map_or_else(|| client.alias_for(key), |alias| alias.name.clone());
         Some(client.command(["sign", "message", "quorate", "for", &name]))
     }
 
     /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in
     /// the clearest case.
-    pub(super) fn start_stopped_baker(&self, signers: &[Sighting<'_>]) -> Option<Line> {
+    pub(super) fn start_stopped_baker(
+        &self,
+        signers: &[DetectedSigner<'_>],
+    ) -> Option<ShellCommand> {
         let baker = self
             .client
             .bakers
@@ -137,10 +141,13 @@ impl Target<'_> {
             .filter(|baker| baker.pid.is_none() && baker.is_enabled)?;
 
         let is_authorized_key = |alias: &Alias| {
-            alias.name == REQUESTS || self.keys.iter().any(|key| key.authorizes(alias.key))
+            alias.name == AUTHORIZED_KEY_ALIAS
+                || self.keys.iter().any(|key| key.authorizes(alias.key))
         };
         let is_other_key = |alias: &Alias| {
-            alias.signs != Signs::Never && !is_authorized_key(alias) && !self.has_key(alias.key)
+            alias.signing_method != SigningMethod::WatchOnly
+                && !is_authorized_key(alias)
+                && !self.has_key(alias.key)
         };
         if self.has_twin
             || self.client.aliases.iter().any(is_other_key)
@@ -149,9 +156,13 @@ impl Target<'_> {
             return None;
         }
 
-        let is_understood = !baker.words.is_empty()
+        let is_understood = !baker.argv.is_empty()
             && stop_command(baker).is_ok()
-            && revived_by(baker, signers).is_none();
-        if is_understood { baker.restart() } else { None }
+            && restart_dependency_advice(baker, signers).is_none();
+        if is_understood {
+            baker.restart_command()
+        } else {
+            None
+        }
     }
 }

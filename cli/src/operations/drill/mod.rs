@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use node::exit::ExitError;
-use status::{Code, Cost, NodeReport, Status, numbered};
+use status::{Code, NodeReport, Severity, Status, numbered_list};
 use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
@@ -47,8 +47,8 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
 
     // The cluster may have changed since the prompt. We don't wait for the status to settle,
     // because that would run into the next level.
-    check_safe_to_pause(&machine.node()?.status().await?)?;
-    let roster = machine.node()?.roster().await?;
+    check_safe_to_pause(&machine.admin_client()?.status().await?)?;
+    let roster = machine.admin_client()?.roster().await?;
     let Some(pid) = machine.pid()? else {
         return Err(ExitError::failed("this node has stopped"));
     };
@@ -68,21 +68,24 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     drop(progress);
 
     let after = wait_for_recovery(machine, &before).await?;
-    let roster = machine.node()?.roster().await?;
+    let roster = machine.admin_client()?.roster().await?;
     let verdict = verdict.and_then(|()| tally.check_unobserved_levels(&roster));
     output::print(&Text::plain(format!(
         "{name} was paused for {seconds} seconds. {tally}"
     )));
 
     let outcome = conclude(verdict, &before, &after);
-    machine.node()?.note_drill(outcome.is_err()).await?;
+    machine
+        .admin_client()?
+        .record_drill(outcome.is_err())
+        .await?;
     outcome?;
 
     output::print(&Text::new(Style::Success, format!("{name} has passed.")));
     output::print(&fault_tolerance(&after));
     let problems = after.problems();
     if !problems.is_empty() {
-        output::paragraph(&format!("\n{}", numbered(&problems).trim_end()));
+        output::paragraph(&format!("\n{}", numbered_list(&problems).trim_end()));
     }
     Ok(())
 }
@@ -97,13 +100,13 @@ fn check_safe_to_pause(status: &Status) -> Result<()> {
 
     let mut problems = status.problems();
     problems.retain(|problem| {
-        let affects_failover = problem.code == Code::Balancer && problem.cost == Cost::Soon;
-        problem.cost <= Cost::Now || affects_failover
+        let affects_failover = problem.code == Code::Balancer && problem.cost == Severity::Soon;
+        problem.cost <= Severity::Now || affects_failover
     });
     if !problems.is_empty() {
         return Err(ExitError::failed(format!(
             "cannot run a drill until you fix the following:\n\n{}",
-            numbered(&problems).trim_end()
+            numbered_list(&problems).trim_end()
         )));
     }
     Ok(())
@@ -134,7 +137,9 @@ async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status>
             resumed_at.elapsed() > KEY_RECOVERY && find_lost_key(before, now).is_some();
         has_lost_key || (now.may_fail >= before.may_fail && !now.settling)
     };
-    machine.status_when(RECOVERY_TIMEOUT, is_conclusive).await
+    machine
+        .wait_for_status(RECOVERY_TIMEOUT, is_conclusive)
+        .await
 }
 
 /// A drill passes if signing continued and the cluster has regained its fault tolerance.
@@ -170,7 +175,7 @@ fn conclude(verdict: Result<(), String>, before: &Status, after: &Status) -> Res
 
 /// Finds a key that a reachable node could sign with before the drill, but can't now.
 fn find_lost_key<'a>(before: &Status, now: &'a Status) -> Option<(&'a NodeReport, PublicKeyHash)> {
-    for node in now.nodes.iter().filter(|node| node.answers()) {
+    for node in now.nodes.iter().filter(|node| node.is_responsive()) {
         let Some(earlier) = before.nodes.iter().find(|earlier| earlier.id == node.id) else {
             continue;
         };

@@ -9,8 +9,8 @@ use futures_util::future::try_join_all;
 use futures_util::stream::{self, LocalBoxStream, StreamExt as _};
 use node::exit::ExitError;
 use node::facts::Roster;
-use node::metrics::Answer;
-use node::peers::drill::Answers;
+use node::metrics::RequestOutcome;
+use node::peers::drill::OutcomeSubscription;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::NodeKey;
 use status::{NodeReport, Status};
@@ -18,7 +18,7 @@ use tezos::{Kind, Level};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Result;
-use crate::local::machine::{Machine, PAUSE};
+use crate::local::machine::{Machine, POLL_INTERVAL};
 use crate::ui::Progress;
 
 const ATTESTATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ const RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 /// Replies with the name of the node that sent them. An idle node yields `None` several times a
 /// second.
-pub(super) type Replies = LocalBoxStream<'static, (String, io::Result<Option<Answer>>)>;
+pub(super) type Replies = LocalBoxStream<'static, (String, io::Result<Option<RequestOutcome>>)>;
 
 pub(super) struct Subscriptions {
     pub(super) local: Replies,
@@ -69,7 +69,7 @@ pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<Subs
     let subscriptions = status
         .nodes
         .iter()
-        .filter(|node| node.votes && status.me != Some(node.id) && node.answers())
+        .filter(|node| node.votes && status.me != Some(node.id) && node.is_responsive())
         .map(|node| subscribe_to(node, identity.key()));
     let peers = stream::select_all(try_join_all(subscriptions).await?).boxed_local();
     Ok(Subscriptions { local, peers })
@@ -78,16 +78,16 @@ pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<Subs
 async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies> {
     let start = Instant::now();
     while start.elapsed() < RETRY_PERIOD {
-        if let Ok(answers) = Answers::of(node, key).await {
+        if let Ok(answers) = OutcomeSubscription::connect(node, key).await {
             let name = node.name.clone();
-            let replies = stream::unfold(answers, async |mut answers: Answers| {
+            let replies = stream::unfold(answers, async |mut answers: OutcomeSubscription| {
                 Some((answers.next().await, answers))
             });
             return Ok(replies
                 .map(move |reply| (name.clone(), reply))
                 .boxed_local());
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 
     Err(ExitError::failed(format!(
@@ -109,7 +109,7 @@ pub(super) async fn next_attestation(
     peers: &mut Replies,
 ) -> Result<Instant> {
     let _progress = Progress::start("Waiting for an attestation");
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let initial_level = highest_granted(&node.roster().await?);
     let start = Instant::now();
 
@@ -117,13 +117,13 @@ pub(super) async fn next_attestation(
     let mut delivered = BTreeMap::new();
     let mut delivered_at = start;
     while start.elapsed() < ATTESTATION_TIMEOUT {
-        if let Ok(Some((name, reply))) = timeout(PAUSE, replies.next()).await {
+        if let Ok(Some((name, reply))) = timeout(POLL_INTERVAL, replies.next()).await {
             let reply = reply.map_err(|error| {
                 ExitError::failed(format!(
                     "lost the connection to {name} before the drill: {error}. Run: quorate status"
                 ))
             })?;
-            if let Some(Answer {
+            if let Some(RequestOutcome {
                 key,
                 place: Some((Kind::Attestation, level)),
                 error: None,

@@ -11,12 +11,12 @@ use std::fmt;
 use std::time::Duration;
 
 use node::facts::{Roster, RosterKey};
-use node::metrics::Answer;
-use status::LEVEL_S;
-use status::words::and;
+use node::metrics::RequestOutcome;
+use status::BLOCK_TIME_S;
+use status::phrasing::join_with_and;
 use tezos::{Kind, PublicKeyHash};
 
-use crate::ui::prompt::number;
+use crate::ui::prompt::singular_or_plural;
 
 /// The number of attested levels after which a drill can end early.
 const TARGET_LEVELS: usize = 3;
@@ -28,7 +28,7 @@ const DURATION_MIN: Duration = Duration::from_secs(5);
 pub(super) const DURATION_MAX: Duration = Duration::from_secs(20);
 
 /// One level, plus the time that a load balancer takes to fail over.
-const ATTESTATION_GAP_MAX: Duration = Duration::from_secs(LEVEL_S + 4);
+const ATTESTATION_GAP_MAX: Duration = Duration::from_secs(BLOCK_TIME_S + 4);
 
 pub(super) struct Tally {
     enabled_keys: BTreeSet<PublicKeyHash>,
@@ -83,7 +83,7 @@ impl Tally {
     /// Records a reply, or just the passing of time. Returns the verdict as soon as it is known.
     pub(super) fn update(
         &mut self,
-        reply: Option<Answer>,
+        reply: Option<RequestOutcome>,
         now: Duration,
     ) -> Option<Result<(), String>> {
         let recorded = match reply {
@@ -96,7 +96,7 @@ impl Tally {
         }
     }
 
-    fn record_reply(&mut self, reply: Answer, now: Duration) -> Result<(), String> {
+    fn record_reply(&mut self, reply: RequestOutcome, now: Duration) -> Result<(), String> {
         let Some((kind, level)) = reply.place else {
             return Ok(());
         };
@@ -204,9 +204,9 @@ impl fmt::Display for Tally {
             out,
             "The other nodes returned {} {} and attested {} {}.",
             self.signatures,
-            number(self.signatures, "signature", "signatures"),
-            number(self.attested_levels.len(), "level", "levels"),
-            and(&self.attested_levels)
+            singular_or_plural(self.signatures, "signature", "signatures"),
+            singular_or_plural(self.attested_levels.len(), "level", "levels"),
+            join_with_and(&self.attested_levels)
         )?;
         if let Some(gap) = self.longest_gap {
             writeln!(
@@ -235,7 +235,7 @@ fn attests_every_level(key: &RosterKey) -> bool {
     let is_consecutive = key
         .attested
         .is_sorted_by(|newer, older| older.next() == Some(*newer));
-    let is_recent = key.attested_s.is_some_and(|age_s| age_s <= LEVEL_S);
+    let is_recent = key.attested_s.is_some_and(|age_s| age_s <= BLOCK_TIME_S);
     key.attested.len() > 1 && is_consecutive && is_recent
 }
 
@@ -284,7 +284,7 @@ mod tests {
             let reply = replies
                 .iter()
                 .find(|(at, ..)| *at == second)
-                .map(|&(_, level, error)| Answer {
+                .map(|&(_, level, error)| RequestOutcome {
                     key: KEY.parse().unwrap(),
                     place: Some((Kind::Attestation, Level::new(level).unwrap())),
                     took: Duration::ZERO,

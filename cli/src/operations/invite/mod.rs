@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
-use node::peers::invitation::{Code, Guest, Invitation};
+use node::peers::invitation::{Invitation, InvitationCode, JoiningNode};
 use raft_store::replica::system_clock;
 use rules::NodeId;
-use status::words::and;
+use status::phrasing::join_with_and;
 use status::{NodeReport, Status};
 use tezos::PublicKeyHash;
 
@@ -40,7 +40,7 @@ impl Invite {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let old_nodes = machine.status().await?.facts.nodes;
         let Some(invitation) = self.invite(machine, "invite").await? else {
-            next_steps::show_status(machine, &machine.node()?.status().await?)?;
+            next_steps::show_status(machine, &machine.admin_client()?.status().await?)?;
             return next_steps::show_balancer_update(machine, "each new node");
         };
 
@@ -54,10 +54,10 @@ impl Invite {
             .iter()
             .map(|guest| &guest.member.address)
             .filter(|address| old_nodes.iter().all(|node| node.address != **address))
-            .map(|address| address.short())
+            .map(|address| address.without_default_port())
             .collect();
         if !new_addresses.is_empty() {
-            next_steps::show_balancer_update(machine, &and(new_addresses))?;
+            next_steps::show_balancer_update(machine, &join_with_and(new_addresses))?;
         }
 
         if !failures.is_empty() {
@@ -75,7 +75,7 @@ impl Invite {
         machine: &Machine,
         command: &str,
     ) -> Result<Option<Invitation>> {
-        let node = machine.node()?;
+        let node = machine.admin_client()?;
         let status = machine.status().await?;
         let invitation = self.reuse_or_create(machine, &status).await?;
 
@@ -83,14 +83,14 @@ impl Invite {
             output::paragraph(&format!(
                 "Still adding {} from the previous invitation. If a new machine has failed, press \
                  Ctrl-C and replace it with `quorate invite NAME`.",
-                and(invitation.guests.iter().map(Guest::describe))
+                join_with_and(invitation.guests.iter().map(JoiningNode::describe))
             ));
             return wait::until_added(machine, &invitation.code).await.map(Some);
         }
 
         let join_command = format!(
             "quorate join {} {}",
-            machine.config()?.peers_address.short(),
+            machine.config()?.peers_address.without_default_port(),
             invitation.code
         );
         let introduction = introduction(&replaced_nodes(&status, &invitation));
@@ -121,7 +121,7 @@ impl Invite {
 
     /// Reuses the pending invitation if it matches, so that its join command stays valid.
     async fn reuse_or_create(&self, machine: &Machine, status: &Status) -> Result<Invitation> {
-        let node = machine.node()?;
+        let node = machine.admin_client()?;
         let current = node.invitation().await?;
         let pending = current
             .as_ref()
@@ -136,7 +136,7 @@ impl Invite {
         let replaces = self.nodes_to_replace(status, pending)?;
         check_replaceable(status, &replaces)?;
         if self.prompt == Prompt::Unavailable {
-            return Err(prompt::missing("--yes"));
+            return Err(prompt::missing_options_error("--yes"));
         }
         confirm_stranding(status, &replaces, self.prompt)?;
 
@@ -155,7 +155,7 @@ impl Invite {
             LIFETIME
         };
         let invitation = Invitation {
-            code: Code::random().map_err(ExitError::io)?,
+            code: InvitationCode::random().map_err(ExitError::io)?,
             ends_at_s: system_clock()().saturating_add(lifetime).as_secs(),
             replaces,
             guests: Vec::new(),
@@ -180,14 +180,14 @@ impl Invite {
                 .iter()
                 .map(|name| {
                     status
-                        .find(name)
+                        .resolve_node_id(name)
                         .map_err(|error| ExitError::new(Exit::Config, error))
                 })
                 .collect();
         }
 
         let mut ids: BTreeSet<_> = members(status)
-            .filter(|node| !node.answers())
+            .filter(|node| !node.is_responsive())
             .map(|node| node.id)
             .collect();
         if ids.is_empty()
@@ -201,7 +201,7 @@ impl Invite {
 
 /// Revokes the current invitation, and returns it.
 pub(crate) async fn revoke(machine: &Machine) -> Result<Option<Invitation>> {
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let current = node.invitation().await?;
     node.replace_invitation(None, None).await?;
     Ok(current)
@@ -238,7 +238,10 @@ fn check_replaceable(status: &Status, ids: &BTreeSet<NodeId>) -> Result<()> {
 
 /// Returns the nodes that aren't being removed.
 fn members(status: &Status) -> impl Iterator<Item = &NodeReport> {
-    status.nodes.iter().filter(|node| node.status.stays())
+    status
+        .nodes
+        .iter()
+        .filter(|node| node.status.is_in_target_membership())
 }
 
 fn is_member(status: &Status, id: NodeId) -> bool {
@@ -254,12 +257,12 @@ fn replaced_nodes<'a>(status: &'a Status, invitation: &Invitation) -> Vec<&'a No
 }
 
 fn introduction(replaced: &[&NodeReport]) -> String {
-    let names = and(replaced.iter().map(|node| node.describe()));
+    let names = join_with_and(replaced.iter().map(|node| node.describe()));
     match replaced {
         [] => "\nAdd two more nodes so that signing continues if one fails. Install Quorate on \
                both machines, and run this on each:"
             .to_owned(),
-        [node] if !node.answers() => format!(
+        [node] if !node.is_responsive() => format!(
             "{names} is unreachable. To replace it, install Quorate on a new machine, or on the \
              same one with a new disk, and run:"
         ),
@@ -277,9 +280,11 @@ async fn confirm(
 ) -> Result<()> {
     let (keys, _) = enrolled::enabled(machine).await?;
     let access = describe_access(machine, status, &keys).await?;
-    let replaced = and(replaced_nodes(status, &invitation)
-        .iter()
-        .map(|node| &node.name));
+    let replaced = join_with_and(
+        replaced_nodes(status, &invitation)
+            .iter()
+            .map(|node| &node.name),
+    );
     let question = match invitation.replaces.len() {
         0 => format!("\nThese machines will receive {access}. Are both of them yours?"),
         1 => format!(
@@ -292,8 +297,11 @@ async fn confirm(
         ),
     };
 
-    if !Prompt::in_person().agrees(&question)? {
-        machine.node()?.replace_invitation(None, None).await?;
+    if !Prompt::interactive_only().ask_yes_no(&question)? {
+        machine
+            .admin_client()?
+            .replace_invitation(None, None)
+            .await?;
         return Err(ExitError::failed(format!(
             "nothing was sent, and the invitation has been revoked. For a new one, run: quorate \
              {command}"
@@ -308,7 +316,7 @@ async fn confirm(
         ..invitation.clone()
     };
     machine
-        .node()?
+        .admin_client()?
         .replace_invitation(Some(&invitation), Some(&confirmed))
         .await
 }
@@ -320,7 +328,7 @@ async fn describe_access(
     enabled: &[PublicKeyHash],
 ) -> Result<&'static str> {
     // The confirmation also covers keys that are stored now and enrolled later in the same `setup`.
-    let reports = machine.node()?.keys().await?;
+    let reports = machine.admin_client()?.keys().await?;
     let has_stored_keys = reports
         .keys
         .iter()

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use node::exit::ExitError;
-use node::peers::invitation::{Code, Invitation};
-use status::words::allow_peer;
+use node::peers::invitation::{Invitation, InvitationCode};
+use status::phrasing::peer_firewall_rule;
 use tokio::time::{Instant, sleep};
 
 use crate::Result;
 use crate::local::AdminClient;
-use crate::local::machine::{Machine, PAUSE};
+use crate::local::machine::{Machine, POLL_INTERVAL};
 use crate::operations::{backups, next_steps};
 use crate::ui::{Progress, prompt};
 
@@ -21,7 +21,7 @@ const FIREWALL_HINT_DELAY: Duration = Duration::from_secs(20);
 
 /// Waits for the nodes that an interrupted command was adding, if there are any.
 pub(crate) async fn finish_adding_nodes(machine: &Machine) -> Result<()> {
-    if let Some(invitation) = machine.node()?.invitation().await?
+    if let Some(invitation) = machine.admin_client()?.invitation().await?
         && invitation.is_used()
         && invitation.finished.is_none()
     {
@@ -32,7 +32,10 @@ pub(crate) async fn finish_adding_nodes(machine: &Machine) -> Result<()> {
 }
 
 /// Waits until enough machines have run the join command, and names each one as it connects.
-pub(super) async fn until_connected(node: &AdminClient, code: &Code) -> Result<Invitation> {
+pub(super) async fn until_connected(
+    node: &AdminClient,
+    code: &InvitationCode,
+) -> Result<Invitation> {
     let _progress = Progress::start("Waiting for new nodes");
     let mut announced = Vec::new();
 
@@ -43,19 +46,19 @@ pub(super) async fn until_connected(node: &AdminClient, code: &Code) -> Result<I
                 prompt::remark(&format!("{} has connected", guest.describe()));
             }
         }
-        if invitation.missing() == 0 {
+        if invitation.remaining_slots() == 0 {
             return Ok(invitation);
         }
 
         announced = invitation.guests;
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until the node has added the confirmed machines and sent them the keys.
-pub(super) async fn until_added(machine: &Machine, code: &Code) -> Result<Invitation> {
+pub(super) async fn until_added(machine: &Machine, code: &InvitationCode) -> Result<Invitation> {
     let _progress = Progress::start("Adding the new nodes");
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let start = Instant::now();
     let mut has_shown_hint = false;
 
@@ -71,7 +74,7 @@ pub(super) async fn until_added(machine: &Machine, code: &Code) -> Result<Invita
             show_firewall_hint(&invitation);
             has_shown_hint = true;
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 
     Err(ExitError::failed(
@@ -85,7 +88,7 @@ fn show_firewall_hint(invitation: &Invitation) {
     let rules: Vec<_> = invitation
         .guests
         .iter()
-        .map(|guest| allow_peer(&guest.member.address))
+        .map(|guest| peer_firewall_rule(&guest.member.address))
         .collect();
     next_steps::show_command(
         "This is taking longer than usual. If your nodes have firewalls, run on each:",
@@ -93,7 +96,7 @@ fn show_firewall_hint(invitation: &Invitation) {
     );
 }
 
-async fn fetch(node: &AdminClient, code: &Code) -> Result<Invitation> {
+async fn fetch(node: &AdminClient, code: &InvitationCode) -> Result<Invitation> {
     match node.invitation().await? {
         Some(invitation) if invitation.code == *code => Ok(invitation),
         Some(_) | None => Err(ExitError::failed(

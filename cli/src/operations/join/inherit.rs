@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use node::config::Config;
 use node::octez_node::OctezNode;
 use node::ops::heartbeat_url;
-use node::peers::invitation::Welcome;
+use node::peers::invitation::JoinResponse;
 use rules::names::Address;
 
 use crate::Result;
@@ -17,7 +17,7 @@ const LOOPBACK_HOSTS: [&str; 3] = ["//127.0.0.1", "//localhost", "//[::1]"];
 
 pub(super) async fn write_config(
     machine: &Machine,
-    welcome: &Welcome,
+    welcome: &JoinResponse,
     inviter: &Address,
     address: IpAddr,
 ) -> Result<()> {
@@ -34,7 +34,7 @@ pub(super) async fn write_config(
 }
 
 /// Warns about settings that should match on all nodes, but differ here or don't work from here.
-pub(super) async fn warn_about_settings(config: &Config, welcome: &Welcome) {
+pub(super) async fn warn_about_settings(config: &Config, welcome: &JoinResponse) {
     for (setting, ours) in config.common_settings() {
         if welcome
             .settings
@@ -70,7 +70,7 @@ pub(super) async fn warn_about_settings(config: &Config, welcome: &Welcome) {
 }
 
 /// Returns the inviter's octez-node, with an address that makes sense on this machine.
-async fn octez_node(welcome: &Welcome, inviter: &Address) -> Option<OctezNode> {
+async fn octez_node(welcome: &JoinResponse, inviter: &Address) -> Option<OctezNode> {
     if welcome.has_secret_octez_node {
         output::paragraph(&format!(
             "The octez-node URL on {} may contain a secret, so it was not copied.",
@@ -78,7 +78,7 @@ async fn octez_node(welcome: &Welcome, inviter: &Address) -> Option<OctezNode> {
         ));
     }
 
-    let setting = welcome.octez_node.as_ref()?.setting();
+    let setting = welcome.octez_node.as_ref()?.to_config_value();
     let Some(loopback) = LOOPBACK_HOSTS.iter().find(|host| setting.contains(**host)) else {
         return setting.parse().ok();
     };

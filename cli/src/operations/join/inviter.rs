@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
-use node::peers::invitation::{Code, Refusal, Visit, Welcome, firewall};
-use node::peers::tls_transport::key_at;
-use node::peers::{guests, resolver};
+use node::peers::invitation::{
+    InvitationCode, JoinRequest, JoinResponse, Refusal, firewall_advice,
+};
+use node::peers::tls_transport::fetch_fingerprint;
+use node::peers::{join_protocol, resolver};
 use rules::names::{Address, PEERS_PORT};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -22,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct InviterClient {
     /// The inviter's peer address.
     pub(super) address: Address,
-    code: Code,
+    code: InvitationCode,
 }
 
 impl InviterClient {
@@ -31,7 +33,7 @@ impl InviterClient {
         let arguments = pasted.rsplit("quorate join ").next().unwrap_or(pasted);
         let mut words = arguments.split_whitespace();
 
-        let address = Address::typed(words.next().unwrap_or_default(), PEERS_PORT)
+        let address = Address::parse_user_input(words.next().unwrap_or_default(), PEERS_PORT)
             .map_err(invalid_command)?;
         let code = words
             .collect::<String>()
@@ -51,19 +53,23 @@ impl InviterClient {
 
         Err(ExitError::failed(format!(
             "cannot find a route to {}. Check the address and this machine's network connection.",
-            self.address.short()
+            self.address.without_default_port()
         )))
     }
 
     /// Sends one request. `own_address` is only used to suggest a firewall rule.
-    pub(super) async fn send(&self, own_address: &Address, request: Visit) -> Result<Welcome> {
+    pub(super) async fn send(
+        &self,
+        own_address: &Address,
+        request: JoinRequest,
+    ) -> Result<JoinResponse> {
         let _progress = Progress::start("Contacting the cluster");
         let stream = resolver::connect(&self.address, CONNECT_TIMEOUT)
             .await
             .map_err(|error| self.unreachable(own_address, &error))?;
         let response = timeout(
             RESPONSE_TIMEOUT,
-            guests::visit(stream, &self.code, &request),
+            join_protocol::send_join_request(stream, &self.code, &request),
         )
         .await
         .map_err(|elapsed| self.unreachable(own_address, &elapsed.into()))?;
@@ -73,7 +79,7 @@ impl InviterClient {
             Ok(Err(Refusal::Text(message))) => message,
             Ok(Err(Refusal::Unreachable { unreachable })) => {
                 let destination = (own_address, own_address.port());
-                firewall("the other nodes", &self.address, destination, &unreachable)
+                firewall_advice("the other nodes", &self.address, destination, &unreachable)
             }
             Err(error) => self.diagnose(&error).await,
         };
@@ -82,7 +88,7 @@ impl InviterClient {
 
     fn unreachable(&self, own_address: &Address, error: &io::Error) -> ExitError {
         let destination = (&self.address, self.address.port());
-        ExitError::failed(firewall(
+        ExitError::failed(firewall_advice(
             "this machine",
             own_address,
             destination,
@@ -92,7 +98,7 @@ impl InviterClient {
 
     /// Explains why the exchange failed although the connection succeeded.
     async fn diagnose(&self, error: &io::Error) -> String {
-        let inviter = self.address.short();
+        let inviter = self.address.without_default_port();
         if error.kind() == io::ErrorKind::InvalidInput {
             return format!(
                 "{inviter} sent an invalid response ({error}).\n\
@@ -100,7 +106,7 @@ impl InviterClient {
             );
         }
 
-        if key_at(&self.address).await.is_none() {
+        if fetch_fingerprint(&self.address).await.is_none() {
             return format!(
                 "{} is not a Quorate peer port (usually {PEERS_PORT}).\n\
                  Copy the command again, exactly as it was printed.",

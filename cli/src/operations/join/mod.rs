@@ -12,11 +12,11 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use node::cluster::MemberSpec;
 use node::exit::ExitError;
-use node::peers::invitation::{Guest, Visit, Welcome};
+use node::peers::invitation::{JoinRequest, JoinResponse, JoiningNode};
 use raft_store::replica::system_clock;
 use rules::names::{Address, NodeName, PEERS_PORT, Version};
 use status::Status;
-use status::words::duration;
+use status::phrasing::duration;
 
 use self::inviter::InviterClient;
 use super::host::{self, HostOptions};
@@ -62,7 +62,7 @@ impl Join {
             Some(status) => old_node::is_peer_of(status, &inviter.address).await,
             None => false,
         };
-        if !is_member && machine.file.exists() {
+        if !is_member && machine.config_file.exists() {
             if let Some(status) = &status {
                 old_node::check_can_leave(machine, status).await?;
             }
@@ -76,7 +76,7 @@ impl Join {
         // port is taken, that is this machine's existing node, which serves just as well.
         let endpoint = self.endpoint(machine, &inviter.address, ip)?;
         let listener = TcpListener::bind(endpoint.listen);
-        let request = Visit::Ask {
+        let request = JoinRequest::Ask {
             address: endpoint.advertised.clone(),
             name: endpoint.preferred_name,
         };
@@ -103,7 +103,7 @@ impl Join {
         }
 
         self.check_signer_choice(machine, &welcome)?;
-        if !machine.file.exists() {
+        if !machine.config_file.exists() {
             inherit::write_config(machine, &welcome, &inviter.address, ip).await?;
         }
         self.create_node(machine, &welcome).await?;
@@ -114,7 +114,7 @@ impl Join {
     }
 
     fn endpoint(&self, machine: &Machine, inviter: &Address, ip: IpAddr) -> Result<Endpoint> {
-        if machine.file.exists() {
+        if machine.config_file.exists() {
             let config = machine.config()?;
             return Ok(Endpoint {
                 advertised: config.peers_address,
@@ -140,18 +140,21 @@ impl Join {
         })
     }
 
-    fn must_ask_about_device(&self, machine: &Machine, welcome: &Welcome) -> bool {
-        !welcome.device_keys.is_empty() && self.signer.is_none() && machine.signers().is_empty()
+    fn must_ask_about_device(&self, machine: &Machine, welcome: &JoinResponse) -> bool {
+        !welcome.device_keys.is_empty()
+            && self.signer.is_none()
+            && machine.upstream_signers().is_empty()
     }
 
-    fn check_signer_choice(&self, machine: &Machine, welcome: &Welcome) -> Result<()> {
+    fn check_signer_choice(&self, machine: &Machine, welcome: &JoinResponse) -> Result<()> {
         if self.must_ask_about_device(machine, welcome) && !prompt::has_terminal() {
-            return Err(prompt::missing(
+            return Err(prompt::missing_options_error(
                 "--signer ADDRESS, or --signer none if this machine has no device",
             ));
         }
 
-        if welcome.device_keys.is_empty() && matches!(self.signer, Some(SignerChoice::At(_))) {
+        if welcome.device_keys.is_empty() && matches!(self.signer, Some(SignerChoice::Upstream(_)))
+        {
             return Err(ExitError::failed(format!(
                 "{} reports no keys in hardware signers. Join without --signer, and once the keys \
                  are enrolled, run `quorate setup --signer ADDRESS` on this machine.",
@@ -161,7 +164,7 @@ impl Join {
         Ok(())
     }
 
-    async fn create_node(&self, machine: &Machine, welcome: &Welcome) -> Result<()> {
+    async fn create_node(&self, machine: &Machine, welcome: &JoinResponse) -> Result<()> {
         old_node::confirm_retiring(machine, welcome, self.prompt).await?;
 
         let needs_rename = match machine.config()?.name {
@@ -181,7 +184,7 @@ impl Join {
     }
 
     /// Prepares for the keys that can't simply be copied: those in devices, shares and HSMs.
-    async fn connect_keystores(&self, machine: &Machine, welcome: &Welcome) -> Result<()> {
+    async fn connect_keystores(&self, machine: &Machine, welcome: &JoinResponse) -> Result<()> {
         let device_keys: Vec<_> = welcome.device_keys.iter().copied().collect();
         if let Some(choice) = &self.signer {
             choice
@@ -221,7 +224,7 @@ impl Join {
 }
 
 fn check_version(inviter: &str, version: &Version) -> Result<()> {
-    let own = Version::own();
+    let own = Version::current();
     if own != *version {
         return Err(ExitError::failed(format!(
             "this is Quorate {own}, but a new node must run the same version as its inviter. \
@@ -244,7 +247,7 @@ fn check_clock(inviter: &str, remote_s: u64, local_s: u64) -> Result<()> {
 }
 
 /// Finds the running node among those that have already used the invitation.
-fn find_registration<'a>(status: &Status, welcome: &'a Welcome) -> Option<&'a Guest> {
+fn find_registration<'a>(status: &Status, welcome: &'a JoinResponse) -> Option<&'a JoiningNode> {
     let member = status.member.parse::<MemberSpec>().ok()?.member();
     welcome.guests.iter().find(|guest| guest.member == member)
 }
@@ -261,16 +264,16 @@ async fn register(
     inviter: &InviterClient,
     own_address: &Address,
     name: NodeName,
-) -> Result<Welcome> {
-    let status = machine.node()?.status().await?;
+) -> Result<JoinResponse> {
+    let status = machine.admin_client()?.status().await?;
     let spec: MemberSpec = status.member.parse().map_err(ExitError::failed)?;
-    let guest = Guest {
+    let guest = JoiningNode {
         name,
         member: spec.member(),
     };
 
     let welcome = inviter
-        .send(own_address, Visit::Arrive(guest.clone()))
+        .send(own_address, JoinRequest::Arrive(guest.clone()))
         .await?;
     output::eprint(&Text::new(
         Style::Success,
@@ -281,7 +284,7 @@ async fn register(
 
 /// Shows the operator's next step. If there is none, waits until the cluster is ready, so that a
 /// script can use it as soon as the last `join` returns.
-async fn finish(machine: &Machine, welcome: &Welcome) -> Result<()> {
+async fn finish(machine: &Machine, welcome: &JoinResponse) -> Result<()> {
     if welcome.missing > 0 {
         let ordinal = if welcome.members.len() == 1 {
             "third"
@@ -298,7 +301,7 @@ async fn finish(machine: &Machine, welcome: &Welcome) -> Result<()> {
         return Ok(());
     }
 
-    let ready = machine.status_when(ADD_TIMEOUT, |status| is_ready(status, welcome));
+    let ready = machine.wait_for_status(ADD_TIMEOUT, |status| is_ready(status, welcome));
     let status = with_progress("Joining the cluster", ready).await?;
     if !is_ready(&status, welcome) {
         return Err(ExitError::failed(format!(
@@ -308,12 +311,14 @@ async fn finish(machine: &Machine, welcome: &Welcome) -> Result<()> {
     }
 
     backups::back_up(machine).await;
-    next_steps::show_status(machine, &machine.node()?.status().await?)
+    next_steps::show_status(machine, &machine.admin_client()?.status().await?)
 }
 
-fn is_ready(status: &Status, welcome: &Welcome) -> bool {
+fn is_ready(status: &Status, welcome: &JoinResponse) -> bool {
     let nodes = &status.nodes;
-    let all_vote = nodes.iter().all(|node| node.votes && node.status.stays());
+    let all_vote = nodes
+        .iter()
+        .all(|node| node.votes && node.status.is_in_target_membership());
     if status.me.is_none() || !all_vote || status.settling {
         return false;
     }
@@ -323,7 +328,9 @@ fn is_ready(status: &Status, welcome: &Welcome) -> bool {
         return true;
     }
 
-    let all_have_keys = nodes.iter().all(|node| node.lacks().next().is_none());
+    let all_have_keys = nodes
+        .iter()
+        .all(|node| node.unusable_keys().next().is_none());
     let can_be_redundant = nodes.iter().filter(|node| !node.votes_only).count() > 1;
     all_have_keys && (status.may_fail > Some(0) || !can_be_redundant)
 }
@@ -335,9 +342,9 @@ mod tests {
     #[test]
     fn a_different_version_is_refused() {
         let error = check_version("n1", &"9.0.0".parse().unwrap()).unwrap_err();
-        assert!(error.what.ends_with("Install 9.0.0, as on n1."));
+        assert!(error.message.ends_with("Install 9.0.0, as on n1."));
 
-        assert_eq!(check_version("n1", &Version::own()), Ok(()));
+        assert_eq!(check_version("n1", &Version::current()), Ok(()));
     }
 
     #[test]

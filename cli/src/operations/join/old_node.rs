@@ -1,15 +1,15 @@
 //! Decides whether `quorate join` can retire the node that is already on this machine.
 
 use node::exit::ExitError;
-use node::peers::invitation::Welcome;
-use node::peers::tls_transport::key_at;
+use node::peers::invitation::JoinResponse;
+use node::peers::tls_transport::fetch_fingerprint;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use rules::member::Member;
 use status::Status;
 
 use crate::Result;
-use crate::local::machine::{Machine, NEVER_RETURNS};
+use crate::local::machine::{Machine, PERMANENT_EXIT_CODES};
 use crate::operations::key::enrolled;
 use crate::operations::with_progress;
 use crate::ui::Prompt;
@@ -18,7 +18,7 @@ const DECLINED: &str = "the existing node was left in place.";
 
 /// Returns whether the running node is in the same cluster as the inviter.
 pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
-    match with_progress("Contacting the cluster", key_at(inviter)).await {
+    match with_progress("Contacting the cluster", fetch_fingerprint(inviter)).await {
         Some(fingerprint) => status
             .nodes
             .iter()
@@ -29,7 +29,7 @@ pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
 
 /// Refuses to take the running node away from a different cluster that depends on it.
 pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Result<()> {
-    if status.may_fail.is_none() || status.has_given_way() {
+    if status.may_fail.is_none() || status.has_deferred_to_other_signer() {
         return Ok(());
     }
 
@@ -59,7 +59,7 @@ pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Resul
 /// Asks before retiring a node that may still be useful, and refuses if its cluster needs it.
 pub(super) async fn confirm_retiring(
     machine: &Machine,
-    welcome: &Welcome,
+    welcome: &JoinResponse,
     prompt: Prompt,
 ) -> Result<()> {
     if machine.has_node() && !is_expendable(machine, welcome).await? {
@@ -72,7 +72,7 @@ pub(super) async fn confirm_retiring(
     let Ok(status) = machine.status().await else {
         return Ok(());
     };
-    if status.nodes.len() <= 1 || status.has_given_way() {
+    if status.nodes.len() <= 1 || status.has_deferred_to_other_signer() {
         return Ok(());
     }
 
@@ -94,15 +94,15 @@ pub(super) async fn confirm_retiring(
 /// Returns whether the old node matters to no cluster other than the inviting one.
 ///
 /// We never start the node to find out, because its cluster may have been recovered elsewhere.
-async fn is_expendable(machine: &Machine, welcome: &Welcome) -> Result<bool> {
-    let node = machine.node()?;
+async fn is_expendable(machine: &Machine, welcome: &JoinResponse) -> Result<bool> {
+    let node = machine.admin_client()?;
     let data_dir = machine.config()?.data_dir;
     let export = match node.status().await {
         Ok(status) if status.me.is_none() => return Ok(true),
         Ok(_) => node.watermarks().await?,
         Err(_stopped) => match machine.export_disk() {
             Ok(export) => export,
-            Err(error) if NEVER_RETURNS.contains(&error.exit) => return Ok(true),
+            Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => return Ok(true),
             Err(_) => {
                 let cluster = DataDir::cluster_at(&data_dir);
                 let may_be_member = matches!(cluster, None | Some(ClusterState::Bound(_)));

@@ -8,7 +8,7 @@ use tezos::PublicKeyHash;
 
 use super::change::{COMMITTING, nothing_changed};
 use super::check;
-use super::silence::{Notice, ObservationPeriod};
+use super::observation_period::{Notice, ObservationPeriod};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};

@@ -7,7 +7,7 @@ use node::cluster::NodeShares;
 use rules::NodeId;
 use serde::Serialize;
 use status::Facts;
-use status::words::{NEEDS_DEVICE, and};
+use status::phrasing::{NEEDS_DEVICE_ADVICE, join_with_and};
 use tezos::PublicKeyHash;
 
 use super::node_names::NodeNames;
@@ -120,7 +120,7 @@ impl KeyAvailability {
                 self.votes_only.insert(node.id);
                 self.errors.remove(&node.id);
             } else if facts.is_in_device(&self.key) && !has_device_error {
-                self.errors.insert(node.id, NEEDS_DEVICE.to_owned());
+                self.errors.insert(node.id, NEEDS_DEVICE_ADVICE.to_owned());
             }
         }
         self
@@ -177,7 +177,7 @@ impl KeyAvailability {
             output::print(&Text::plain(format!("  {}: {error}", self.names.get(id))));
         }
         if !self.deleted_old_shares.is_empty() {
-            let nodes = and(self.deleted_old_shares.iter().map(|id| self.names.get(*id)));
+            let nodes = join_with_and(self.deleted_old_shares.iter().map(|id| self.names.get(*id)));
             output::line(&format!("  deleted the old shares on {nodes}"));
         }
     }

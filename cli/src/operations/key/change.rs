@@ -14,16 +14,16 @@ use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
-use rules::command::{BAKERS_FORMAT, Edit, OperatorCommand};
+use rules::command::{Edit, OperatorCommand, REDUNDANT_BAKERS_FORMAT};
 use rules::state::Policy;
 use serde::Serialize;
-use status::words::TWO_BAKERS;
+use status::phrasing::REDUNDANT_BAKERS_ADVICE;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::dropped_items;
 use super::node_names::NodeNames;
+use super::observation_period::ObservationPeriod;
 use super::policy_edit::{PolicyEdit, ResolvedEdit};
-use super::silence::ObservationPeriod;
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::{describe, warnings};
@@ -67,7 +67,10 @@ impl KeyChange {
             dropped_items::warn(policy, &request.replace);
             warn_about_added_clients(policy, &request.lists.authorized_keys.add);
 
-            let clients = edit.clone().applied_to(policy.clone()).clients();
+            let clients = edit
+                .clone()
+                .applied_to(policy.clone())
+                .authorized_key_hashes();
             let command = OperatorCommand::Edit {
                 key,
                 generation,
@@ -80,7 +83,9 @@ impl KeyChange {
             if let Some(baking) = self.find_if_baking(roster.as_ref()) {
                 warnings.extend(lockout_warning(baking, &clients));
             }
-            if clients.len() > policy.clients().len().max(1) && !reports.is_shared(key) {
+            if clients.len() > policy.authorized_key_hashes().len().max(1)
+                && !reports.has_share(key)
+            {
                 print_second_baker_advice(roster.as_ref());
             }
 
@@ -235,8 +240,10 @@ async fn commit_and_drain(node: &AdminClient, command: OperatorCommand) -> Resul
     let mut change = commit(node, command).await?;
 
     let _progress = Progress::start("Waiting for every node to finish earlier requests");
-    let outstanding = node.outstanding(change.committed.entry).await?;
-    if !outstanding.done()
+    let outstanding = node
+        .wait_for_outstanding_grants(change.committed.entry)
+        .await?;
+    if !outstanding.is_drained()
         && let Ok(status) = node.status().await
     {
         change.names = NodeNames::new(&status);
@@ -286,9 +293,9 @@ fn lockout_warning(key: &RosterKey, clients: &BTreeSet<PublicKeyHash>) -> Option
 }
 
 fn print_second_baker_advice(roster: Option<&Roster>) {
-    if roster.is_some_and(|roster| roster.log_format >= BAKERS_FORMAT) {
+    if roster.is_some_and(|roster| roster.log_format >= REDUNDANT_BAKERS_FORMAT) {
         output::paragraph(&format!(
-            "If the new authorized key is for a second baker:\n{TWO_BAKERS}"
+            "If the new authorized key is for a second baker:\n{REDUNDANT_BAKERS_ADVICE}"
         ));
     } else {
         output::danger("do not start a second baker until all nodes run this version");

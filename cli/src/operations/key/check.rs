@@ -15,7 +15,7 @@ use super::node_names::NodeNames;
 use super::shares::responding_nodes;
 use crate::Result;
 use crate::local::AdminClient;
-use crate::operations::status::settled;
+use crate::operations::status::wait_for_settled_status;
 use crate::ui::{Progress, Style, Text, output};
 
 /// How long it takes for a change on another node to arrive in a peer status message.
@@ -90,7 +90,7 @@ pub(crate) async fn availability(
     let _progress = Progress::start("Checking which nodes can sign");
 
     // A node that has just started may not have connected to its peers yet.
-    let status = settled(node).await?;
+    let status = wait_for_settled_status(node).await?;
     let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
     let mut shares = match shares {
         Ok(shares) => responding_nodes(shares),
@@ -103,7 +103,7 @@ pub(crate) async fn availability(
     let keys_with_old_shares: BTreeSet<_> = shares
         .values()
         .flat_map(|node| &node.holdings)
-        .filter(|(_, holding)| !holding.old().is_empty())
+        .filter(|(_, holding)| !holding.old_split_ids().is_empty())
         .map(|(key, _)| *key)
         .collect();
     if old_shares == OldShares::Delete && !keys_with_old_shares.is_empty() {
@@ -121,7 +121,7 @@ pub(crate) async fn availability(
     let members = status
         .nodes
         .iter()
-        .filter(|node| node.status.stays())
+        .filter(|node| node.status.is_in_target_membership())
         .map(|node| node.id)
         .collect();
     let mut reports = Vec::new();

@@ -35,7 +35,7 @@ pub(crate) fn read(passwords: &Passwords, purpose: Purpose) -> Result<Password> 
             "the password file contains several lines; the first nonempty line is the password",
         );
     }
-    if let Some(oddity) = password.unseen() {
+    if let Some(oddity) = password.hidden_character_hint() {
         output::warning(&format!(
             "the password has {oddity}, which you must reproduce exactly to open the key"
         ));
@@ -69,7 +69,7 @@ fn prompt(purpose: Purpose) -> Result<Password> {
                 "there is no terminal to prompt for a password; use `--whole-key FILE` to store \
                  the key under a generated password, or `--password-file` to choose your own",
             ),
-            Purpose::NewKeys => prompt::missing("--password-file FILE"),
+            Purpose::NewKeys => prompt::missing_options_error("--password-file FILE"),
         });
     }
 

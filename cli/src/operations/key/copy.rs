@@ -8,14 +8,16 @@ use node::config::Config;
 use node::exit::ExitError;
 use tezos::PublicKeyHash;
 
-use super::keystore::{KeystoreNumber, Stored};
+use super::keystore::{KeystoreNumber, StoredSecrets};
 use super::token::{self, find_key_name, with_token};
 use crate::Result;
 
 /// Asks the receiving HSM for a key to encrypt the copy with.
 pub(crate) fn request(config: &Config, keystore: KeystoreNumber) -> Result<CopyRequest> {
     let source = keystore.token(config)?;
-    with_token(config, source, async |token| Ok(token.request().await?))
+    with_token(config, source, async |token| {
+        Ok(token.create_copy_request().await?)
+    })
 }
 
 /// Encrypts a key for a request, which must have this fingerprint.
@@ -39,7 +41,7 @@ pub(crate) fn send(
     let source = keystore.token(config)?;
     with_token(config, source, async |token| {
         let name = find_key_name(token, key).await?;
-        Ok(token.send(request, &name).await?)
+        Ok(token.wrap_key(request, &name).await?)
     })
 }
 
@@ -50,7 +52,7 @@ pub(crate) fn receive(
     expected: PublicKeyHash,
     wrapped: WrappedKey,
     name: KeyName,
-) -> Result<Stored> {
+) -> Result<StoredSecrets> {
     let hash = wrapped.public_key.hash();
     if hash != expected {
         return Err(ExitError::failed(format!(
@@ -65,7 +67,7 @@ pub(crate) fn receive(
     };
     let source = keystore.token(config)?;
     let key = with_token(config, source, async |token| {
-        Ok(token.receive(wrapped, &name).await?)
+        Ok(token.unwrap_key(wrapped, &name).await?)
     })?;
 
     let next = format!(
@@ -81,11 +83,11 @@ pub(crate) fn lock(
     config: &Config,
     keystore: KeystoreNumber,
     key: &PublicKeyHash,
-) -> Result<Stored> {
+) -> Result<StoredSecrets> {
     let source = keystore.token(config)?;
     let locked = with_token(config, source, async |token| {
         let name = find_key_name(token, key).await?;
-        Ok(token.lock(&name).await?)
+        Ok(token.make_unextractable(&name).await?)
     })?;
     Ok(token::describe_stored(
         source,

@@ -8,7 +8,7 @@ use node::config::Config;
 use node::exit::ExitError;
 use raft_store::disk;
 use rules::NodeId;
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
 use super::keystore::{self, full_key_files};
@@ -37,7 +37,7 @@ pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result
              split it again.\n\
              Do you have a backup outside the cluster, and have you checked that you can decrypt \
              it?",
-            and(keys)
+            join_with_and(keys)
         ))?;
     }
 
@@ -125,9 +125,10 @@ async fn unload(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<()> {
     node.reload(false).await?;
 
     let reports = node.keys().await?;
-    let remaining = and(keys
-        .iter()
-        .filter(|key| is_full_key_loaded(&reports, **key)));
+    let remaining = join_with_and(
+        keys.iter()
+            .filter(|key| is_full_key_loaded(&reports, **key)),
+    );
     if remaining.is_empty() {
         return Ok(());
     }

@@ -9,14 +9,14 @@ use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, KeyRole};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::apply::{activated_keys, check_plan};
 use super::change::{COMMITTING, nothing_changed};
 use super::dropped_items;
+use super::observation_period::{OBSERVATION_LEVELS, first_level};
 use super::shares::EXPERIMENTAL;
-use super::silence::{OBSERVATION_LEVELS, first_level};
 use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::Step;
@@ -72,7 +72,7 @@ impl Enroll {
                  during the observation period.",
             );
         }
-        if keys.iter().any(|key| reports.is_shared(*key)) {
+        if keys.iter().any(|key| reports.has_share(*key)) {
             output::paragraph(EXPERIMENTAL);
         }
 
@@ -204,7 +204,7 @@ impl Enroll {
                     "the old signer has authorized keys, but this command sets none, so anyone \
                      who can reach a node could request signatures; add `--authorized-keys-file \
                      {}`",
-                    shell(file)
+                    shell_quote(file)
                 ));
             }
         }

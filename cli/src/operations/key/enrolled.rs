@@ -14,7 +14,7 @@ const LEVELS_PER_MINUTE: u32 = 10;
 /// Returns the enabled keys, and their roles.
 pub(crate) async fn enabled(machine: &Machine) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>)> {
     let _progress = Progress::start("Waiting for a quorum to confirm the enrolled keys");
-    let export = machine.node()?.watermarks().await?;
+    let export = machine.admin_client()?.watermarks().await?;
     Ok(export
         .keys
         .into_iter()
@@ -32,7 +32,7 @@ pub(crate) async fn first_level(
 ) -> Option<(u32, u32)> {
     let _progress = Progress::start("Reading the chain head from octez-node");
     let (chain, head) = octez_node.head().await.ok()?;
-    let reports = machine.node().ok()?.keys().await.ok()?;
+    let reports = machine.admin_client().ok()?.keys().await.ok()?;
 
     let first = keys
         .iter()

@@ -67,7 +67,7 @@ impl FullKeyFile {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        input::json(text)
+        input::extract_json(text)
             .ok()
             .and_then(|json| serde_json::from_str::<Self>(json).ok())
             .filter(|file| file.whole_key_format == FORMAT && !file.keys.is_empty())
@@ -135,5 +135,6 @@ fn contains_full_key(path: &Path) -> bool {
         return false;
     }
     path.ends_with(FULL_KEY_FILE)
-        || input::file(path, BYTES_MAX).is_ok_and(|text| FullKeyFile::is_recognized(&text))
+        || input::read_text_file(path, BYTES_MAX)
+            .is_ok_and(|text| FullKeyFile::is_recognized(&text))
 }

@@ -6,7 +6,7 @@ use node::exit::ExitError;
 use tezos::{Curve, SecretKey};
 
 use super::key_files::KeyFiles;
-use super::keystore::{KeystoreNumber, Stored, StoredKey};
+use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets};
 use super::token::{self, with_token};
 use crate::Result;
 
@@ -19,7 +19,7 @@ pub(crate) struct Generate {
 }
 
 impl Generate {
-    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
+    pub(crate) fn run(self, config: &Config) -> Result<StoredSecrets> {
         let keystore = self.keystore.find(config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
             return self.generate_in_hsm(config, source);
@@ -40,7 +40,7 @@ impl Generate {
         Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(note))
     }
 
-    fn generate_in_hsm(&self, config: &Config, source: &TokenSource) -> Result<Stored> {
+    fn generate_in_hsm(&self, config: &Config, source: &TokenSource) -> Result<StoredSecrets> {
         let key = with_token(config, source, async |token| {
             Ok(token
                 .generate(self.curve, &self.name, self.copyable)

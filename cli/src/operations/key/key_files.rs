@@ -42,7 +42,7 @@ impl<'a> KeyFiles<'a> {
     pub(super) fn write(&self, secret: &SecretKey) -> Result<PathBuf> {
         check_dir_exists(self.dir)?;
         let password = self.password.read()?;
-        if let Some(oddity) = password.unseen() {
+        if let Some(oddity) = password.hidden_character_hint() {
             output::warning(&format!(
                 "the keystore's password has {oddity}, which you must reproduce exactly to \
                  decrypt the key"

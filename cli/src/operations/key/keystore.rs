@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, TokenSource};
 use node::exit::{Exit, ExitError};
-use node::keys::{credential, whole_key_files};
+use node::keys::{credential, scan_full_key_files};
 use node::run::harden;
 use serde::Serialize;
 use status::Facts;
@@ -69,7 +69,7 @@ impl KeystoreNumber {
 
 /// The result of storing secrets. A running node uses them only after a [`reload`].
 #[derive(Default)]
-pub(crate) struct Stored {
+pub(crate) struct StoredSecrets {
     /// Each key, with a note on where it is and what to do next.
     pub(crate) keys: Vec<(StoredKey, String)>,
     pub(crate) notes: Vec<&'static str>,
@@ -102,8 +102,8 @@ impl StoredKey {
         }
     }
 
-    pub(crate) fn with_note(self, note: String) -> Stored {
-        Stored {
+    pub(crate) fn with_note(self, note: String) -> StoredSecrets {
+        StoredSecrets {
             keys: vec![(self, note)],
             notes: Vec::new(),
         }
@@ -142,7 +142,7 @@ pub(super) fn node_facts(config: &Config) -> Result<Facts> {
 
 /// Returns the files that contain the full key, including any left by an interrupted import.
 pub(super) fn full_key_files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
-    whole_key_files(&config.keystores)
+    scan_full_key_files(&config.keystores)
         .filter(|(stored, _)| *stored == key)
         .map(|(_, path)| path)
         .collect()

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use node::config::PasswordSource;
 use node::exit::{Exit, ExitError};
 use node::keys::password::{Password, read_passwords};
-use node::peers::invitation::{Code, CodeError};
+use node::peers::invitation::{CodeError, InvitationCode};
 use tezos::{Curve, DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
@@ -115,7 +115,7 @@ impl Passwords {
         {
             let suspect = known
                 .iter()
-                .find(|password| password.unseen().is_some())
+                .find(|password| password.hidden_character_hint().is_some())
                 .unwrap_or(first);
             return Err(ExitError::new(
                 Exit::Password,
@@ -179,9 +179,10 @@ fn try_password(
     }
 
     let decrypted = if kind == SecretKind::FullKey {
-        kind.cipher_password(password.as_bytes()).open(encrypted)
+        kind.cipher_password(password.as_bytes())
+            .decrypt_key(encrypted)
     } else {
-        password.open(encrypted)
+        password.decrypt_key(encrypted)
     };
     match decrypted {
         Ok(secret) => Ok(Some(secret)),
@@ -197,13 +198,13 @@ fn try_as_generated(
 ) -> Option<SecretKey> {
     let canonical = Zeroizing::new(parse_generated(password).ok()?.to_string());
     kind.cipher_password(canonical.as_bytes())
-        .open(encrypted)
+        .decrypt_key(encrypted)
         .ok()
 }
 
 /// Parses a password that `quorate key split` generated. People copy these from paper, so case,
 /// dashes and a leading label are ignored.
-fn parse_generated(password: &Password) -> Result<Code, CodeError> {
+fn parse_generated(password: &Password) -> Result<InvitationCode, CodeError> {
     str::from_utf8(password.as_bytes())
         .unwrap_or_default()
         .rsplit(':')
@@ -228,7 +229,7 @@ fn describe_wrong_password(password: &Password, kind: SecretKind) -> String {
             format!("{message}: it has no typos, so it belongs to another node or split")
         }
         Err(error) if should_be_generated => format!("{message}: it {error}"),
-        Ok(_) | Err(_) => match password.unseen() {
+        Ok(_) | Err(_) => match password.hidden_character_hint() {
             Some(oddity) => format!("{message}: it has {oddity}"),
             None => message,
         },
@@ -237,7 +238,7 @@ fn describe_wrong_password(password: &Password, kind: SecretKind) -> String {
 
 fn password_required(keystore_password: Option<&Password>, kind: SecretKind) -> ExitError {
     let noun = kind.noun();
-    let message = match keystore_password.and_then(Password::unseen) {
+    let message = match keystore_password.and_then(Password::hidden_character_hint) {
         Some(oddity) => {
             format!(
                 "cannot decrypt {noun} with the keystore's password, which has {oddity}; use \

@@ -10,7 +10,7 @@ use node::keys::sealed::{self, Sealed};
 use node::keys::share_file::{self, Locked};
 use tezos::SecretKey;
 
-use super::keystore::{KeystoreNumber, Stored, StoredKey, check_dir_exists};
+use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists};
 use super::secret_input::{Input, SecretInput};
 use super::share_import::ShareImport;
 use super::token::with_token;
@@ -25,7 +25,7 @@ pub(crate) struct Seal {
 }
 
 impl Seal {
-    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
+    pub(crate) fn run(self, config: &Config) -> Result<StoredSecrets> {
         let keystore = match self.keystore {
             Some(keystore) => Some(KeystoreNumber(keystore).find(config)?),
             None => config
@@ -129,7 +129,7 @@ async fn seal(
             error.exit,
             format!(
                 "the HSM cannot unseal the key that it just sealed ({}); nothing was written",
-                error.what
+                error.message
             ),
         ));
     }

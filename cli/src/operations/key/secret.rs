@@ -7,7 +7,7 @@ use node::keys::share_file::{Locked, ShareFile};
 use tezos::SecretKey;
 
 use super::key_files::KeyFiles;
-use super::keystore::{KeystoreNumber, Stored, StoredKey, check_dir_exists, node_facts};
+use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists, node_facts};
 use super::secret_input::{Input, SecretInput};
 use super::share_import::ShareImport;
 use super::shares::UNEXPECTED_SHARE;
@@ -22,7 +22,7 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
+    pub(crate) fn run(self, config: &Config) -> Result<StoredSecrets> {
         let keystore = self.keystore.find(config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
             return self.import_into_hsm(config, source);
@@ -35,7 +35,7 @@ impl Import {
         }
     }
 
-    fn import_into_hsm(&self, config: &Config, source: &TokenSource) -> Result<Stored> {
+    fn import_into_hsm(&self, config: &Config, source: &TokenSource) -> Result<StoredSecrets> {
         let Input::Key(secret) = self.secret.read(None)? else {
             return Err(ExitError::failed(UNEXPECTED_SHARE));
         };
@@ -53,7 +53,7 @@ impl Import {
         config: &Config,
         files: &KeyFiles<'_>,
         secret: &SecretKey,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSecrets> {
         self.shares.check_full_key(config, secret)?;
         let path = files.write(secret)?;
 
@@ -83,7 +83,7 @@ impl Import {
         config: &Config,
         files: &KeyFiles<'_>,
         shares: Vec<ShareFile>,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSecrets> {
         check_dir_exists(files.dir)?;
         self.shares
             .store(config, files.dir, shares, self.secret.file(), |share| {

@@ -10,7 +10,7 @@ use node::config::PasswordSource;
 use node::exit::{Exit, ExitError};
 use node::input;
 use node::keys::share_file::{self, ShareFile};
-use tezos::printed::line;
+use tezos::sanitize::single_line;
 use tezos::{PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
@@ -70,7 +70,7 @@ impl SecretInput {
     pub(crate) fn read(&self, keystore_password: Option<&PasswordSource>) -> Result<Input> {
         let texts = self.read_texts()?;
         if let [text] = texts.as_slice()
-            && !ShareFile::is_in(text)
+            && !ShareFile::is_recognized(text)
         {
             return self.parse_key(text, keystore_password).map(Input::Key);
         }
@@ -108,8 +108,9 @@ impl SecretInput {
         keystore_password: Option<&PasswordSource>,
     ) -> Result<SecretKey> {
         let name = self.choose_name(text)?;
-        let secret = secret_text::find(text, name.as_deref())
-            .map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))?;
+        let secret = secret_text::find(text, name.as_deref()).map_err(|error| {
+            ExitError::failed(format!("no secret key: {}", single_line(&error)))
+        })?;
 
         let kind = if self
             .file()
@@ -139,11 +140,11 @@ impl SecretInput {
         {
             return Ok(Some(answer.to_owned()));
         }
-        prompt::read_line(&format!("Which key ({})? ", line(&names.join(", ")))).map(Some)
+        prompt::read_line(&format!("Which key ({})? ", single_line(&names.join(", ")))).map(Some)
     }
 
     /// Returns the key with this name in a `secret_keys` file, if there is one.
-    pub(crate) fn named(
+    pub(crate) fn key_by_alias(
         text: &str,
         name: &str,
         password_file: Option<&Path>,
@@ -216,9 +217,9 @@ impl SecretInput {
             return Ok(vec![read_text("standard input", io::stdin())?]);
         }
 
-        let text = prompt::pasted(
+        let text = prompt::read_pasted_secret(
             "Paste the secret key (input is hidden), then press Enter: ",
-            secret_text::continues,
+            secret_text::is_incomplete,
         )?;
         self.passwords.add_candidates(typed_ahead(&text));
         Ok(vec![text])
@@ -246,8 +247,8 @@ fn secret_files_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn read_text(source: impl Display, reader: impl io::Read) -> Result<Zeroizing<String>> {
-    input::bytes(reader, SECRET_BYTES_MAX)
-        .and_then(|bytes| input::text(&bytes))
+    input::read_bytes(reader, SECRET_BYTES_MAX)
+        .and_then(|bytes| input::decode_text(&bytes))
         .map_err(|error| ExitError::io(format!("{source} {error}")))
 }
 

@@ -10,13 +10,13 @@ use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
 use node::keys::share_file::{self, Locked, ShareFile};
-use node::keys::shared_keys::SharedKeys;
+use node::keys::threshold_keys::ThresholdKeys;
 use rules::NodeId;
 use rules::state::KeyRole;
 use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
-use super::keystore::{Stored, StoredKey, full_key_files, node_facts};
+use super::keystore::{StoredKey, StoredSecrets, full_key_files, node_facts};
 use super::shares::{EXPERIMENTAL, UNEXPECTED_SHARE};
 use crate::Result;
 use crate::local::{AdminClient, runtime};
@@ -37,7 +37,7 @@ impl ShareImport {
         mut shares: Vec<ShareFile>,
         source: Option<&Path>,
         encrypt: impl Fn(&ShareFile) -> Result<Locked>,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSecrets> {
         if let Some(first) = shares.first()
             && shares.iter().any(|share| share.holder != first.holder)
         {
@@ -61,7 +61,7 @@ impl ShareImport {
             share.secret = encrypt(share)?;
         }
 
-        let mut stored = Stored::default();
+        let mut stored = StoredSecrets::default();
         for share in &shares {
             let path = share.store(dir, source)?;
             let signers = ShareReport::new(&share.sharing, share.holder);
@@ -111,7 +111,7 @@ impl ShareImport {
     }
 
     fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
-        SharedKeys::update(config, |records| {
+        ThresholdKeys::update(config, |records| {
             if self.authorized_keys.is_empty() {
                 return;
             }
@@ -131,8 +131,11 @@ impl ShareImport {
         is_reimport: bool,
     ) -> Result<()> {
         let key = share.key();
-        let records = SharedKeys::load(config)?;
-        if self.authorized_keys.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty()
+        let records = ThresholdKeys::load(config)?;
+        if self.authorized_keys.is_empty()
+            && records
+                .authorized_keys(&key, &config.signer.bakers)
+                .is_empty()
         {
             return Err(ExitError::new(
                 Exit::Config,
@@ -160,7 +163,7 @@ impl ShareImport {
 }
 
 fn stored_shares(config: &Config, key: PublicKeyHash) -> Vec<(PathBuf, ShareFile)> {
-    share_file::stored(&config.keystores)
+    share_file::read_from_keystores(&config.keystores)
         .filter(|(_, share)| share.key() == key)
         .collect()
 }
@@ -198,12 +201,12 @@ fn check_no_holder_was_removed(share: &ShareFile, facts: &Facts) -> Result<()> {
     Ok(())
 }
 
-fn check_not_retired(share: &ShareFile, records: &SharedKeys) -> Result<()> {
+fn check_not_retired(share: &ShareFile, records: &ThresholdKeys) -> Result<()> {
     let key = share.key();
     let Some(record) = records.0.get(&key) else {
         return Ok(());
     };
-    if !record.splits.retires(share) {
+    if !record.splits.is_retired(share) {
         return Ok(());
     }
 
@@ -279,7 +282,7 @@ fn check_not_threshold_key(config: &Config, public_key: &PublicKey) -> Result<()
         return Ok(());
     }
 
-    for (_, ShareFile { sharing, .. }) in share_file::stored(&config.keystores) {
+    for (_, ShareFile { sharing, .. }) in share_file::read_from_keystores(&config.keystores) {
         let is_share = sharing
             .holders()
             .iter()
@@ -289,7 +292,7 @@ fn check_not_threshold_key(config: &Config, public_key: &PublicKey) -> Result<()
         }
     }
 
-    if SharedKeys::load(config)?.0.contains_key(&key)
+    if ThresholdKeys::load(config)?.0.contains_key(&key)
         || node_facts(config)?.shared_keys.contains(&key)
     {
         return Err(ExitError::failed(format!(

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::cluster::NodeShares;
-use node::keys::share::{Holding, ShareReport, split_again};
+use node::keys::share::{HeldShares, ShareReport, resplit_command};
 use rules::NodeId;
 use tezos::PublicKeyHash;
 
@@ -55,7 +55,7 @@ impl<'a> ShareDistribution<'a> {
         let newest = candidates.iter().copied().min_by_key(|share| {
             let is_superseded = holdings
                 .iter()
-                .any(|holding| holding.old().contains(&share.id));
+                .any(|holding| holding.old_split_ids().contains(&share.id));
             let count = candidates
                 .iter()
                 .filter(|other| other.id == share.id)
@@ -75,7 +75,10 @@ impl<'a> ShareDistribution<'a> {
     pub(super) fn can_sign(&self, node: NodeId) -> Option<bool> {
         let shares = &self.holding(node)?.shares;
         Some(shares.iter().any(|share| {
-            share.holder == node && share.spare(|id| self.has_share_from(id, share)).is_some()
+            share.holder == node
+                && share
+                    .fault_tolerance(|id| self.has_share_from(id, share))
+                    .is_some()
         }))
     }
 
@@ -146,7 +149,7 @@ impl<'a> ShareDistribution<'a> {
                 self.key
             ));
         }
-        if holding.old().is_empty() {
+        if holding.old_split_ids().is_empty() {
             return None;
         }
         Some(match &report.error {
@@ -158,16 +161,16 @@ impl<'a> ShareDistribution<'a> {
     }
 
     fn split_advice(&self) -> String {
-        let command = split_again(self.members.iter().copied());
+        let command = resplit_command(self.members.iter().copied());
         format!("on the offline computer, run `{command}`, and import the new shares on all nodes")
     }
 
     fn has_share_from(&self, node: NodeId, split: &ShareReport) -> bool {
         self.holding(node)
-            .is_some_and(|holding| holding.has(node, split.id))
+            .is_some_and(|holding| holding.contains_share(node, split.id))
     }
 
-    fn holding(&self, node: NodeId) -> Option<&Holding> {
+    fn holding(&self, node: NodeId) -> Option<&HeldShares> {
         self.nodes.get(&node)?.holdings.get(&self.key)
     }
 }

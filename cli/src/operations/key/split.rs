@@ -7,11 +7,11 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use node::exit::{Exit, ExitError};
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::input::{self, CONFIG_BYTES_MAX};
 use node::keys::password::Password;
 use node::keys::share::ShareReport;
 use node::keys::share_file::{Locked, ShareFile};
-use node::peers::invitation::Code;
+use node::peers::invitation::InvitationCode;
 use raft_store::disk;
 use rules::NodeId;
 use serde::Serialize;
@@ -356,7 +356,7 @@ fn write_and_verify(share: &ShareFile, file: &Path, password: &str) -> Result<()
     }
     share.write(file)?;
 
-    let text = input::file(file, WRITTEN_BYTES_MAX).map_err(ExitError::io)?;
+    let text = input::read_text_file(file, CONFIG_BYTES_MAX).map_err(ExitError::io)?;
     let written = ShareFile::parse(&text).map_err(ExitError::io)?;
     written.decrypt(file, &Password::new(password.as_bytes()))?;
     Ok(())
@@ -393,7 +393,7 @@ fn check_empty(dir: &Path) -> Result<()> {
     match std::fs::read_dir(dir).map(|mut names| names.next()) {
         Ok(None) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(ExitError::io(disk::at(dir, error))),
+        Err(error) => Err(ExitError::io(disk::with_path_context(dir, error))),
         Ok(Some(_)) => Err(ExitError::new(
             Exit::Config,
             format!(
@@ -405,5 +405,5 @@ fn check_empty(dir: &Path) -> Result<()> {
 }
 
 fn generate_password() -> Result<String> {
-    Ok(Code::random().map_err(ExitError::io)?.to_string())
+    Ok(InvitationCode::random().map_err(ExitError::io)?.to_string())
 }

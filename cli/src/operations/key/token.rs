@@ -13,7 +13,7 @@ use node::keys::token;
 use raft_store::data_dir::DataDir;
 use tezos::PublicKeyHash;
 
-use super::keystore::{Stored, StoredKey};
+use super::keystore::{StoredKey, StoredSecrets};
 use crate::Result;
 use crate::local::runtime;
 use crate::ui::{Progress, output};
@@ -70,7 +70,11 @@ pub(crate) fn with_token<T>(
 }
 
 /// Describes a key that is now in an HSM, and warns if the configuration hides it from the node.
-pub(crate) fn describe_stored(source: &TokenSource, key: &NewKey, next_step: &str) -> Stored {
+pub(crate) fn describe_stored(
+    source: &TokenSource,
+    key: &NewKey,
+    next_step: &str,
+) -> StoredSecrets {
     let is_listed = source.keys.iter().any(|listed| listed.name == key.name);
     if !source.keys.is_empty() && !is_listed {
         output::warning(

@@ -76,7 +76,7 @@ impl Add {
 /// Checks that the node is in a cluster, and that the cluster isn't still waiting for the
 /// watermarks of an interrupted recovery.
 pub(super) async fn require_cluster(machine: &Machine) -> Result<()> {
-    let status = machine.node()?.status().await?;
+    let status = machine.admin_client()?.status().await?;
     if status.me.is_none() {
         return Err(ExitError::failed(
             "this node is not in a cluster yet. For the next step, run: quorate status",

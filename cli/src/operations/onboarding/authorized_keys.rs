@@ -3,7 +3,7 @@
 use node::admin::KeyReports;
 use node::exit::ExitError;
 use rules::state::Policy;
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::PublicKey;
 
 use super::baker::Baker;
@@ -27,11 +27,11 @@ pub(super) async fn infer(
     prompt: Prompt,
 ) -> Result<Vec<PublicKey>> {
     // A threshold key signs only for the bakers that the nodes were told to trust.
-    if let Some(key) = baker.keys.iter().find(|key| reports.is_shared(key.hash)) {
-        return Ok(reports.bakers_of(key.hash).to_vec());
+    if let Some(key) = baker.keys.iter().find(|key| reports.has_share(key.hash)) {
+        return Ok(reports.share_authorized_keys(key.hash).to_vec());
     }
 
-    let mut keys: Vec<_> = Wallet::here()
+    let mut keys: Vec<_> = Wallet::discover()
         .iter()
         .filter(|wallet| belongs_to(wallet, baker))
         .filter_map(read_from_wallet)
@@ -65,7 +65,7 @@ pub(super) async fn infer(
 pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
     if !keys.is_empty() {
         // The operator pasted the public key, but other screens show its hash.
-        let names = and(keys.iter().map(|key| format!("{key} ({})", key.hash())));
+        let names = join_with_and(keys.iter().map(|key| format!("{key} ({})", key.hash())));
         output::paragraph(&format!("Only {names} can request signatures."));
     } else if is_deliberate {
         output::paragraph(UNAUTHENTICATED);
@@ -108,7 +108,7 @@ async fn ask(baker: &Baker) -> Result<Option<PublicKey>> {
 }
 
 fn parse_answer(text: &str, baker: &Baker) -> Result<Option<PublicKey>> {
-    let key = parse::item::<PublicKey>(text).map_err(|error| {
+    let key = parse::list_item::<PublicKey>(text).map_err(|error| {
         ExitError::failed(format!(
             "{error}.\nPaste the key that the command printed, or type none to skip authentication."
         ))

@@ -3,7 +3,7 @@
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::state::KeyRole;
-use status::BakerKey;
+use status::DelegateKey;
 use tezos::PublicKeyHash;
 
 use crate::Result;
@@ -15,7 +15,7 @@ use crate::ui::{output, prompt};
 pub(crate) struct Baker {
     pub(crate) address: PublicKeyHash,
     /// Initially, all of its active and pending keys. Later steps drop those they won't enroll.
-    pub(crate) keys: Vec<BakerKey>,
+    pub(crate) keys: Vec<DelegateKey>,
 }
 
 impl Baker {
@@ -31,7 +31,7 @@ impl Baker {
         }
 
         let default = suggested
-            .or_else(|| Wallet::here().iter().find_map(Wallet::baker))
+            .or_else(|| Wallet::discover().iter().find_map(Wallet::guess_baker_key))
             .map(|address| address.to_string());
         let check = async |text: &str| {
             let address = key_hash(text)
@@ -48,12 +48,13 @@ impl Baker {
     }
 
     async fn look_up_and_show(octez_node: &OctezNode, address: PublicKeyHash) -> Result<Self> {
-        let keys = match with_progress("Querying octez-node", octez_node.keys_of(address)).await {
-            Ok(keys) => keys,
-            // Octez responds with one of these if the address isn't a registered delegate.
-            Err(error) if matches!(error.status, Some(404 | 500)) => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
+        let keys =
+            match with_progress("Querying octez-node", octez_node.delegate_keys(address)).await {
+                Ok(keys) => keys,
+                // Octez responds with one of these if the address isn't a registered delegate.
+                Err(error) if matches!(error.status, Some(404 | 500)) => Vec::new(),
+                Err(error) => return Err(error.into()),
+            };
         if keys.is_empty() {
             return Err(ExitError::failed(
                 "There is no baker with this address. Copy it again.",
@@ -71,7 +72,7 @@ impl Baker {
     }
 }
 
-fn describe(key: &BakerKey) -> String {
+fn describe(key: &DelegateKey) -> String {
     let description = match key.role {
         KeyRole::Baker => "Consensus key: same as the manager key".to_owned(),
         KeyRole::Consensus => format!("Consensus key: {}", key.hash),

@@ -27,14 +27,14 @@ pub(crate) async fn choose_octez_node(machine: &Machine, given: Option<&str>) ->
 pub(crate) async fn find_octez_node(given: Option<&str>) -> Result<Option<OctezNode>> {
     let _progress = Progress::start("Looking for octez-node");
     if let Some(address) = given {
-        let octez_node = OctezNode::find(address)
+        let octez_node = OctezNode::from_user_input(address)
             .await
             .map_err(|error| ExitError::failed(format!("--octez-node: {error}")))?;
         return Ok(Some(octez_node));
     }
 
     for address in candidates() {
-        if let Ok(octez_node) = OctezNode::find(&address).await
+        if let Ok(octez_node) = OctezNode::from_user_input(&address).await
             && octez_node.head().await.is_ok()
         {
             return Ok(Some(octez_node));
@@ -67,7 +67,8 @@ pub(crate) async fn show_or_ask(known: Option<OctezNode>) -> Result<OctezNode> {
     }
 
     prompt::ask("Address of your octez-node", None, OPTION, async |text| {
-        let octez_node = with_progress("Looking for octez-node", OctezNode::find(text)).await?;
+        let octez_node =
+            with_progress("Looking for octez-node", OctezNode::from_user_input(text)).await?;
         show_head(&octez_node).await?;
         Ok(octez_node)
     })
@@ -91,7 +92,7 @@ pub(crate) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode
     let expected = unavailable.chain();
     let check = async |text: &str| {
         let _progress = Progress::start("Looking for octez-node");
-        let replacement = OctezNode::find(text).await?;
+        let replacement = OctezNode::from_user_input(text).await?;
         let (chain, _head) = replacement.head().await?;
         if chain != expected {
             return Err(ExitError::failed(format!(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use node::config::SignerAddress;
 use node::exit::ExitError;
-use node::keys::device::Wire as _;
+use node::keys::device::UpstreamTransport as _;
 use node::keys::device::listeners::Listener;
 use node::keys::secret_files;
 use tezos::PublicKeyHash;
@@ -36,8 +36,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The value of `--signer`.
 #[derive(Clone, Debug)]
 pub(crate) enum SignerChoice {
-    At(SignerAddress),
-    VotesOnly,
+    Upstream(SignerAddress),
+    VotingOnly,
 }
 
 impl SignerChoice {
@@ -49,8 +49,8 @@ impl SignerChoice {
         prompt: Prompt,
     ) -> Result<()> {
         match self {
-            Self::At(address) => connect(machine, address, keys, prompt).await,
-            Self::VotesOnly => make_voting_only(machine, prompt).await,
+            Self::Upstream(address) => connect(machine, address, keys, prompt).await,
+            Self::VotingOnly => make_voting_only(machine, prompt).await,
         }
     }
 
@@ -74,13 +74,13 @@ impl FromStr for SignerChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if tezos::typed::trim(text).eq_ignore_ascii_case("none") {
-            return Ok(Self::VotesOnly);
+        if tezos::user_input::trim(text).eq_ignore_ascii_case("none") {
+            return Ok(Self::VotingOnly);
         }
 
         let address: SignerAddress = text.parse()?;
         address.check_port()?;
-        Ok(Self::At(address))
+        Ok(Self::Upstream(address))
     }
 }
 
@@ -93,16 +93,16 @@ pub(crate) async fn offer(
     let Some(key) = keys.first() else {
         return Ok(false);
     };
-    if !Prompt::in_person().agrees(question)? {
+    if !Prompt::interactive_only().ask_yes_no(question)? {
         return Ok(false);
     }
 
     let default = suggest_signer(machine, *key)?.to_string();
     let check = async |text: &str| {
-        let SignerChoice::At(address) = text.parse().map_err(ExitError::failed)? else {
+        let SignerChoice::Upstream(address) = text.parse().map_err(ExitError::failed)? else {
             return Ok(false);
         };
-        connect(machine, &address, keys, Prompt::in_person()).await?;
+        connect(machine, &address, keys, Prompt::interactive_only()).await?;
         Ok(true)
     };
     prompt::ask(
@@ -124,11 +124,12 @@ fn suggest_signer(machine: &Machine, key: PublicKeyHash) -> Result<SignerAddress
         .as_ref()
         .is_some_and(|signer| signer.check_port().is_ok());
     if !is_usable && has_usb_link() {
-        let device = BTreeSet::from([SignerAddress::Tcp(SignerAddress::CABLE)]);
+        let device = BTreeSet::from([SignerAddress::Tcp(SignerAddress::USB_LINK_ADDRESS)]);
         found = signers_with_key(machine, &device, key)?.pop().or(found);
     }
 
-    let recommended = SignerAddress::Http((Ipv4Addr::LOCALHOST, SignerAddress::PORT).into());
+    let recommended =
+        SignerAddress::Http((Ipv4Addr::LOCALHOST, SignerAddress::RECOMMENDED_PORT).into());
     let Some(address) = found else {
         remark(
             "No signer on this machine has the key.\n\
@@ -149,7 +150,7 @@ fn suggest_signer(machine: &Machine, key: PublicKeyHash) -> Result<SignerAddress
 }
 
 fn has_usb_link() -> bool {
-    let source = address_towards(SignerAddress::CABLE);
+    let source = address_towards(SignerAddress::USB_LINK_ADDRESS);
     matches!(source, Some(IpAddr::V4(ip)) if ip.is_link_local())
 }
 
@@ -166,10 +167,11 @@ fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
     // We only suggest these addresses, so a promising name is reason enough to try a process.
     let by_name = Process::all()
         .filter(|process| process.name().is_some_and(|name| name.contains("sign")))
-        .flat_map(|process| Listener::of(process.0));
+        .flat_map(|process| Listener::for_process(process.0));
     let by_port = Listener::all().into_iter().filter(|listener| {
         let port = listener.address.port();
-        port == SignerAddress::PORT || SignerAddress::USUAL_PORTS.contains(&port)
+        port == SignerAddress::RECOMMENDED_PORT
+            || SignerAddress::COMMON_SIGNER_PORTS.contains(&port)
     });
     let from_arguments = Program::all()
         .into_iter()
@@ -180,7 +182,7 @@ fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
         .filter_map(|listener| loopback_address(listener.address))
         .flat_map(|socket| [SignerAddress::Http(socket), SignerAddress::Tcp(socket)])
         .chain(from_arguments)
-        .chain(machine.signers())
+        .chain(machine.upstream_signers())
         .collect()
 }
 
@@ -277,7 +279,7 @@ fn unconfigured_keys(
                 "this node already uses {} for {key}.\n\
                  If that signer has moved, change `address` in {}, and restart the node.",
                 device.address,
-                machine.file.display()
+                machine.config_file.display()
             )));
         }
     }
@@ -293,7 +295,7 @@ pub(crate) async fn make_voting_only(machine: &Machine, prompt: Prompt) -> Resul
             return Err(ExitError::failed(format!(
                 "this node may have keys. To make it a voting-only node anyway, remove each \
                  [[keystore]] from {}, and restart it.",
-                machine.file.display()
+                machine.config_file.display()
             )));
         }
 

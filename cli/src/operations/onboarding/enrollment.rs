@@ -8,7 +8,7 @@ use node::admin::KeyReports;
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
-use status::BakerKey;
+use status::DelegateKey;
 use tezos::{OperationName, PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -18,9 +18,9 @@ use super::secrets::KeySources;
 use crate::activation::{EntryPoint, Hazard, Preflight};
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
-use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
+use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::stopping::stop_instruction;
-use crate::operations::key::silence::first_level;
+use crate::operations::key::observation_period::first_level;
 use crate::operations::parse::KeyRef;
 use crate::operations::{downgrade, next_steps};
 use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
@@ -52,7 +52,7 @@ impl<'a> PendingEnrollment<'a> {
         mut baker: Baker,
         prompt: Prompt,
     ) -> Result<Self> {
-        let reports = machine.node()?.keys().await?;
+        let reports = machine.admin_client()?.keys().await?;
         let predecessors = baker
             .keys
             .iter()
@@ -78,7 +78,7 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     /// Switches to keys that the chain doesn't list yet. The caller must store them.
-    pub(super) fn with_new_keys(mut self, keys: Vec<BakerKey>) -> Self {
+    pub(super) fn with_new_keys(mut self, keys: Vec<DelegateKey>) -> Self {
         self.baker.keys = keys;
         self
     }
@@ -99,7 +99,7 @@ impl<'a> PendingEnrollment<'a> {
         &mut self,
         given: &[Option<PublicKey>],
     ) -> Result<()> {
-        let reports = self.machine.node()?.keys().await?;
+        let reports = self.machine.admin_client()?.keys().await?;
         self.authorized_keys = if given.is_empty() {
             let predecessor = self.predecessors.first();
             authorized_keys::infer(&reports, &self.baker, predecessor, self.prompt).await?
@@ -113,7 +113,7 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     pub(super) async fn note_if_irreversible(&self) -> Result<()> {
-        let reports = self.machine.node()?.keys().await?;
+        let reports = self.machine.admin_client()?.keys().await?;
         // A cluster without keys is new, so it has no upgrade to roll back.
         if reports.keys.iter().all(|key| key.enrolled.is_none()) {
             return Ok(());
@@ -131,7 +131,7 @@ impl<'a> PendingEnrollment<'a> {
     /// Returns whether both the chain and the operator say that the old signer has stopped.
     pub(crate) async fn ask_if_old_signer_has_stopped(&mut self) -> Result<bool> {
         let Some(signature) = self.preflight.signature_to_wait_for(&self.hashes()).await? else {
-            return self.prompt.agrees(self.question());
+            return self.prompt.ask_yes_no(self.question());
         };
 
         output::paragraph(&format!(
@@ -192,8 +192,8 @@ impl<'a> PendingEnrollment<'a> {
 
         let _progress = Progress::start("Enrolling the keys");
         let chains = Chains::Listed([first_level(&self.octez_node).await?].into());
-        self.machine.found_cluster().await?;
-        let node = self.machine.node()?;
+        self.machine.bootstrap_single().await?;
+        let node = self.machine.admin_client()?;
         let reports = node.keys().await?;
 
         // Companion keys go first, because a resumed `setup` takes an enrolled consensus key to
@@ -215,7 +215,7 @@ impl<'a> PendingEnrollment<'a> {
         next_steps::finish_enrollment(self.machine, &self.octez_node, &hashes).await
     }
 
-    fn policy(&self, key: &BakerKey, reports: &KeyReports) -> Edit {
+    fn policy(&self, key: &DelegateKey, reports: &KeyReports) -> Edit {
         let mut policy = Edit {
             role: Some(key.role),
             ..Edit::default()
@@ -223,7 +223,7 @@ impl<'a> PendingEnrollment<'a> {
 
         let can_sign_operations = match key.role {
             KeyRole::Baker => true,
-            KeyRole::Consensus => !reports.is_shared(key.hash),
+            KeyRole::Consensus => !reports.has_share(key.hash),
             KeyRole::Companion => false,
         };
         if can_sign_operations {
@@ -239,7 +239,7 @@ impl<'a> PendingEnrollment<'a> {
         if let Some(predecessor) = predecessor {
             policy.kinds = Some(predecessor.kinds.clone());
             // `deterministic` isn't inherited, because it is safe only for some keystores.
-            if predecessor.signatures == SignatureMode::Recorded && !reports.is_shared(key.hash) {
+            if predecessor.signatures == SignatureMode::Recorded && !reports.has_share(key.hash) {
                 policy.signatures = Some(SignatureMode::Recorded);
             }
             if can_sign_operations {
@@ -256,7 +256,7 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     fn question(&self) -> &'static str {
-        if self.machine.signers().is_empty() {
+        if self.machine.upstream_signers().is_empty() {
             "\nIf another signer uses this key, you can be slashed for double signing.\n\
              Is the old signer stopped, and will it stay off after a reboot?"
         } else {
@@ -271,13 +271,16 @@ impl<'a> PendingEnrollment<'a> {
         let _progress = Progress::start("Looking for other signers");
         let keys = self.hashes();
         let programs = Program::all();
-        let node = LocalNode::running(&self.machine.config()?, &self.machine.node()?.keys().await?);
+        let node = LocalNode::running(
+            &self.machine.config()?,
+            &self.machine.admin_client()?.keys().await?,
+        );
 
         let sightings = old_signer::search(&programs, &[], &keys, &node).await;
         let signers = sightings
             .iter()
-            .filter(|sighting| !matches!(sighting, Sighting::Opaque(_)))
-            .filter_map(Sighting::program);
+            .filter(|sighting| !matches!(sighting, DetectedSigner::Opaque(_)))
+            .filter_map(DetectedSigner::program);
         let bakers = programs
             .iter()
             .filter(|program| program.is_baker && (program.pid.is_some() || program.is_enabled))

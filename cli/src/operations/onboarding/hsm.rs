@@ -38,7 +38,7 @@ fn ask_for_module() -> Result<Option<PathBuf>> {
             return Ok(None);
         }
 
-        match input::argument(&answer) {
+        match input::expand_path_argument(&answer) {
             Ok(path) if path.is_absolute() && path.is_file() => return Ok(Some(path)),
             Ok(_) | Err(_) => prompt::remark("File not found. Enter the library's absolute path."),
         }
@@ -55,7 +55,7 @@ async fn try_login(machine: &Machine, module: &Path) -> Result<()> {
         ("token", &token),
     ]);
 
-    let pin_file = disk::free_path(&machine.beside("pin-"));
+    let pin_file = disk::first_unused_path(&machine.path_in_config_dir("pin-"));
     if !pin.as_bytes().is_empty() {
         settings::write_secret(&pin_file, pin.as_bytes(), &machine.config()?.data_dir)?;
         keystore.insert("pin_file", pin_file.display().to_string().into());

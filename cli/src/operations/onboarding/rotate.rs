@@ -9,8 +9,8 @@ use node::exit::{Exit, ExitError};
 use raft_store::disk;
 use rules::state::KeyRole;
 use serde_json::json;
-use status::BakerKey;
-use status::words::and;
+use status::DelegateKey;
+use status::phrasing::join_with_and;
 use tezos::{Curve, OperationName, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
@@ -45,13 +45,13 @@ pub(crate) struct Rotate {
 struct NewKey {
     /// Both its name in the wallet and Octez's word for its role.
     name: &'static str,
-    key: BakerKey,
+    key: DelegateKey,
     secret: SecretKey,
 }
 
 impl NewKey {
     fn new(name: &'static str, role: KeyRole, secret: SecretKey) -> Self {
-        let key = BakerKey {
+        let key = DelegateKey {
             hash: secret.public_key().hash(),
             role,
             pending: None,
@@ -75,7 +75,7 @@ impl Rotate {
         } else {
             self.read_keys()?
         };
-        let reports = machine.node()?.keys().await?;
+        let reports = machine.admin_client()?.keys().await?;
         if let Some(reason) = objection(&new_keys, &baker, &reports) {
             return Err(ExitError::new(
                 Exit::Config,
@@ -105,7 +105,7 @@ impl Rotate {
                 for new in unenrolled {
                     secrets::store_key(machine, &new.secret)?;
                 }
-                machine.node()?.reload(false).await?;
+                machine.admin_client()?.reload(false).await?;
                 enrollment.enroll().await
             };
             enroll.await.map_err(with_resume_advice)?;
@@ -127,7 +127,7 @@ impl Rotate {
             .map(|new| format!("the {} key {}", new.name, new.key.hash));
         let question = format!(
             "\nThis enrolls {}.\nCan you confirm that no other signer or baker has a copy?",
-            and(names)
+            join_with_and(names)
         );
         self.prompt.require(&question, "nothing was changed.")
     }
@@ -191,7 +191,9 @@ impl Rotate {
 
         let mut keys = Vec::new();
         for (name, role) in ROLES {
-            if let Some(secret) = SecretInput::named(&text, name, self.password_file.as_deref())? {
+            if let Some(secret) =
+                SecretInput::key_by_alias(&text, name, self.password_file.as_deref())?
+            {
                 keys.push(NewKey::new(name, role, secret));
             }
         }
@@ -209,7 +211,7 @@ impl Rotate {
 /// Once the keys are saved, generating another pair would leave the first one half enrolled.
 fn with_resume_advice(mut error: ExitError) -> ExitError {
     error
-        .what
+        .message
         .push_str("\nThen run this command again, without `--generate`, to see the next steps.");
     error
 }
@@ -233,7 +235,7 @@ fn generate_keys() -> Result<Vec<NewKey>> {
 
 /// Returns the reason why these keys can't succeed the baker's current ones, if there is one.
 fn objection(new: &[NewKey], baker: &Baker, reports: &KeyReports) -> Option<String> {
-    if let Some(shared) = baker.keys.iter().find(|key| reports.is_shared(key.hash)) {
+    if let Some(shared) = baker.keys.iter().find(|key| reports.has_share(key.hash)) {
         return Some(format!(
             "{} is a threshold key, so create its successor with `quorate key split`",
             shared.hash
@@ -249,7 +251,11 @@ fn objection(new: &[NewKey], baker: &Baker, reports: &KeyReports) -> Option<Stri
     })
 }
 
-fn objection_to_key(key: &BakerKey, baker: &Baker, reports: &KeyReports) -> Option<&'static str> {
+fn objection_to_key(
+    key: &DelegateKey,
+    baker: &Baker,
+    reports: &KeyReports,
+) -> Option<&'static str> {
     let is_active = baker
         .keys
         .iter()
@@ -310,7 +316,7 @@ async fn show_next_steps(
         );
         if key.hash.curve() == Curve::Bls12_381 {
             let _progress = Progress::start("Creating the proof of possession");
-            let proof = machine.node()?.prove(key.hash).await?;
+            let proof = machine.admin_client()?.prove_possession(key.hash).await?;
             command.push_str(&format!(" --{name}-key-pop {proof}"));
         }
         print_command(&command);

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::input::{self, CONFIG_BYTES_MAX};
 use tezos::{PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
@@ -16,7 +16,7 @@ use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
 use crate::local::worker::Task;
 use crate::operations::key::secret_input::SecretInput;
-use crate::operations::key::secret_text::continues;
+use crate::operations::key::secret_text::is_incomplete;
 use crate::ui::prompt::{self, remark};
 use crate::ui::{Prompt, output};
 
@@ -56,15 +56,15 @@ impl KeySources {
         let hashes: Vec<_> = wanted.iter().map(|(hash, _)| *hash).collect();
 
         match &self.signer {
-            Some(SignerChoice::At(address)) => {
+            Some(SignerChoice::Upstream(address)) => {
                 device::connect(machine, address, &hashes, prompt).await?
             }
-            Some(SignerChoice::VotesOnly) if !hashes.is_empty() => {
+            Some(SignerChoice::VotingOnly) if !hashes.is_empty() => {
                 return Err(ExitError::failed(
                     "a voting-only node cannot add keys. Run this on a machine with a device.",
                 ));
             }
-            Some(SignerChoice::VotesOnly) | None => {}
+            Some(SignerChoice::VotingOnly) | None => {}
         }
 
         for (index, (hash, need)) in wanted.into_iter().enumerate() {
@@ -118,7 +118,7 @@ impl KeySources {
 
     fn not_found(&self, key: PublicKeyHash) -> ExitError {
         if self.signer.is_none() {
-            return prompt::missing("--secret-key-file FILE");
+            return prompt::missing_options_error("--secret-key-file FILE");
         }
         ExitError::failed(format!(
             "that signer does not have {key}. Unlock it there, and try again."
@@ -148,8 +148,8 @@ impl KeySources {
             "\nPaste the secret key, or press Enter if it is in a hardware signer or an HSM.",
         );
         loop {
-            let text = prompt::pasted(&format!("{label} (hidden): "), |text| {
-                !text.trim().is_empty() && continues(text)
+            let text = prompt::read_pasted_secret(&format!("{label} (hidden): "), |text| {
+                !text.trim().is_empty() && is_incomplete(text)
             })?;
             if text.trim().is_empty() {
                 let is_loaded =
@@ -163,26 +163,26 @@ impl KeySources {
             let advice = "\nPaste that key, or press Ctrl-C and choose another baker with --baker.";
             match SecretInput::find(&text, None, key, self.password_file.as_deref(), advice) {
                 Ok(secret) => return import(machine, &secret),
-                Err(error) => remark(&error.what),
+                Err(error) => remark(&error.message),
             }
         }
     }
 
     /// Offers to read the key from each local Octez wallet that contains it.
     fn offer_wallets(&self, key: PublicKeyHash, label: &str) -> Result<Option<SecretKey>> {
-        for wallet in Wallet::here() {
-            let Some(alias) = wallet.secret_of(key) else {
+        for wallet in Wallet::discover() {
+            let Some(alias) = wallet.secret_key_alias(key) else {
                 continue;
             };
-            let Some(text) = wallet.text("secret_keys") else {
+            let Some(text) = wallet.read_file("secret_keys") else {
                 continue;
             };
 
             let question = format!("{label} is in {}. Use it?", wallet.0.display());
-            if Prompt::in_person().agrees(&question)? {
+            if Prompt::interactive_only().ask_yes_no(&question)? {
                 match self.find(&text, Some(&alias), key) {
                     Ok(secret) => return Ok(Some(secret)),
-                    Err(error) => remark(&error.what),
+                    Err(error) => remark(&error.message),
                 }
             }
         }
@@ -215,7 +215,7 @@ fn offer_to_skip(key: PublicKeyHash, need: Need) -> Result<bool> {
             format!("No node can sign with {key} until you run `quorate key import`."),
         ),
     };
-    if prompt::has_terminal() && Prompt::in_person().agrees(&question)? {
+    if prompt::has_terminal() && Prompt::interactive_only().ask_yes_no(&question)? {
         return Ok(false);
     }
 
@@ -258,7 +258,7 @@ async fn offer_hsm(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
 
 /// Reloads the node's keystores, and returns whether one of them has the key.
 async fn try_load(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
-    let response = machine.node()?.reload(false).await?;
+    let response = machine.admin_client()?.reload(false).await?;
     if response.keys.iter().any(|loaded| loaded.hash() == key) {
         return Ok(true);
     }
@@ -281,7 +281,7 @@ pub(super) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<()> {
     // `SecretKey` has no plaintext encoding, so we use the empty password, which the importer
     // always tries.
     let text = Zeroizing::new(secret.encrypt(b"").map_err(ExitError::io)?.to_string());
-    Task::ImportKey.run_with_input(&machine.file, text.as_bytes())
+    Task::ImportKey.run_with_input(&machine.config_file, text.as_bytes())
 }
 
 /// Resolves a path that names either a key file or an Octez wallet directory.
@@ -294,5 +294,5 @@ pub(super) fn secret_keys_path(path: &Path) -> PathBuf {
 }
 
 pub(super) fn read_secret_keys(path: &Path) -> Result<Zeroizing<String>> {
-    input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
+    input::read_text_file(path, CONFIG_BYTES_MAX).map_err(ExitError::failed)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use node::exit::ExitError;
 use rules::member::Fingerprint;
-use status::words::and;
+use status::phrasing::join_with_and;
 use status::{NodeReport, Status};
 use tezos::PublicKeyHash;
 
@@ -14,7 +14,7 @@ use crate::local::machine::Machine;
 use crate::operations::key::check::print_missing;
 use crate::operations::key::enrolled;
 use crate::operations::next_steps::show_health;
-use crate::ui::prompt::number;
+use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Prompt};
 
 /// Sends the missing keys, and then shows the cluster's health.
@@ -30,7 +30,7 @@ pub(crate) async fn send(
     confirmed: &[Fingerprint],
     prompt: Prompt,
 ) -> Result<()> {
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let status = machine.status().await?;
     let (enabled, _) = enrolled::enabled(machine).await?;
     let Plan {
@@ -64,12 +64,12 @@ pub(crate) async fn send(
 fn confirm(recipients: &[&NodeReport], keys: &[PublicKeyHash], prompt: Prompt) -> Result<()> {
     let names = recipients
         .iter()
-        .map(|node| format!("{} at {}", node.name, node.address.short()));
+        .map(|node| format!("{} at {}", node.name, node.address.without_default_port()));
     let question = format!(
         "\nSend the secret {} of {} to {}?",
-        number(keys.len(), "key", "keys"),
-        and(keys),
-        and(names)
+        singular_or_plural(keys.len(), "key", "keys"),
+        join_with_and(keys),
+        join_with_and(names)
     );
     prompt.require(
         &question,

@@ -9,9 +9,9 @@ use std::slice;
 use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
-use node::peers::tls_transport::key_at;
+use node::peers::tls_transport::fetch_fingerprint;
 use status::Status;
-use status::words::{and, or};
+use status::phrasing::{join_with_and, join_with_or};
 use tezos::PublicKeyHash;
 
 use super::restore::{describe_age, restore};
@@ -38,12 +38,12 @@ pub(crate) async fn from_survivor(
     status: &Status,
     backups: &[PathBuf],
 ) -> Result<()> {
-    let unreachable = status.nodes.iter().filter(|node| !node.answers());
+    let unreachable = status.nodes.iter().filter(|node| !node.is_responsive());
     output::paragraph(&format!(
         "No quorum: this node cannot reach {}, so it is not signing.\n\
          Check those nodes first, because they may still be signing if only the network is down. \
          If you can restart them, do that instead of a recovery, and signing will resume.",
-        or(unreachable.map(|node| node.describe()))
+        join_with_or(unreachable.map(|node| node.describe()))
     ));
     if !options.prompt.is_attended() {
         return Err(ExitError::failed(
@@ -63,7 +63,7 @@ pub(crate) async fn from_survivor(
     let mut exports = read_each(backups)?;
     exports.push(WatermarkExport {
         from_disk: true,
-        ..machine.node()?.watermarks().await?
+        ..machine.admin_client()?.watermarks().await?
     });
     let old = OldCluster::new(exports)?;
     let keys = old.enabled();
@@ -74,12 +74,12 @@ pub(crate) async fn from_survivor(
     check_peers_unreachable(machine).await?;
     let confirm = async || {
         downgrade::note_if_irreversible(None, old.signature_modes(&keys));
-        Prompt::in_person().require(
+        Prompt::interactive_only().require(
             "\nRecovery creates a new cluster in which this node signs alone.\n\
              Are the other nodes lost for good?",
             UNCHANGED,
         )?;
-        confirm_old_nodes_stopped(Prompt::in_person())?;
+        confirm_old_nodes_stopped(Prompt::interactive_only())?;
         check_peers_unreachable(machine).await
     };
     preflight.clear_with_prompt(&keys, confirm).await?;
@@ -108,7 +108,7 @@ pub(crate) async fn from_backups(
     octez_node: &OctezNode,
     mut baker: Baker,
 ) -> Result<()> {
-    let reports = downgrade::expected_reports(&machine.node()?).await?;
+    let reports = downgrade::expected_reports(&machine.admin_client()?).await?;
     let keys = old.keys_to_activate(&reports);
     for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
         confirm_enabling_again(key, options.prompt)?;
@@ -129,7 +129,7 @@ pub(crate) async fn from_backups(
         .store(machine, &mut baker, &old.enabled(), options.prompt)
         .await?;
 
-    output::paragraph(&format!("\nRecovering {}.", and(old.enabled())));
+    output::paragraph(&format!("\nRecovering {}.", join_with_and(old.enabled())));
     output::eprint(&describe_age(old));
     downgrade::note_if_irreversible(Some(&reports), old.signature_modes(&keys));
 
@@ -184,22 +184,22 @@ pub(crate) async fn working_octez_node(machine: &Machine, options: &Add) -> Resu
 
     output::paragraph(&format!(
         "\nQuorate needs the current level of the chain, but {}.",
-        error.what
+        error.message
     ));
     let replacement = chain::ask_replacement(&configured).await?;
 
     // The chain monitor needs it too, and the nodes that join copy the setting from this one.
     if replacement != configured {
-        reconfigure::confirm_restart(&machine.status().await?, Prompt::in_person())?;
+        reconfigure::confirm_restart(&machine.status().await?, Prompt::interactive_only())?;
         reconfigure::set(
             machine,
             "octez_node",
-            &replacement.setting(),
+            &replacement.to_config_value(),
             Prompt::AssumeYes,
         )?;
         prompt::remark(&format!(
             "Saved as `octez_node` in {}. Restarting this node.",
-            machine.file.display()
+            machine.config_file.display()
         ));
         machine.restart().await?;
         machine.status().await?;
@@ -238,8 +238,8 @@ async fn finish(
     prompt: Prompt,
 ) -> Result<()> {
     let config = machine.config()?;
-    let node = machine.node()?;
-    machine.found_cluster().await?;
+    let node = machine.admin_client()?;
+    machine.bootstrap_single().await?;
     let first_levels = first_levels(octez_node).await?;
     restore(&config, &node, old, first_levels, clearance).await?;
 
@@ -291,14 +291,15 @@ fn check_no_threshold_key(old: &OldCluster) -> Result<()> {
 /// connection repaired.
 async fn check_peers_unreachable(machine: &Machine) -> Result<()> {
     let _progress = Progress::start("Looking for the old nodes");
-    let status = machine.node()?.status().await?;
+    let status = machine.admin_client()?.status().await?;
     let peers = status
         .nodes
         .iter()
         .filter(|node| status.me != Some(node.id));
 
     for peer in peers {
-        if peer.answers() || key_at(&peer.address).await == Some(peer.fingerprint) {
+        if peer.is_responsive() || fetch_fingerprint(&peer.address).await == Some(peer.fingerprint)
+        {
             let peer = peer.describe();
             return Err(ExitError::failed(format!(
                 "{peer} is still running, so {UNCHANGED} Run `quorate check` there."
@@ -324,7 +325,7 @@ fn confirm_enabling_again(key: &PublicKeyHash, prompt: Prompt) -> Result<()> {
         "This cluster has disabled {key}, possibly because another signer is using it.\n\
          Enable it again, with the policy from the backup?"
     );
-    Prompt::in_person().require(&question, &declined)
+    Prompt::interactive_only().require(&question, &declined)
 }
 
 fn confirm_old_nodes_stopped(prompt: Prompt) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use node::config::Config;
 use node::octez_node::OctezNode;
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::{ChainId, Level};
 
 use super::restore::{check_new_cluster, describe, describe_age, restore};
@@ -70,7 +70,7 @@ impl ManualRecovery {
         self.prompt.confirm(&format!(
             "If any node of the old cluster ({}) is running, you can be slashed for double \
              signing. Are all of them shut down?",
-            and(nodes)
+            join_with_and(nodes)
         ))
     }
 

@@ -9,7 +9,7 @@ use raft_store::replica::system_clock;
 use rules::command::{Enrollment, OperatorCommand};
 use rules::state::{Chains, SignatureMode};
 use status::Status;
-use status::words::duration;
+use status::phrasing::duration;
 
 use super::threshold;
 use crate::Result;

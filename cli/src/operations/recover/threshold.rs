@@ -4,9 +4,9 @@
 use node::admin::ExportedKey;
 use node::config::Config;
 use node::exit::ExitError;
-use node::keys::share::split_again;
+use node::keys::share::resplit_command;
 use node::keys::share_file;
-use node::keys::shared_keys::SharedKeys;
+use node::keys::threshold_keys::ThresholdKeys;
 
 use crate::Result;
 use crate::local::{AdminClient, user};
@@ -21,7 +21,7 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
         let shares = node.shares(false).await?;
         let resplit = format!(
             "run `{}` on the offline computer, and import the new shares",
-            split_again(shares.keys().copied())
+            resplit_command(shares.keys().copied())
         );
 
         for report in node.key_status(&[hash]).await? {
@@ -50,7 +50,7 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
 
 fn check_local_share(config: &Config, key: &ExportedKey, resplit: &str) -> Result<()> {
     let hash = key.public_key_hash;
-    let share = share_file::stored(&config.keystores)
+    let share = share_file::read_from_keystores(&config.keystores)
         .map(|(_, share)| share)
         .filter(|share| share.key() == hash)
         .last();
@@ -58,7 +58,7 @@ fn check_local_share(config: &Config, key: &ExportedKey, resplit: &str) -> Resul
         return Ok(());
     };
 
-    if splits.retires(&share) {
+    if splits.is_retired(&share) {
         let next_number = match &splits.newest {
             Some(newest) => newest.number.saturating_add(1),
             None => 1,
@@ -91,7 +91,7 @@ pub(super) async fn restore_records(
 
     user::on_own_thread(|| {
         user::become_owner(config)?;
-        SharedKeys::update(config, |records| {
+        ThresholdKeys::update(config, |records| {
             for key in &keys {
                 let splits = &mut records.0.entry(key.public_key_hash).or_default().splits;
                 splits.merge(key.splits.clone().unwrap_or_default(), &key.public_key);

@@ -45,8 +45,8 @@ pub(super) async fn apply(machine: &Machine, setup: &Setup) -> Result<()> {
         },
         Setting {
             field: "octez_node",
-            current: config.octez_node.as_ref().map(OctezNode::setting),
-            requested: octez_node.as_ref().map(OctezNode::setting),
+            current: config.octez_node.as_ref().map(OctezNode::to_config_value),
+            requested: octez_node.as_ref().map(OctezNode::to_config_value),
         },
         Setting {
             field: "heartbeat_url",
@@ -89,7 +89,7 @@ impl Setting {
         }
         reconfigure::set(machine, self.field, value, prompt)?;
 
-        if machine.node()?.status().await.is_ok() {
+        if machine.admin_client()?.status().await.is_ok() {
             machine.stop().await?;
             // This fails if the machine has lost its address, which the next step deals with.
             machine.start().await.ok();
@@ -111,7 +111,7 @@ async fn check_baker(
         return Ok(());
     }
 
-    let reports = machine.node()?.keys().await?;
+    let reports = machine.admin_client()?.keys().await?;
     let has_enrolled_keys = reports.keys.iter().any(|key| key.enrolled.is_some());
     let signs_for_baker = keys.iter().any(|key| reports.enrolled(*key).is_some());
     if has_enrolled_keys && !signs_for_baker {

@@ -81,7 +81,7 @@ fn check_unattended_options(setup: &Setup, octez_node: Option<&OctezNode>) -> Re
     }
 
     if !missing.is_empty() {
-        return Err(prompt::missing(&missing.join(" ")));
+        return Err(prompt::missing_options_error(&missing.join(" ")));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Grows a single node into a cluster of three, and sends the keys to any node that lacks them.
 
 use node::exit::ExitError;
-use status::words::and;
+use status::phrasing::join_with_and;
 
 use super::Setup;
 use crate::Result;
@@ -41,7 +41,7 @@ pub(super) async fn run(
         .iter()
         .filter(|node| status.me != Some(node.id))
         .collect();
-    if let Some(unreachable) = peers.iter().find(|node| !node.answers()) {
+    if let Some(unreachable) = peers.iter().find(|node| !node.is_responsive()) {
         return Err(ExitError::failed(format!(
             "{} is unreachable. Start it, or replace it with: quorate invite",
             unreachable.describe()
@@ -53,7 +53,7 @@ pub(super) async fn run(
 
     let mut confirmed = Vec::new();
     if let Some(mut enrollment) = deferred {
-        let names = and(peers.iter().map(|node| &node.name));
+        let names = join_with_and(peers.iter().map(|node| &node.name));
         output::paragraph(&format!("\n{names} are ready."));
         enrollment.wait_for_old_signer().await?;
         enrollment.enroll().await?;

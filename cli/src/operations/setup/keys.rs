@@ -24,7 +24,7 @@ pub(super) async fn enroll_or_defer<'a>(
     answers: Option<Answers>,
     extra_backups: &[PathBuf],
 ) -> Result<Option<PendingEnrollment<'a>>> {
-    let reports = machine.node()?.keys().await?;
+    let reports = machine.admin_client()?.keys().await?;
     let files = [&recovery_files::pending(machine), extra_backups].concat();
     let old_cluster = if files.is_empty() {
         None
@@ -49,7 +49,7 @@ pub(super) async fn enroll_or_defer<'a>(
         return Ok(None);
     }
 
-    let status = machine.node()?.status().await?;
+    let status = machine.admin_client()?.status().await?;
     match &old_cluster {
         Some(old) if status.me.is_some() => check_new_cluster(&status, old)?,
         None if setup.goal == Goal::Recovery => return Err(guided::needs_backup()),
@@ -82,7 +82,7 @@ fn check_authorized_keys(setup: &Setup, reports: &KeyReports, policies: &[&Polic
     let has_threshold_key = reports
         .keys
         .iter()
-        .any(|key| key.enrolled.is_some() && reports.is_shared(key.public_key_hash));
+        .any(|key| key.enrolled.is_some() && reports.has_share(key.public_key_hash));
 
     for key in setup.add.authorized_keys.iter().flatten() {
         if policies

@@ -58,7 +58,10 @@ impl Setup {
 
     async fn run_steps(&self, machine: &Machine) -> Result<()> {
         // Check the backups before a new machine is asked any questions or given a configuration.
-        if self.goal == Goal::Recovery && !machine.file.exists() && !self.has_watermarks(machine) {
+        if self.goal == Goal::Recovery
+            && !machine.config_file.exists()
+            && !self.has_watermarks(machine)
+        {
             return Err(guided::needs_backup());
         }
         if !self.backups.is_empty() {
@@ -68,7 +71,7 @@ impl Setup {
         let was_set_up = settings::is_generated(machine);
         let mut answers = None;
         let mut has_moved = false;
-        if machine.file.exists() {
+        if machine.config_file.exists() {
             changes::apply(machine, self).await?;
             has_moved = reconfigure::update_address(machine, &self.host, self.add.prompt).await?;
         } else {
@@ -97,9 +100,9 @@ impl Setup {
             // A cluster that already has its nodes needed nothing but the new address.
             if status.nodes.len() > 1 {
                 next_steps::show_health(machine).await?;
-                return next_steps::show_balancer_update(machine, address.short());
+                return next_steps::show_balancer_update(machine, address.without_default_port());
             }
-            next_steps::show_balancer_update(machine, address.short())?;
+            next_steps::show_balancer_update(machine, address.without_default_port())?;
         }
 
         self.complete_cluster(machine, &status, answers).await
@@ -135,7 +138,7 @@ impl Setup {
 
         let has_working_peers = status.nodes.len() > 1 && status.may_fail.is_some();
         match &self.add.sources.signer {
-            Some(choice @ SignerChoice::VotesOnly) if has_working_peers => {
+            Some(choice @ SignerChoice::VotingOnly) if has_working_peers => {
                 choice.apply(machine, &[], self.add.prompt).await?;
                 return next_steps::show_health(machine).await;
             }
@@ -148,7 +151,7 @@ impl Setup {
         }
 
         let deferred = keys::enroll_or_defer(machine, self, answers, extra_backups).await?;
-        machine.found_cluster().await?;
+        machine.bootstrap_single().await?;
         grow::run(machine, self, deferred).await
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use node::admin::AddressRequest;
 use node::exit::ExitError;
-use node::peers::tls_transport::key_at;
+use node::peers::tls_transport::fetch_fingerprint;
 use rules::names::Address;
 use status::{NodeReport, Status};
 
@@ -38,7 +38,7 @@ pub(super) async fn rule_out_other_causes(
     has_moved: bool,
     prompt: Prompt,
 ) -> Result<Status> {
-    let status = machine.node()?.status().await?;
+    let status = machine.admin_client()?.status().await?;
     if status.removal.is_some() && goal == Goal::Setup {
         return Err(no_quorum(&status));
     }
@@ -87,21 +87,21 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
          keep an address.",
     );
 
-    let node = machine.node()?;
+    let node = machine.admin_client()?;
     let mut has_new_address = false;
     for peer in &status.nodes {
         // A peer that we have just found may know where the remaining ones are.
         let is_connected = |now: &Status| {
             now.nodes
                 .iter()
-                .any(|node| node.id == peer.id && node.answers())
+                .any(|node| node.id == peer.id && node.is_responsive())
         };
         if is_connected(&machine.status().await?) {
             continue;
         }
 
         let question = format!("Current address of {}", peer.name);
-        let current = peer.address.short().to_owned();
+        let current = peer.address.without_default_port().to_owned();
         let probe = async |typed: &str| probe(typed, peer, status).await;
         let (address, is_running) = prompt::ask(&question, Some(current), "--yes", probe).await?;
 
@@ -123,7 +123,9 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
         if is_running {
             prompt::remark(&format!("Found {}.", peer.name));
             let _progress = Progress::start("Reconnecting");
-            machine.status_when(RECONNECT_TIMEOUT, is_connected).await?;
+            machine
+                .wait_for_status(RECONNECT_TIMEOUT, is_connected)
+                .await?;
         }
     }
     Ok(has_new_address)
@@ -131,14 +133,15 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
 
 /// Parses a typed address, and returns it along with whether the peer is responding there.
 async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Address, bool)> {
-    let address = Address::typed(typed, peer.address.port()).map_err(ExitError::failed)?;
+    let address =
+        Address::parse_user_input(typed, peer.address.port()).map_err(ExitError::failed)?;
     if !address.is_specific() {
         return Err(ExitError::failed("This is not the address of a machine."));
     }
 
     // A node can't start at a new address until `setup` has run there, so no response is not an
     // error.
-    let found = with_progress("Looking for the node", key_at(&address)).await;
+    let found = with_progress("Looking for the node", fetch_fingerprint(&address)).await;
     let is_running = found == Some(peer.fingerprint);
     if is_running || found.is_none() || address == peer.address {
         return Ok((address, is_running));

@@ -6,7 +6,7 @@ use status::Status;
 use super::{Goal, Setup};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
-use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
+use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};
 use crate::operations::next_steps;
 use crate::ui::{Prompt, output, prompt};
 
@@ -38,7 +38,7 @@ pub(super) async fn resume(machine: &Machine, setup: &Setup) -> Result<()> {
     }
 
     // A new cluster would double sign if the old one is still running, so `--yes` isn't enough.
-    Prompt::in_person().require(
+    Prompt::interactive_only().require(
         "This machine can start a new cluster, but running two with the same key can get you \
          slashed. Is the old cluster gone for good?",
         declined,
@@ -53,7 +53,7 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
         });
     }
 
-    let is_stopped = machine.node()?.status().await.is_err();
+    let is_stopped = machine.admin_client()?.status().await.is_err();
     if is_stopped && !setup.backups.is_empty() {
         return Ok(ExistingNode::Unusable {
             reason: "This machine already has a node, which is stopped. If its disk is intact and \
@@ -76,7 +76,7 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
             reason: "This machine has run `quorate join`, and is waiting to be added.".to_owned(),
         }),
         Ok(_) => Ok(ExistingNode::Running),
-        Err(error) if NEVER_RETURNS.contains(&error.exit) => Ok(ExistingNode::Unusable {
+        Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => Ok(ExistingNode::Unusable {
             reason: format!("The existing node cannot start: {error}"),
         }),
         Err(error) => Err(error),

@@ -178,8 +178,8 @@ impl Token {
             launch: LaunchConfig {
                 program: env!("CARGO_BIN_EXE_hsm-child").into(),
                 arguments: Vec::new(),
-                set,
-                remove: ["QUORATE_TEST_SECRET".to_owned()].into(),
+                set_env: set,
+                remove_env: ["QUORATE_TEST_SECRET".to_owned()].into(),
             },
             timeouts: Timeouts {
                 sign: SIGN_TIMEOUT,

@@ -95,7 +95,7 @@ impl PinStore for TestPins {
         self.lock().module_lock.reopen().ok()
     }
 
-    fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String> {
+    fn record_rejection(&self, token: &Token, pin: &Pin) -> Result<(), String> {
         let mut state = self.lock();
         if state.cannot_store {
             return Err("the disk is full".to_owned());

@@ -15,7 +15,10 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
     let server = start_server(|_config| {}).await;
     let path = format!("/keys/{}", server.signer.key().hash());
     let good = json_hex(&attestation(10, 1));
-    let metrics = server.world.nodes[&NodeId(1)].metrics.text().unwrap();
+    let metrics = server.world.nodes[&NodeId(1)]
+        .metrics
+        .encode_text()
+        .unwrap();
 
     for (request, code, text) in
         [invalid_heads(&path, &good), invalid_bodies(&path, &good)].concat()

@@ -12,8 +12,8 @@ use rules::member::{DiskHealth, Power};
 use tezos::PublicKeyHash;
 
 use crate::keys::Keyring;
-use crate::keys::device::{Answer, Attempt};
-use crate::keys::share::Holdings;
+use crate::keys::device::{AttemptOutcome, FailedAttempt};
+use crate::keys::share::HeldSharesByKey;
 use crate::peers::peer_table::PeerState;
 
 /// A node's usable keys and health.
@@ -22,17 +22,17 @@ pub struct Capabilities {
     /// Whether the node can sign with each enabled key.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
     /// Its shares of threshold keys.
-    pub shares: Holdings,
+    pub shares: HeldSharesByKey,
     /// The keys in its devices. If a device passes its health checks but failed to sign a consensus
     /// message, the value is that attempt.
-    pub device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
+    pub device_keys: BTreeMap<PublicKeyHash, Option<FailedAttempt>>,
     /// The failed device keys that it would try again as the leader. They count as unusable until
     /// they have signed.
     pub trial_keys: BTreeSet<PublicKeyHash>,
     /// The keys in `auto` signature mode that it holds in a deterministic keystore.
     pub deterministic_keys: BTreeSet<PublicKeyHash>,
     /// Whether it has no keystore.
-    pub votes_only: bool,
+    pub is_voting_only: bool,
     /// Whether it is shutting down.
     pub draining: bool,
     pub disk: DiskHealth,
@@ -55,7 +55,7 @@ pub(super) enum Preference {
 
 impl Capabilities {
     /// Returns the capabilities in a peer's last hello, even if that boot is no longer trusted.
-    pub(crate) fn of(peer: &PeerState) -> Option<Self> {
+    pub(crate) fn from_peer(peer: &PeerState) -> Option<Self> {
         let hello = peer.hello.as_ref()?;
         Some(Self {
             can_sign: hello.can_sign.clone(),
@@ -63,7 +63,7 @@ impl Capabilities {
             device_keys: peer.extensions.device_keys.clone(),
             trial_keys: peer.extensions.trial_keys.clone(),
             deterministic_keys: peer.extensions.deterministic_keys.clone(),
-            votes_only: peer.extensions.votes_only,
+            is_voting_only: peer.extensions.is_voting_only,
             draining: hello.draining,
             disk: hello.disk,
             power: hello.power,
@@ -72,8 +72,8 @@ impl Capabilities {
     }
 
     /// Returns the capabilities of a peer's trusted boot.
-    pub(super) fn of_trusted(peer: &PeerState) -> Option<Self> {
-        peer.trusted_hello().and_then(|_| Self::of(peer))
+    pub(super) fn from_trusted_peer(peer: &PeerState) -> Option<Self> {
+        peer.trusted_hello().and_then(|_| Self::from_peer(peer))
     }
 
     /// Sets [`Self::device_keys`] and [`Self::trial_keys`]. A failure counts only for an enabled
@@ -94,7 +94,7 @@ impl Capabilities {
 
     /// Returns whether the node can sign with `key` on its own, without other nodes' shares.
     #[must_use]
-    pub fn has_whole_key(&self, key: &PublicKeyHash) -> bool {
+    pub fn has_full_key(&self, key: &PublicKeyHash) -> bool {
         let has_full_key = self
             .shares
             .get(key)
@@ -126,7 +126,7 @@ impl Capabilities {
             .map(Preference::ReachedBy)
             .collect();
 
-        if !self.votes_only {
+        if !self.is_voting_only {
             preferences.insert(Preference::Keystore);
         }
         if matches!(self.disk, DiskHealth::Healthy | DiskHealth::AlmostFull) {
@@ -146,7 +146,7 @@ impl Capabilities {
     pub(super) fn rank(&self, id: NodeId) -> impl Ord + use<> {
         (
             Reverse(self.usable_keys().len()),
-            self.votes_only,
+            self.is_voting_only,
             self.draining,
             Reverse(self.preferences().len()),
             id,
@@ -179,7 +179,7 @@ impl Capabilities {
             .all(|key| self.can_try(key))
     }
 
-    fn last_failure(&self) -> Option<Attempt> {
+    fn last_failure(&self) -> Option<FailedAttempt> {
         self.device_keys.values().copied().max().flatten()
     }
 }
@@ -190,10 +190,7 @@ pub(super) fn key_fault_tolerance(
     key: &PublicKeyHash,
     nodes: &BTreeMap<NodeId, Capabilities>,
 ) -> Option<usize> {
-    let full_copies = nodes
-        .values()
-        .filter(|node| node.has_whole_key(key))
-        .count();
+    let full_copies = nodes.values().filter(|node| node.has_full_key(key)).count();
     let mut tolerance = full_copies.checked_sub(1);
 
     // Only shares from the same split can sign together, so the best split counts.
@@ -202,11 +199,11 @@ pub(super) fn key_fault_tolerance(
         .filter_map(|node| node.shares.get(key))
         .flat_map(|holding| &holding.shares);
     for share in shares {
-        let spare_holders = share.spare(|id| {
+        let spare_holders = share.fault_tolerance(|id| {
             nodes
                 .get(&id)
                 .and_then(|node| node.shares.get(key))
-                .is_some_and(|holding| holding.has(id, share.id))
+                .is_some_and(|holding| holding.contains_share(id, share.id))
         });
         tolerance = tolerance.max(spare_holders);
     }
@@ -218,7 +215,7 @@ pub(super) fn key_fault_tolerance(
 ///
 /// All nodes apply this rule to the same reports, so each device sees a message only once, and one
 /// node always keeps its keys.
-pub(super) fn leaves_failed_keys(
+pub(super) fn should_withdraw_failed_keys(
     own: &Capabilities,
     peers: &BTreeMap<NodeId, Capabilities>,
 ) -> bool {
@@ -236,7 +233,7 @@ pub(super) fn leaves_failed_keys(
         };
 
         // A hung device is worth waiting for only if it is working on the same message.
-        if failure.answer != Answer::Pending || Some(failure.message) == own_message {
+        if failure.answer != AttemptOutcome::Pending || Some(failure.message) == own_message {
             failures.push(failure);
         }
     }
@@ -248,7 +245,7 @@ pub(super) fn leaves_failed_keys(
 ///
 /// The one with the oldest failure is the most likely to have recovered. If several failed on that
 /// same message, prefer one that may still deliver the signature, and otherwise the last one tried.
-fn next_to_retry(failures: &[Attempt]) -> Option<Attempt> {
+fn next_to_retry(failures: &[FailedAttempt]) -> Option<FailedAttempt> {
     let oldest = failures.iter().min()?;
     failures
         .iter()

@@ -54,7 +54,7 @@ fn view(unreachable: &[u64]) -> View {
         );
     }
     View {
-        me: Some(NodeId(1)),
+        own_id: Some(NodeId(1)),
         voters: [1, 2, 3].map(NodeId).into(),
         unreachable: [NodeId(2)].into(),
         silent: [NodeId(2)].into(),
@@ -95,7 +95,7 @@ fn next_leader(nodes: &BTreeMap<NodeId, Capabilities>) -> NodeId {
     for (id, node) in nodes {
         let mut peers = nodes.clone();
         peers.remove(id);
-        if !leaves_failed_keys(node, &peers) {
+        if !should_withdraw_failed_keys(node, &peers) {
             return *id;
         }
     }
@@ -119,10 +119,10 @@ fn each_device_gets_a_message_once_until_one_signs() {
                     break false;
                 }
 
-                let attempt = Attempt {
+                let attempt = FailedAttempt {
                     entry: entries.next().unwrap(),
                     message: tezos::Digest::of(&[step]),
-                    answer: Answer::Failed,
+                    answer: AttemptOutcome::Failed,
                 };
                 let failure = (refusing >> leader.0 & 1 == 1).then_some(attempt);
                 nodes
@@ -141,10 +141,10 @@ fn each_device_gets_a_message_once_until_one_signs() {
 
 #[test]
 fn a_late_answer_counts_only_for_its_message() {
-    use Answer::{Failed, Kept, Pending};
+    use AttemptOutcome::{Failed, Kept, Pending};
 
     let node = |(entry, message, answer)| {
-        let attempt = Attempt {
+        let attempt = FailedAttempt {
             entry,
             message: tezos::Digest::of(&[message]),
             answer,
@@ -154,7 +154,7 @@ fn a_late_answer_counts_only_for_its_message() {
             ..can_sign(&[(1, answer != Pending)])
         }
     };
-    let leaves = |own, peer| leaves_failed_keys(&node(own), &peers(&[(2, &node(peer))]));
+    let leaves = |own, peer| should_withdraw_failed_keys(&node(own), &peers(&[(2, &node(peer))]));
 
     // Both devices received message 1, so the one closer to a signature keeps its keys.
     assert!(leaves((2, 1, Failed), (1, 1, Pending)));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_store::codec;
 use rules::NodeId;
 use serde::de::DeserializeOwned;
-use tezos::{PublicKeyHash, printed};
+use tezos::{PublicKeyHash, sanitize};
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
 use crate::cluster::{Cluster, not_handled};
@@ -13,7 +13,7 @@ use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
 use crate::request::reply::Reply;
-use crate::request::{PartRequest, Parts, SignerRequest};
+use crate::request::{PartialSignRequest, PartialsBySplit, SignerRequest};
 
 impl Cluster {
     /// Forwards a signing request to node `to`.
@@ -28,16 +28,16 @@ impl Cluster {
     }
 
     /// Requests partial signatures from node `to`.
-    pub async fn parts(
+    pub async fn request_partial_signatures(
         &self,
         to: NodeId,
-        request: PartRequest,
+        request: PartialSignRequest,
         remaining: Duration,
-    ) -> Result<Parts, String> {
+    ) -> Result<PartialsBySplit, String> {
         self.call(to, ForwardedAction::Parts(request), remaining)
             .await
             .unwrap_or_else(|error| Err(error.to_string()))
-            .map_err(|reason: String| printed::line(&reason))
+            .map_err(|reason: String| sanitize::single_line(&reason))
     }
 
     /// Asks node `to` whether it can sign with these keys.
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Sends one step of a key transfer. The inner error is the receiver's reason for rejecting it.
-    pub(crate) async fn deliver(
+    pub(crate) async fn deliver_key(
         &self,
         to: NodeId,
         key: PublicKeyHash,
@@ -62,7 +62,7 @@ impl Cluster {
         let receipt: Result<_, String> = self
             .call(to, ForwardedAction::Receive(key, step), TIMEOUT_MAX)
             .await?;
-        Ok(receipt.map_err(|reason| printed::line(&reason)))
+        Ok(receipt.map_err(|reason| sanitize::single_line(&reason)))
     }
 
     /// Sends a request to node `to`. `T` must be the response type documented for `action`.

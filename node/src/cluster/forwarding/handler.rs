@@ -8,7 +8,7 @@ use raft_store::replica::Replica;
 use rules::NodeId;
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
-use crate::cluster::key_holder::{Forwarded, KeyHolder, KeyReceiver};
+use crate::cluster::key_holder::{ForwardContext, KeyHolder, KeyReceiver};
 use crate::cluster::log_format::activate_format_for_forwarded;
 use crate::cluster::{Context, after, not_handled};
 use crate::peers::transport::CallError;
@@ -34,15 +34,18 @@ impl ForwardHandler {
 
         let response = match request.action {
             ForwardedAction::Sign(request) => {
-                let forwarded = Some(Forwarded { from, remaining });
+                let forwarded = Some(ForwardContext { from, remaining });
                 codec::encode(&self.key_holder()?.sign(request, forwarded).await)
             }
             ForwardedAction::KeyStatus(keys) => {
                 codec::encode(&self.key_holder()?.key_status(&keys))
             }
-            ForwardedAction::Parts(request) => {
-                codec::encode(&self.key_holder()?.parts(from, request, deadline).await)
-            }
+            ForwardedAction::Parts(request) => codec::encode(
+                &self
+                    .key_holder()?
+                    .sign_partial(from, request, deadline)
+                    .await,
+            ),
             ForwardedAction::Shares { delete_old } => {
                 codec::encode(&self.key_holder()?.shares(delete_old).await)
             }
@@ -58,7 +61,7 @@ impl ForwardHandler {
             }
             ForwardedAction::Confirm => {
                 let applied = replica
-                    .confirm(deadline)
+                    .read_barrier(deadline)
                     .await
                     .map(|()| replica.state().applied().map(|id| id.index));
                 codec::encode(&applied)

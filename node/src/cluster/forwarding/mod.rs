@@ -15,7 +15,7 @@ use tezos::PublicKeyHash;
 
 pub(super) use self::handler::ForwardHandler;
 use crate::keys::delivery::Delivery;
-use crate::request::{PartRequest, SignerRequest};
+use crate::request::{PartialSignRequest, SignerRequest};
 
 /// The longest timeout that a node accepts for a peer's request.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ pub(super) enum ForwardedAction {
     /// Handle one step of a key transfer. Returns `Result<Receipt, String>`.
     Receive(PublicKeyHash, Delivery),
     /// Create partial signatures. Returns `Result<Parts, String>`.
-    Parts(PartRequest),
+    Parts(PartialSignRequest),
     /// Report key shares. Returns `NodeShares`.
     Shares { delete_old: bool },
 }

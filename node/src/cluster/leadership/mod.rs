@@ -33,9 +33,9 @@ pub enum TransferError {
     #[error("this node is not the leader")]
     NotLeader,
     #[error("no node can take over now; check the nodes with `quorate status`")]
-    Nobody,
+    NoSuccessor,
     #[error("node {0} did not take over in time")]
-    OutOfTime(NodeId),
+    TimedOut(NodeId),
 }
 
 /// The last transfer of leadership that this node started.
@@ -152,7 +152,7 @@ impl Leadership {
 
     fn situation(&self, view: &View) -> Situation {
         let times = &self.context.times;
-        let leader = view.me.unwrap_or_default();
+        let leader = view.own_id.unwrap_or_default();
         let own = self.context.own_capabilities();
         let keystore = *self.context.keystore_timing.lock();
         let state = self.state.lock();
@@ -256,13 +256,13 @@ impl Leadership {
 
             let live_voters = view.live_voters(Liveness::Fresh, &self.context.times);
             if live_voters.values().all(|voter| voter.draining) {
-                return Err(TransferError::Nobody);
+                return Err(TransferError::NoSuccessor);
             }
 
             // A successor may yet appear: a new leader learns from its first heartbeat which nodes
             // follow it, and a node that has just restarted is trusted within a second.
             let Ok(Ok(())) = timeout_at(deadline, views.changed()).await else {
-                return Err(TransferError::Nobody);
+                return Err(TransferError::NoSuccessor);
             };
         };
 
@@ -276,8 +276,8 @@ impl Leadership {
         let deadline = deadline.checked_add(allowance).unwrap_or(deadline);
         let new_leader = views.wait_for(|view| view.leader.is_some() && !view.is_leader);
         match timeout_at(deadline, new_leader).await {
-            Ok(Ok(view)) => view.leader.ok_or(TransferError::OutOfTime(to)),
-            Ok(Err(_)) | Err(_) => Err(TransferError::OutOfTime(to)),
+            Ok(Ok(view)) => view.leader.ok_or(TransferError::TimedOut(to)),
+            Ok(Err(_)) | Err(_) => Err(TransferError::TimedOut(to)),
         }
     }
 

@@ -138,7 +138,9 @@ impl Situation {
                 .intersection(&self.requested_keys)
                 .count();
             // All latencies below the threshold compare as equal, so health decides among them.
-            let latency_if_slow = self.signing_latency(id).max(self.times.slow_signature());
+            let latency_if_slow = self
+                .signing_latency(id)
+                .max(self.times.slow_signature_threshold());
             (
                 Reverse(requested),
                 !node.may_lead(),
@@ -191,7 +193,8 @@ impl Situation {
 
         let is_delivering = !self.is_leader_hung() && !mutant::active(Mutant::LeaderGivesUpKeys);
         let delay = self.latencies.disk(self.leader).max(self.apply_delay);
-        let is_stalled = delay > self.times.stall() && !mutant::active(Mutant::StuckLeaderStays);
+        let is_stalled =
+            delay > self.times.stall_threshold() && !mutant::active(Mutant::StuckLeaderStays);
         // Disks on shared storage slow down together, and a follower's report lags behind, so
         // demand a wide margin.
         let has_faster_disk = self.latencies.disk(id).saturating_mul(4) < delay;
@@ -223,7 +226,7 @@ impl Situation {
         let with_same_keystore = self.cluster_latency(id).saturating_add(keystore);
         let has_slower_network =
             self.is_much_longer(with_same_keystore, self.signing_latency(self.leader));
-        let has_stalled_disk = self.latencies.disk(id) > self.times.stall();
+        let has_stalled_disk = self.latencies.disk(id) > self.times.stall_threshold();
         if has_slower_network || has_stalled_disk || self.keystore_may_finish_before(id) {
             return None;
         }
@@ -234,7 +237,7 @@ impl Situation {
             && !is_slow_to_elect
             && !self.is_much_slower(id, self.leader);
         let has_better_keystore =
-            successor_keys != own_keys || (self.own.votes_only && !successor.votes_only);
+            successor_keys != own_keys || (self.own.is_voting_only && !successor.is_voting_only);
         if is_proven && has_better_keystore {
             return Some(Reason::Healthier);
         }
@@ -280,7 +283,7 @@ impl Situation {
     /// A leader with a stalled disk still commits through its followers, but it signs only what it
     /// has applied.
     fn is_leader_hung(&self) -> bool {
-        self.apply_delay > self.times.stuck()
+        self.apply_delay > self.times.stuck_threshold()
     }
 
     /// Drops the keys that the leader doesn't know as enabled, because nodes learn of changes at
@@ -335,7 +338,7 @@ impl Situation {
     /// Returns whether `latency` endangers the baker's deadline, and `alternative` saves more than
     /// an election costs.
     fn is_much_longer(&self, latency: Duration, alternative: Duration) -> bool {
-        latency > self.times.slow_signature()
+        latency > self.times.slow_signature_threshold()
             && latency.saturating_sub(alternative) > self.times.election_max
     }
 
@@ -364,7 +367,7 @@ impl Situation {
             .values()
             .chain([&self.own])
             .any(|node| !node.device_keys.is_empty());
-        has_device.then_some(Times::DEVICE_TURN)
+        has_device.then_some(Times::DEVICE_ROTATION_INTERVAL)
     }
 
     fn is_rotation_due(&self) -> bool {

@@ -83,7 +83,8 @@ impl Situation {
     }
 
     fn votes_only(self, id: u64) -> Self {
-        self.holds(id, &[]).node(id, |node| node.votes_only = true)
+        self.holds(id, &[])
+            .node(id, |node| node.is_voting_only = true)
     }
 
     fn awaits_trial(self, id: u64) -> Self {

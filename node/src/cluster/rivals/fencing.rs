@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use raft_store::data_dir::CREATE_AGAIN;
+use raft_store::data_dir::RECREATE_ADVICE;
 use raft_store::identity::ClusterState;
-use rules::lost_cluster::Orders;
+use rules::lost_cluster::FencingSignatures;
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use tokio::time::{sleep, timeout};
@@ -18,7 +18,7 @@ use super::Rivals;
 use crate::cluster::Cluster;
 use crate::cluster::raft_node::RaftNode;
 use crate::exit::{Exit, ExitError};
-use crate::hello::announcement::{Card, Claim, DISCOVERY_TIME};
+use crate::hello::announcement::{Announcement, Claim, DISCOVERY_TIME};
 
 impl Cluster {
     /// Returns whether this node can never sign again, although its process still runs.
@@ -39,7 +39,7 @@ impl Rivals {
     }
 
     /// Starts shutting down in response to a verified order. Later orders have no effect.
-    pub(super) fn begin_fencing(self: &Arc<Self>, order: Orders) {
+    pub(super) fn begin_fencing(self: &Arc<Self>, order: FencingSignatures) {
         let Some(raft_node) = self.context.raft_node.get() else {
             return;
         };
@@ -52,7 +52,7 @@ impl Rivals {
             .spawn(Arc::clone(self).fence(Arc::clone(raft_node), order));
     }
 
-    async fn fence(self: Arc<Self>, raft_node: Arc<RaftNode>, order: Orders) {
+    async fn fence(self: Arc<Self>, raft_node: Arc<RaftNode>, order: FencingSignatures) {
         tracing::error!(
             "received a fencing order from a recovered cluster; shutting down permanently"
         );
@@ -81,21 +81,21 @@ impl Rivals {
 
         let message = format!(
             "another cluster has recovered this cluster's keys and is signing with them; leave \
-             this node stopped, or {CREATE_AGAIN}"
+             this node stopped, or {RECREATE_ADVICE}"
         );
         self.context.stop(ExitError::new(Exit::Identity, message));
     }
 
     /// Returns an announcement with the order and the highest levels in this node's log.
-    fn final_report(&self, raft_node: &RaftNode, order: Orders) -> Card {
-        let mut report = Card {
+    fn final_report(&self, raft_node: &RaftNode, order: FencingSignatures) -> Announcement {
+        let mut report = Announcement {
             orders: [(raft_node.binding.cluster_id, order)].into(),
             ..self.basic_announcement()
         };
 
         // Claim to be fenced only if that was persisted. Otherwise, for example with a full disk,
         // this node could start again, so the new cluster must keep sending the order.
-        if let Ok((state, _)) = raft_node.reader.with_whole_log(&raft_node.log)
+        if let Ok((state, _)) = raft_node.reader.state_including_uncommitted(&raft_node.log)
             && self.context.data_dir.cluster() == ClusterState::Removed
         {
             report.stopped.insert(self.context.data_dir.fingerprint());
@@ -112,7 +112,11 @@ impl Rivals {
     }
 
     /// Merges a fenced peer's report into ours, because the new cluster may not reach that peer.
-    pub(super) async fn on_announcement_when_fenced(&self, sender: Fingerprint, theirs: &Card) {
+    pub(super) async fn on_announcement_when_fenced(
+        &self,
+        sender: Fingerprint,
+        theirs: &Announcement,
+    ) {
         let ours = self.own_announcement().await;
         let is_member = ours
             .members

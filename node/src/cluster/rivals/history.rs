@@ -197,12 +197,12 @@ impl Rivals {
 
 impl Cluster {
     /// Records a released signature, so that it can be announced to other clusters.
-    pub(crate) fn note_signed(&self, last: LastSigned) {
+    pub(crate) fn record_last_signed(&self, last: LastSigned) {
         let rivals = &self.0.rivals;
         let era = self.current_era(&last.key).unwrap_or_default();
         let starts_era = rivals.history.lock().insert(SignatureRecord { last, era });
         if starts_era {
-            rivals.news.notify_one();
+            rivals.urgent_update.notify_one();
         }
     }
 

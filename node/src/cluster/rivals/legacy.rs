@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use raft_store::codec;
 use rules::ClusterId;
-use rules::lost_cluster::Orders;
+use rules::lost_cluster::FencingSignatures;
 use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
@@ -17,7 +17,7 @@ use tezos::{ChainId, Level, PublicKeyHash};
 use super::Rivals;
 use super::rule::LocalCluster;
 use crate::cluster::not_handled;
-use crate::hello::announcement::{Card, Claim};
+use crate::hello::announcement::{Announcement, Claim};
 use crate::peers::transport::{CallError, RequestKind};
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -25,14 +25,14 @@ struct LegacyMessage {
     /// The ID of the lost cluster.
     cluster: ClusterId,
     /// The fencing orders that the sender knows for that cluster.
-    orders: Orders,
+    orders: FencingSignatures,
     /// The highest level of each key on each chain, if the sender can never sign again.
     stopped: Option<Vec<(PublicKeyHash, ChainId, Level)>>,
 }
 
 impl LegacyMessage {
     /// Extracts what an announcement says about `cluster`.
-    fn about(cluster: ClusterId, announcement: &Card) -> Self {
+    fn about(cluster: ClusterId, announcement: &Announcement) -> Self {
         let is_fenced = announcement.cluster == Some(cluster) && !announcement.stopped.is_empty();
         let stopped = if is_fenced {
             Some(announcement.highest_levels().collect())
@@ -55,7 +55,11 @@ impl LegacyMessage {
 impl Rivals {
     /// Exchanges legacy messages with the node `expected` at `address`, and returns its reply as an
     /// announcement.
-    pub(super) async fn probe_legacy(&self, address: &str, expected: Fingerprint) -> Option<Card> {
+    pub(super) async fn probe_legacy(
+        &self,
+        address: &str,
+        expected: Fingerprint,
+    ) -> Option<Announcement> {
         // Either that node's cluster is lost, or we are asking whether our own is.
         let lost =
             self.with_local_cluster(|local| local.lost_cluster_of(expected).map(|(id, _)| id));
@@ -63,7 +67,7 @@ impl Rivals {
         let request = LegacyMessage::about(lost.or(ours.cluster)?, &ours);
         let body = codec::encode(&request).ok()?;
 
-        let (sender, response) = self.call_stranger(address, RequestKind::Stop, body).await?;
+        let (sender, response) = self.call_unpinned(address, RequestKind::Stop, body).await?;
         if sender != expected {
             return None;
         }
@@ -96,8 +100,8 @@ impl Rivals {
         local: &LocalCluster<'_>,
         sender: Fingerprint,
         message: Option<LegacyMessage>,
-    ) -> Card {
-        let mut announcement = Card::default();
+    ) -> Announcement {
+        let mut announcement = Announcement::default();
         let mut final_levels = None;
         if let Some(message) = message {
             announcement.orders.insert(message.cluster, message.orders);

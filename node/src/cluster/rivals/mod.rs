@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use raft_store::state_machine::run_blocking;
-use rules::lost_cluster::Orders;
+use rules::lost_cluster::FencingSignatures;
 use rules::member::Fingerprint;
 use rules::state::State;
 use status::{Rival, Verdict};
@@ -35,12 +35,12 @@ use tokio::time::Instant;
 
 use self::history::History;
 pub(super) use self::history::save_history_periodically;
-pub use self::probing::card_at;
+pub use self::probing::fetch_announcement;
 use self::rule::LocalCluster;
-pub(crate) use self::rule::proven;
+pub(crate) use self::rule::verify_other_signer;
 use self::signing::Deferrals;
 use super::{Cluster, Context, LeaderMonitor};
-use crate::hello::announcement::{CLAIMS_MAX, Card, DISCOVERY_TIME};
+use crate::hello::announcement::{Announcement, CLAIMS_MAX, DISCOVERY_TIME};
 use crate::hello::{Extensions, VerifiedAnnouncement};
 use crate::peers::peer_table::PeerState;
 
@@ -64,11 +64,11 @@ pub(super) struct Rivals {
     deferrals: Deferrals,
     history: Mutex<History>,
     /// Set when this node accepts a fencing order for its own cluster.
-    fencing_order: OnceLock<Orders>,
+    fencing_order: OnceLock<FencingSignatures>,
     /// What this node announces once it has been fenced and has shut down Raft.
-    final_announcement: watch::Sender<Option<Card>>,
+    final_announcement: watch::Sender<Option<Announcement>>,
     /// Notified when there is something that peers should hear before the next scheduled hello.
-    pub(super) news: Notify,
+    pub(super) urgent_update: Notify,
 }
 
 #[derive(Debug)]
@@ -87,14 +87,18 @@ impl Rivals {
             history: Mutex::new(History::load(&context.data_dir)),
             fencing_order: OnceLock::new(),
             final_announcement: watch::Sender::new(None),
-            news: Notify::new(),
+            urgent_update: Notify::new(),
             context,
             leader_monitor,
         }
     }
 
     /// Handles an announcement from the node whose TLS key is `sender`.
-    async fn on_announcement(self: &Arc<Self>, sender: Fingerprint, mut announcement: Card) {
+    async fn on_announcement(
+        self: &Arc<Self>,
+        sender: Fingerprint,
+        mut announcement: Announcement,
+    ) {
         let order = self.verify_for_stranger(|local| local.fencing_order(&announcement).cloned());
         if let Some(order) = order {
             self.begin_fencing(order);
@@ -133,7 +137,7 @@ impl Rivals {
         if verdict >= Some(Verdict::GiveWay)
             && verdict != previous.and_then(|cached| cached.verdict)
         {
-            self.news.notify_one();
+            self.urgent_update.notify_one();
         }
 
         // Evict by verdict before age, so that a flood of unproven claims can't displace a proof.
@@ -226,7 +230,7 @@ impl Rivals {
         let mut trusted = BTreeSet::from([me]);
 
         let view = self.context.view.borrow();
-        let cluster = view.cluster;
+        let cluster = view.cluster_id;
         for (id, member) in &view.members {
             members.insert(member.fingerprint);
             if let Some(peer) = view.peers.get(id)

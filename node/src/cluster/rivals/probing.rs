@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::codec;
-use raft_store::runtime::within;
+use raft_store::runtime::in_current_process;
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use super::Rivals;
 use crate::cluster::{Cluster, not_handled};
-use crate::hello::announcement::{Card, Claim, DISCOVERY_TIME, NODES_MAX};
+use crate::hello::announcement::{Announcement, Claim, DISCOVERY_TIME, NODES_MAX};
 use crate::peers::tls_transport;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 
@@ -46,7 +46,9 @@ pub(super) async fn run(cluster: &Cluster) {
         for address in rivals.update_probe_targets() {
             let probe = match previous.remove(&address) {
                 Some(probe) => probe,
-                None => tasks.spawn(within(Arc::clone(rivals).probe_repeatedly(address.clone()))),
+                None => tasks.spawn(in_current_process(
+                    Arc::clone(rivals).probe_repeatedly(address.clone()),
+                )),
             };
             probes.insert(address, probe);
         }
@@ -93,7 +95,12 @@ impl Rivals {
 
             for (id, node) in &local.state.nodes {
                 if node.status == NodeStatus::Removed {
-                    retired.push(context.data_dir.peer_records().present(*id, &node.member));
+                    retired.push(
+                        context
+                            .data_dir
+                            .peer_records()
+                            .with_current_address(*id, &node.member),
+                    );
                 }
             }
 
@@ -131,7 +138,7 @@ impl Rivals {
             let lost_node = self.with_local_cluster(|local| {
                 local
                     .lost_clusters()
-                    .flat_map(|(_, lost)| lost.missing())
+                    .flat_map(|(_, lost)| lost.unfenced_nodes())
                     .find(|(_, node)| node.address == address)
                     .map(|(_, node)| node.fingerprint)
             });
@@ -184,7 +191,7 @@ impl Rivals {
         address: &Address,
         body: Vec<u8>,
     ) -> Option<Fingerprint> {
-        let (sender, response) = self.call_stranger(address, RequestKind::Card, body).await?;
+        let (sender, response) = self.call_unpinned(address, RequestKind::Card, body).await?;
         match response {
             Ok(response) => {
                 let reply = decode_announcement(&response.body).ok()?;
@@ -200,7 +207,7 @@ impl Rivals {
         self: &Arc<Self>,
         address: &Address,
         sender: Fingerprint,
-        mut reply: Card,
+        mut reply: Announcement,
     ) {
         // Report the address at which we reached the node, not the one that it claims.
         reply.address = address.clone();
@@ -209,7 +216,7 @@ impl Rivals {
 
     /// Sends a request to whichever node listens at `address`, and returns its node key and its
     /// response.
-    pub(super) async fn call_stranger(
+    pub(super) async fn call_unpinned(
         &self,
         address: &str,
         kind: RequestKind,
@@ -221,7 +228,7 @@ impl Rivals {
         self.context
             .clients
             .transport
-            .call_stranger(address, request, DISCOVERY_TIME)
+            .call_unpinned(address, request, DISCOVERY_TIME)
             .await
     }
 
@@ -248,12 +255,12 @@ impl Rivals {
     }
 
     /// Returns this node's announcement. If the node is being fenced, waits for its final report.
-    pub(super) async fn own_announcement(&self) -> Card {
+    pub(super) async fn own_announcement(&self) -> Announcement {
         if self.fencing_order.get().is_some() {
             let mut receiver = self.final_announcement.subscribe();
             return match receiver.wait_for(Option::is_some).await {
                 Ok(announcement) => announcement.clone().unwrap_or_default(),
-                Err(_closed) => Card::default(),
+                Err(_closed) => Announcement::default(),
             };
         }
 
@@ -274,20 +281,20 @@ impl Rivals {
     }
 
     /// Returns an announcement that only identifies the cluster and its members.
-    pub(super) fn basic_announcement(&self) -> Card {
+    pub(super) fn basic_announcement(&self) -> Announcement {
         let view = self.context.view.borrow();
         let records = self.context.data_dir.peer_records();
         let members = view
             .members
             .iter()
-            .map(|(id, member)| (*id, records.present(*id, member)))
+            .map(|(id, member)| (*id, records.with_current_address(*id, member)))
             .collect();
 
-        Card {
-            cluster: view.cluster,
+        Announcement {
+            cluster: view.cluster_id,
             address: self.context.address.clone(),
             members,
-            ..Card::default()
+            ..Announcement::default()
         }
     }
 
@@ -308,22 +315,22 @@ impl Rivals {
 
 /// Probes `address` from outside any cluster. Returns the node key of whichever node answers, and
 /// its announcement unless it is too old to send one.
-pub async fn card_at(address: &Address) -> Option<(Fingerprint, Option<Card>)> {
-    let anonymous = Card {
+pub async fn fetch_announcement(address: &Address) -> Option<(Fingerprint, Option<Announcement>)> {
+    let anonymous = Announcement {
         address: address.to_owned(),
-        ..Card::default()
+        ..Announcement::default()
     };
     let body = codec::encode(&anonymous).ok()?;
 
     let (sender, response) =
-        tls_transport::call_as_nobody(address, RequestKind::Card, body).await?;
+        tls_transport::call_anonymously(address, RequestKind::Card, body).await?;
     let announcement = response.and_then(|response| decode_announcement(&response.body));
     Some((sender, announcement.ok()))
 }
 
-fn decode_announcement(body: &[u8]) -> Result<Card, CallError> {
+fn decode_announcement(body: &[u8]) -> Result<Announcement, CallError> {
     codec::decode(body)
         .ok()
-        .filter(Card::is_valid)
+        .filter(Announcement::is_valid)
         .ok_or_else(|| not_handled("invalid cluster announcement"))
 }

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use rules::command::OperatorCommand;
-use rules::lost_cluster::{LostCluster, ORDERS_MAX, Orders};
-use rules::policy::StopRequest;
+use rules::lost_cluster::{FENCING_SIGNATURES_MAX, FencingSignatures, LostCluster};
+use rules::policy::FencingRequest;
 
 use super::rule::LocalCluster;
 use crate::cluster::{Capabilities, Cluster, after};
@@ -38,7 +38,10 @@ pub(super) async fn run(cluster: &Cluster) {
 
         for command in commands {
             let description = command.to_string();
-            match cluster.propose(command, after(cluster.deadline())).await {
+            match cluster
+                .propose(command, after(cluster.request_timeout()))
+                .await
+            {
                 Ok(_) => tracing::info!(
                     command = description,
                     "recorded progress in fencing the old cluster"
@@ -69,7 +72,7 @@ async fn sign_fencing_order(cluster: &Cluster) -> Option<OperatorCommand> {
         .0
         .rivals
         .with_local_cluster(|local| next_missing_order(local, &own))?;
-    let StopRequest { key, cluster: id } = request;
+    let FencingRequest { key, cluster: id } = request;
     let Reply::Proven { proof } = signer.sign(SignerRequest::Stop(request), None).await else {
         return None;
     };
@@ -78,7 +81,7 @@ async fn sign_fencing_order(cluster: &Cluster) -> Option<OperatorCommand> {
         id,
         add: Box::new(LostCluster {
             nodes: BTreeMap::new(),
-            orders: Orders::from([(key, proof)]),
+            orders: FencingSignatures::from([(key, proof)]),
         }),
         signed: Vec::new(),
     })
@@ -86,17 +89,17 @@ async fn sign_fencing_order(cluster: &Cluster) -> Option<OperatorCommand> {
 
 /// Finds a lost cluster, and a key that hasn't signed its order yet. Several keys sign each order,
 /// because an old node accepts only the keys that are enrolled in its own cluster.
-fn next_missing_order(local: &LocalCluster<'_>, own: &Capabilities) -> Option<StopRequest> {
+fn next_missing_order(local: &LocalCluster<'_>, own: &Capabilities) -> Option<FencingRequest> {
     for (cluster, lost) in local.lost_clusters() {
-        if lost.orders.len() >= ORDERS_MAX {
+        if lost.orders.len() >= FENCING_SIGNATURES_MAX {
             continue;
         }
 
         for &key in own.can_sign.keys() {
             // Shares sign only what the baker requests, and devices sign only Tezos messages.
-            let can_sign_order = own.has_whole_key(&key) && !own.device_keys.contains_key(&key);
+            let can_sign_order = own.has_full_key(&key) && !own.device_keys.contains_key(&key);
             if can_sign_order && !lost.orders.contains_key(&key) {
-                return Some(StopRequest { key, cluster });
+                return Some(FencingRequest { key, cluster });
             }
         }
     }

@@ -17,7 +17,7 @@ use status::{RemovalReport, Verdict};
 use super::Rivals;
 use super::rule::LocalCluster;
 use crate::cluster::Cluster;
-use crate::hello::announcement::Card;
+use crate::hello::announcement::Announcement;
 
 impl Rivals {
     /// Returns the current address of a known peer that has announced a membership without this
@@ -61,7 +61,7 @@ impl Cluster {
         let has_quorum = context
             .view
             .borrow()
-            .may_fail(&capabilities, &context.times)
+            .fault_tolerance(&capabilities, &context.times)
             .is_some();
         if has_quorum {
             return None;
@@ -70,7 +70,7 @@ impl Cluster {
     }
 }
 
-fn omits_this_node(local: &LocalCluster<'_>, announcement: &Card) -> bool {
+fn omits_this_node(local: &LocalCluster<'_>, announcement: &Announcement) -> bool {
     announcement.cluster == local.cluster
         && announcement
             .members
@@ -80,7 +80,7 @@ fn omits_this_node(local: &LocalCluster<'_>, announcement: &Card) -> bool {
 
 /// Returns whether an announcement describes a later membership of this cluster that works without
 /// this node.
-pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Card) -> bool {
+pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Announcement) -> bool {
     let Some((own_id, own)) = local
         .state
         .nodes
@@ -114,16 +114,16 @@ mod tests {
         }
     }
 
-    fn announcement_listing(ids: [u8; 3]) -> Card {
-        Card {
+    fn announcement_listing(ids: [u8; 3]) -> Announcement {
+        Announcement {
             cluster: CLUSTER,
             members: ids.map(|id| (NodeId(id.into()), member(id))).into(),
             majority: ids.map(|id| member(id).fingerprint).into(),
-            ..Card::default()
+            ..Announcement::default()
         }
     }
 
-    fn claims_removal_of_node_4(status: NodeStatus, announcement: &Card) -> bool {
+    fn claims_removal_of_node_4(status: NodeStatus, announcement: &Announcement) -> bool {
         let me = member(4).fingerprint;
         let state = State {
             nodes: [(
@@ -159,14 +159,14 @@ mod tests {
             ("earlier membership", announcement_listing([1, 2, 3])),
             (
                 "another cluster",
-                Card {
+                Announcement {
                     cluster: Some(ClusterId([8; 16])),
                     ..later.clone()
                 },
             ),
             (
                 "no quorum",
-                Card {
+                Announcement {
                     majority: [].into(),
                     ..later
                 },

@@ -58,14 +58,14 @@ impl Cluster {
         });
 
         match self.replica() {
-            Some(replica) => OldNode::with(&replica.state(), &running),
+            Some(replica) => OldNode::unfenced_or_running(&replica.state(), &running),
             None => Vec::new(),
         }
     }
 
     /// Returns the announced signatures that appear to prove another signer, with their senders'
     /// addresses. This node's state may be stale, so check them again after a read barrier.
-    pub(crate) fn proofs(&self) -> Vec<(Address, LastSigned)> {
+    pub(crate) fn other_signer_evidence(&self) -> Vec<(Address, LastSigned)> {
         self.0.rivals.with_announcements(|local, announcements| {
             let mut proofs = Vec::new();
             for verified in announcements {

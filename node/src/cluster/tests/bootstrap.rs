@@ -35,7 +35,7 @@ async fn bootstrap_is_repeatable_and_ignores_the_order() {
 
     let other = [world.members[0].clone()];
     let error = world.nodes[&NodeId(1)].bootstrap(&other).await.unwrap_err();
-    assert!(error.what.contains("belongs to cluster"), "{error}");
+    assert!(error.message.contains("belongs to cluster"), "{error}");
     assert_eq!(error.exit, Exit::Identity);
 }
 
@@ -73,6 +73,8 @@ async fn every_node_applies_a_granted_watermark() {
     // All grants have been dropped.
     let leader = world.leader().await;
     let index = world.nodes[&leader].view().borrow().committed.unwrap();
-    let outstanding = world.nodes[&leader].outstanding(index, deadline()).await;
-    assert!(outstanding.done(), "{outstanding:?}");
+    let outstanding = world.nodes[&leader]
+        .wait_for_outstanding_grants(index, deadline())
+        .await;
+    assert!(outstanding.is_drained(), "{outstanding:?}");
 }

@@ -14,7 +14,7 @@ use crate::exit::{Exit, ExitError};
 const ANY_PORT: &str = "127.0.0.1:0";
 
 async fn exit_error(node: &Cluster) -> ExitError {
-    timeout(TIMEOUT, node.must_stop())
+    timeout(TIMEOUT, node.wait_for_fatal_error())
         .await
         .expect("the node must stop")
 }
@@ -107,7 +107,7 @@ async fn a_clone_of_a_running_node_is_not_trusted_r11() {
         "its data directory was restored",
     ];
     assert!(
-        reasons.iter().any(|reason| error.what.contains(reason)),
+        reasons.iter().any(|reason| error.message.contains(reason)),
         "{error}"
     );
     drop(clone);
@@ -170,8 +170,8 @@ async fn a_restored_older_copy_is_not_trusted_r11() {
     let error = exit_error(&restored).await;
     assert_eq!(error.exit, Exit::Damaged);
     // The leader and the follower have different reasons, and either may come first.
-    assert!(error.what.contains("log ends at"), "{error}");
-    assert!(error.what.contains("was restored"), "{error}");
+    assert!(error.message.contains("log ends at"), "{error}");
+    assert!(error.message.contains("was restored"), "{error}");
 
     let untrusted = |view: &View| view.peers[&NodeId(3)].untrusted_because.is_some();
     world

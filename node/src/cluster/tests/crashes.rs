@@ -17,7 +17,7 @@ async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
         .await
         .unwrap();
 
-    let error = timeout(TIMEOUT, node.must_stop())
+    let error = timeout(TIMEOUT, node.wait_for_fatal_error())
         .await
         .expect("the node must stop");
     assert_eq!(error.exit, Exit::Failed, "{error}");

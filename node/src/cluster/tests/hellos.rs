@@ -107,8 +107,12 @@ impl PeerService for Tap {
         self.service.handle(peer, request)
     }
 
-    fn meet(&self, stranger: (Fingerprint, Option<IpAddr>), request: PeerRequest) -> Response {
-        self.service.meet(stranger, request)
+    fn handle_discovery(
+        &self,
+        stranger: (Fingerprint, Option<IpAddr>),
+        request: PeerRequest,
+    ) -> Response {
+        self.service.handle_discovery(stranger, request)
     }
 }
 
@@ -137,7 +141,7 @@ async fn assert_news_arrives(nodes: &BTreeMap<NodeId, Node>, text: &str) {
         };
         nodes[&id]
             .cluster
-            .publish(|extensions| extensions.witness = Some(report));
+            .update_hello_extensions(|extensions| extensions.witness = Some(report));
     }
     sleep(Duration::from_millis(650)).await;
 

@@ -11,16 +11,16 @@ use raft_store::types::{Entry, SnapshotMeta};
 use rules::command::OperatorCommand;
 use rules::names::{Address, NodeName, Version};
 use serde::de::DeserializeOwned;
-use test_kit::hostile::{Inventor, MARK, TEXT};
+use test_kit::hostile::{MARK, MessageGenerator, TEXT};
 use tezos::{ChainId, Curve, Digest, SecretKey};
 
 use crate::cluster::hello_channel::HelloReply;
-use crate::cluster::{Card, NodeShares};
+use crate::cluster::{Announcement, NodeShares};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::Receipt;
-use crate::peers::invitation::{Visit, Welcome};
+use crate::peers::invitation::{JoinRequest, JoinResponse};
 use crate::request::reply::Reply;
-use crate::request::{PartRequest, SignerRequest};
+use crate::request::{PartialSignRequest, SignerRequest};
 
 const SEEDS: u64 = 300;
 
@@ -28,7 +28,7 @@ const SEEDS: u64 = 300;
 const SPARED: &[&str] = &["authentication", "id", "modulus", "exponent"];
 
 /// Returns a message generator that uses hostile text wherever a field accepts it.
-fn inventor(is_json: bool) -> Inventor {
+fn inventor(is_json: bool) -> MessageGenerator {
     let key = SecretKey::generate(Curve::Ed25519).unwrap();
     let public = key.public_key();
     let signature = key.sign(b"");
@@ -57,7 +57,7 @@ fn inventor(is_json: bool) -> Inventor {
         ChainId::MAINNET.0.to_vec(),
     ];
 
-    Inventor {
+    MessageGenerator {
         texts: hostile.into_iter().chain(valid).collect(),
         bytes,
         spared: SPARED,
@@ -70,7 +70,7 @@ fn inventor(is_json: bool) -> Inventor {
 fn assert_sanitized<T: Debug + DeserializeOwned>() -> usize {
     let inventor = inventor(false);
     let messages: Vec<_> = (0..SEEDS)
-        .filter_map(|seed| inventor.invent::<T>(seed))
+        .filter_map(|seed| inventor.generate::<T>(seed))
         .map(|message| format!("{message:?}"))
         .collect();
     assert!(
@@ -113,9 +113,9 @@ fn other_peer_messages_carry_no_free_text() {
         assert_sanitized::<Form<Entry>>(),
         assert_sanitized::<Form<SnapshotMeta>>(),
         assert_sanitized::<ClusterBinding>(),
-        assert_sanitized::<Card>(),
+        assert_sanitized::<Announcement>(),
         assert_sanitized::<SignerRequest>(),
-        assert_sanitized::<PartRequest>(),
+        assert_sanitized::<PartialSignRequest>(),
         assert_sanitized::<Receipt>(),
     ];
     assert_eq!(with_text, [0; 8]);
@@ -125,9 +125,9 @@ fn other_peer_messages_carry_no_free_text() {
 fn an_invitation_cannot_inject_text_into_a_file() {
     let inventor = inventor(true);
     for seed in 0..SEEDS {
-        assert!(!format!("{:?}", inventor.invent::<Visit>(seed).unwrap()).contains(MARK));
+        assert!(!format!("{:?}", inventor.generate::<JoinRequest>(seed).unwrap()).contains(MARK));
 
-        let mut welcome: Welcome = inventor.invent(seed).unwrap();
+        let mut welcome: JoinResponse = inventor.generate(seed).unwrap();
         // The joining node takes only the settings whose names it knows.
         welcome.times = Default::default();
         welcome.settings = Default::default();
@@ -145,7 +145,7 @@ fn an_invitation_cannot_inject_text_into_a_file() {
 #[test]
 fn untrusted_json_has_its_control_characters_escaped() {
     let json = serde_json::json!({ TEXT: [{ "a": TEXT }], "b": [[TEXT]] }).to_string();
-    let read: serde_json::Value = crate::input::foreign(json.as_bytes()).unwrap();
+    let read: serde_json::Value = crate::input::parse_untrusted_json(json.as_bytes()).unwrap();
     let shown = read.to_string();
     assert!(
         shown.is_ascii() && !shown.replace(r"\\", "").contains(r"\u") && !shown.contains(r"\nMARK"),
@@ -175,7 +175,7 @@ fn addresses_names_and_versions_contain_only_safe_characters() {
         for text in texts {
             let parsed = [
                 text.parse::<Address>().map(|address| address.to_string()),
-                Address::typed(&text, 1).map(|address| address.to_string()),
+                Address::parse_user_input(&text, 1).map(|address| address.to_string()),
                 text.parse::<NodeName>().map(|name| name.to_string()),
                 text.parse::<Version>().map(|version| version.to_string()),
             ];
@@ -204,11 +204,15 @@ fn common_spellings_of_an_address_are_accepted() {
         ("n1.example:80", "n1.example:80 tcp://n1.example:80/"),
     ] {
         for text in spellings.split(' ') {
-            assert_eq!(Address::typed(text, 7).as_deref(), Ok(expected), "{text}");
+            assert_eq!(
+                Address::parse_user_input(text, 7).as_deref(),
+                Ok(expected),
+                "{text}"
+            );
         }
     }
 
-    let error = Address::typed("10.0.0.1/status", 7).unwrap_err();
+    let error = Address::parse_user_input("10.0.0.1/status", 7).unwrap_err();
     assert!(error.contains("path"));
 }
 
@@ -222,11 +226,11 @@ fn a_shell_reads_a_quoted_word_unchanged() {
         .flat_map(|first| pieces.clone().map(move |second| [first, second].concat()))
         .collect();
 
-    let quoted: Vec<_> = words.iter().map(tezos::printed::shell).collect();
+    let quoted: Vec<_> = words.iter().map(tezos::sanitize::shell_quote).collect();
     assert!(
         quoted
             .iter()
-            .all(|word| !word.contains('`') && tezos::printed::line(word) == *word)
+            .all(|word| !word.contains('`') && tezos::sanitize::single_line(word) == *word)
     );
 
     let script = format!(r"printf '%s\0' {}", quoted.join(" "));

@@ -86,7 +86,7 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
             let hello = |peer: NodeId| view.peers[&peer].hello.as_ref();
             [NodeId(2), NodeId(3)].iter().all(|peer| {
                 hello(*peer).is_some_and(|hello| hello.committed.is_some())
-                    && view.peers[peer].reported.is_some()
+                    && view.peers[peer].reported_trust.is_some()
             })
         })
         .await;

@@ -75,7 +75,7 @@ async fn each_level_is_granted_once_while_leadership_moves() {
     for _ in 0..ATTEMPTS {
         let leader = world.leader().await;
         let (_, follower) = world.nodes.iter().find(|(id, _)| **id != leader).unwrap();
-        refused = Some(follower.transfer(deadline()).await);
+        refused = Some(follower.transfer_leadership(deadline()).await);
         if refused == Some(Err(TransferError::NotLeader)) {
             return;
         }
@@ -95,9 +95,9 @@ async fn transfer(world: &World) {
             })
             .await;
 
-        match world.nodes[&leader].transfer(deadline()).await {
+        match world.nodes[&leader].transfer_leadership(deadline()).await {
             Ok(_) => return,
-            Err(error @ (TransferError::Nobody | TransferError::NotLeader)) => {
+            Err(error @ (TransferError::NoSuccessor | TransferError::NotLeader)) => {
                 results.push(error.to_string());
             }
             Err(error) => panic!("node {leader}: {error}"),
@@ -322,7 +322,7 @@ async fn a_leader_with_a_truncated_tail_stays_trusted() {
         }
 
         let mut view = world.nodes[&first].view();
-        let grown = view.wait_for(|view| view.last_log > before.map(|id| id.index));
+        let grown = view.wait_for(|view| view.last_log_index > before.map(|id| id.index));
         if timeout(Duration::from_secs(2), grown).await.is_ok() {
             tail = Some((level, first, others));
             break;

@@ -16,7 +16,8 @@ use crate::config::Times;
 const DOWNTIME: Duration = Duration::from_millis(50);
 
 fn is_fault_tolerant(view: &View) -> bool {
-    view.leader.is_some() && view.may_fail(&Capabilities::default(), &Times::default()) == Some(1)
+    view.leader.is_some()
+        && view.fault_tolerance(&Capabilities::default(), &Times::default()) == Some(1)
 }
 
 /// Returns three nodes that have been running for a while, and their IDs with the leader first.
@@ -40,7 +41,7 @@ async fn restart(
     closes_port: bool,
 ) {
     nodes[&id].disk.crash();
-    nodes[&id].process.end();
+    nodes[&id].process.kill();
     if closes_port {
         lock(&world.ports).remove(&address(id));
     }
@@ -99,7 +100,10 @@ async fn a_stopping_leader_waits_until_its_followers_trust_each_other_r33() {
     assert!(!trusts());
     assert!(!is_fault_tolerant(&stopping.view().borrow()));
 
-    stopping.transfer(Instant::now() + TIMEOUT).await.ok();
+    stopping
+        .transfer_leadership(Instant::now() + TIMEOUT)
+        .await
+        .ok();
     assert!(!stopping.view().borrow().is_leader && trusts());
 }
 
@@ -108,12 +112,12 @@ async fn split_votes_are_followed_by_another_election() {
     let world = Arc::new(World::default());
     let (nodes, [leader, others @ ..]) = settled_cluster(&world).await;
 
-    nodes[&leader].process.end();
+    nodes[&leader].process.kill();
     lock(&world.ports).remove(&address(leader));
     let killed = Instant::now();
     for id in others {
         nodes[&id]
-            .sees(|view| view.peers[&leader].has_ended())
+            .sees(|view| view.peers[&leader].has_exited())
             .await;
     }
 

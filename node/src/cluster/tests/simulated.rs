@@ -31,7 +31,11 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
     for (id, node) in &nodes {
         let limits = Limits::default();
         let metrics = Arc::default();
-        let path = node.sign_path(Keyring::of([signer.shared()]), &limits, &metrics);
+        let path = node.sign_path(
+            Keyring::from_keystores([signer.shared()]),
+            &limits,
+            &metrics,
+        );
         paths.insert(*id, path.await);
     }
     enroll(&nodes[&NodeId(2)], signer.key()).await;
@@ -41,7 +45,7 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
         let request = attest(signer.key().hash(), level);
         let reply = nodes[&id]
             .process
-            .spawn(async move { path.request(request).await })
+            .spawn(async move { path.handle_request(request).await })
             .await
             .unwrap();
         let Reply::Signed { signature, .. } = reply else {
@@ -61,7 +65,7 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
     world.record(format!("{leader} is killed"));
     let killed = Instant::now();
     nodes[&leader].disk.crash();
-    nodes[&leader].process.end();
+    nodes[&leader].process.kill();
     lock(&world.ports).remove(&address(leader));
     nodes[&others[0]]
         .sees(|view| view.leader.is_some_and(|id| id != leader))
@@ -214,6 +218,8 @@ async fn a_full_disk_stops_the_node_with_the_io_exit_code() {
         .await
         .ok();
 
-    let error = timeout(TIMEOUT, node.cluster.must_stop()).await.unwrap();
+    let error = timeout(TIMEOUT, node.cluster.wait_for_fatal_error())
+        .await
+        .unwrap();
     assert_eq!(error.exit, Exit::Io, "{error}");
 }

@@ -163,7 +163,7 @@ impl World {
 }
 
 async fn wait_for_exit(process: &Process) {
-    while !process.has_ended() {
+    while !process.is_killed() {
         sleep(DELAY).await;
     }
 }
@@ -208,7 +208,7 @@ impl Transport for Endpoint {
     }
 
     /// These tests have only one cluster, so probes for other clusters go unanswered.
-    fn call_stranger<'a>(
+    fn call_unpinned<'a>(
         &'a self,
         _address: &'a str,
         _request: PeerRequest,

@@ -11,7 +11,7 @@ use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
 use rules::{ClusterId, NodeId};
-use status::Stuck;
+use status::StuckReason;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
@@ -20,16 +20,16 @@ use super::capabilities::{Capabilities, key_fault_tolerance};
 use super::latency::Latencies;
 use crate::config::{RTT_MAX, Times, plus_round_trips};
 use crate::hello::Latency;
-use crate::keys::share::{Holding, ShareReport};
+use crate::keys::share::{HeldShares, ShareReport};
 use crate::peers::peer_table::{Liveness, PeerState};
 
 /// This node's view of the cluster. It can be stale, so it never authorizes a signature.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// This node's ID, once it belongs to a cluster.
-    pub me: Option<NodeId>,
+    pub own_id: Option<NodeId>,
     /// The cluster's ID, once this node belongs to one.
-    pub cluster: Option<ClusterId>,
+    pub cluster_id: Option<ClusterId>,
     /// The last leader known to Raft, which may since have failed or lost its quorum. See
     /// [`followed_leader`](Self::followed_leader).
     pub leader: Option<NodeId>,
@@ -40,7 +40,7 @@ pub struct View {
     /// When a quorum last acknowledged this node as the leader.
     pub quorum_ack_at: Option<Instant>,
     /// The index of the last entry in this node's log.
-    pub last_log: Option<u64>,
+    pub last_log_index: Option<u64>,
     /// The index of the last entry that this node has applied.
     pub applied: Option<u64>,
     /// The index of the last entry that this node knows to be committed.
@@ -60,9 +60,9 @@ pub struct View {
     pub silent: BTreeSet<NodeId>,
     /// The members that answer, but do not store and apply entries in time. This node can be one of
     /// them.
-    pub stuck: BTreeMap<NodeId, Stuck>,
+    pub stuck: BTreeMap<NodeId, StuckReason>,
     /// How long the oldest entry has waited to be stored or applied on this node.
-    pub delay: Duration,
+    pub oldest_pending_age: Duration,
     /// How long the oldest committed entry has waited to be applied on this node.
     pub apply_delay: Duration,
     /// The members that vote in the last committed membership; empty until this node knows one.
@@ -82,7 +82,7 @@ impl View {
     pub(crate) fn peer_name(&self, id: NodeId) -> String {
         self.peers
             .get(&id)
-            .and_then(|peer| peer.extensions.note.as_ref()?.name.as_ref())
+            .and_then(|peer| peer.extensions.diagnostics.as_ref()?.name.as_ref())
             .map_or_else(|| format!("node {id}"), ToString::to_string)
     }
 
@@ -116,11 +116,11 @@ impl View {
         let rtts = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.last_trip().is_some())
+            .filter(|(_, peer)| peer.last_rtt().is_some())
             .map(|(id, peer)| (*id, peer.uncapped_rtt()))
             .collect();
         Latency {
-            disk: self.last_fsync.max(self.delay),
+            disk: self.last_fsync.max(self.oldest_pending_age),
             keystore: None,
             rtts,
         }
@@ -155,7 +155,7 @@ impl View {
         }
         self.latencies(times)
             .election(candidate)
-            .min(times.stuck().saturating_mul(3))
+            .min(times.stuck_threshold().saturating_mul(3))
     }
 
     /// Returns whether a node stores and applies entries in time.
@@ -168,17 +168,17 @@ impl View {
     }
 
     pub(crate) fn is_stuck(&self) -> bool {
-        self.me.is_some_and(|me| self.stuck.contains_key(&me))
+        self.own_id.is_some_and(|me| self.stuck.contains_key(&me))
     }
 
     pub(super) fn is_only_voter(&self) -> bool {
-        self.voters.len() == 1 && self.me.is_some_and(|me| self.voters.contains(&me))
+        self.voters.len() == 1 && self.own_id.is_some_and(|me| self.voters.contains(&me))
     }
 
     /// Returns whether this node will be removed, or was removed.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        self.me
+        self.own_id
             .and_then(|me| self.nodes.get(&me))
             .is_some_and(|node| node.status >= NodeStatus::Leaving)
     }
@@ -188,7 +188,7 @@ impl View {
     #[must_use]
     pub fn followed_leader(&self, times: &Times) -> Option<NodeId> {
         let leader = self.leader?;
-        let is_followed = if self.me == Some(leader) {
+        let is_followed = if self.own_id == Some(leader) {
             self.has_recent_quorum_ack(times)
         } else {
             let peer = self.peers.get(&leader)?;
@@ -216,9 +216,9 @@ impl View {
     /// each other, and each key or enough of its shares. Returns `None` if fewer than a quorum are
     /// responding.
     #[must_use]
-    pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
+    pub fn fault_tolerance(&self, own: &Capabilities, times: &Times) -> Option<usize> {
         let quorum = self.quorum_size();
-        let mut healthy = self.responding(own, times);
+        let mut healthy = self.responding_capabilities(own, times);
         if healthy.len() < quorum {
             return None;
         }
@@ -249,7 +249,7 @@ impl View {
     /// Counts the nodes in `among` that have mutual trust and a two-way link with `node`, including
     /// `node` itself.
     fn count_connected(&self, node: NodeId, among: &BTreeMap<NodeId, Capabilities>) -> usize {
-        self.trusted_by(node)
+        self.mutually_trusted_voters(node)
             .into_iter()
             .filter(|other| among.contains_key(other))
             .filter(|&other| {
@@ -260,16 +260,20 @@ impl View {
     }
 
     /// Returns the capabilities of each responding voter, using `own` for this node.
-    pub(crate) fn responding(
+    pub(crate) fn responding_capabilities(
         &self,
         own: &Capabilities,
         times: &Times,
     ) -> BTreeMap<NodeId, Capabilities> {
         let mut responding = BTreeMap::new();
         for id in self.responding_voters(times) {
-            if self.me == Some(id) {
+            if self.own_id == Some(id) {
                 responding.insert(id, own.clone());
-            } else if let Some(peer) = self.peers.get(&id).and_then(Capabilities::of_trusted) {
+            } else if let Some(peer) = self
+                .peers
+                .get(&id)
+                .and_then(Capabilities::from_trusted_peer)
+            {
                 responding.insert(id, peer);
             }
         }
@@ -279,7 +283,7 @@ impl View {
     /// Returns the voters that are running, trusted and responsive, including this node.
     pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = NodeId> {
         self.voters.iter().copied().filter(move |id| {
-            self.me == Some(*id)
+            self.own_id == Some(*id)
                 || self.peers.get(id).is_some_and(|peer| {
                     peer.liveness(times).is_responsive() && peer.running_boot().is_some()
                 })
@@ -287,7 +291,7 @@ impl View {
     }
 
     /// Returns the voters that have mutual trust with `node`, including `node` itself.
-    pub(crate) fn trusted_by(&self, node: NodeId) -> BTreeSet<NodeId> {
+    pub(crate) fn mutually_trusted_voters(&self, node: NodeId) -> BTreeSet<NodeId> {
         self.voters
             .iter()
             .copied()
@@ -301,7 +305,7 @@ impl View {
         match self.peers.get(&from) {
             // `from` is this node, which records only the boots that it trusts.
             None => boot.is_some(),
-            Some(peer) if self.me == Some(to) => peer.trusts_this_node(),
+            Some(peer) if self.own_id == Some(to) => peer.trusts_this_node(),
             Some(peer) => boot.is_some_and(|boot| peer.trusts(to, boot)),
         }
     }
@@ -312,26 +316,30 @@ impl View {
 
     /// Returns whether enough nodes can contribute partial signatures to go with one of this node's
     /// shares of a threshold key.
-    pub(crate) fn has_partners(&self, key: &PublicKeyHash, own: &Holding) -> bool {
+    pub(crate) fn has_enough_cosigners(&self, key: &PublicKeyHash, own: &HeldShares) -> bool {
         let can_contribute = |id: NodeId, share: &ShareReport| {
-            if self.me == Some(id) {
-                return own.has(id, share.id);
+            if self.own_id == Some(id) {
+                return own.contains_share(id, share.id);
             }
             let Some(peer) = self.peers.get(&id) else {
                 return false;
             };
-            if peer.has_ended() || self.silent.contains(&id) {
+            if peer.has_exited() || self.silent.contains(&id) {
                 return false;
             }
 
             let holding = peer.extensions.shares.get(key);
-            holding.is_some_and(|holding| holding.has(id, share.id))
+            holding.is_some_and(|holding| holding.contains_share(id, share.id))
         };
 
         own.shares
             .iter()
-            .filter(|share| self.me == Some(share.holder))
-            .any(|share| share.spare(|id| can_contribute(id, share)).is_some())
+            .filter(|share| self.own_id == Some(share.holder))
+            .any(|share| {
+                share
+                    .fault_tolerance(|id| can_contribute(id, share))
+                    .is_some()
+            })
     }
 
     /// Returns whether this node is leaving, and its vote is no longer needed.
@@ -339,7 +347,7 @@ impl View {
     /// **Invariant:** a node leaves only when neither the committed membership nor a newer one in
     /// its log contains it. The newer one may need its vote, or may never be committed.
     pub(super) fn has_left(&self) -> bool {
-        let Some(me) = self.me else {
+        let Some(me) = self.own_id else {
             return false;
         };
         if self.committed_voters.is_empty() {
@@ -359,10 +367,10 @@ impl View {
     ) -> BTreeMap<NodeId, Capabilities> {
         let mut live = BTreeMap::new();
         for (&id, peer) in &self.peers {
-            if !self.voters.contains(&id) || peer.has_ended() || peer.liveness(times) > worst {
+            if !self.voters.contains(&id) || peer.has_exited() || peer.liveness(times) > worst {
                 continue;
             }
-            if let Some(mut capabilities) = Capabilities::of(peer) {
+            if let Some(mut capabilities) = Capabilities::from_peer(peer) {
                 capabilities.reached_by = self.reached_by(id);
                 live.insert(id, capabilities);
             }
@@ -404,7 +412,7 @@ impl View {
         is_stopping: bool,
     ) -> BTreeMap<NodeId, Capabilities> {
         let stays = |id: &&NodeId| match self.peers.get(id) {
-            Some(peer) => !peer.has_ended(),
+            Some(peer) => !peer.has_exited(),
             None => !is_stopping,
         };
         let staying = self.voters.iter().filter(stays).count();
@@ -418,14 +426,20 @@ impl View {
             // previous leader's last hello can still be fresh after it has failed.
             let acked_at = self.acked_at.get(id);
             let append_time = latencies
-                .rtt(self.me.unwrap_or_default(), *id)
+                .rtt(self.own_id.unwrap_or_default(), *id)
                 .saturating_add(latencies.disk(*id));
             let limit = self
                 .plus_round_trips(times.election_max, 3)
                 .max(append_time.saturating_mul(3));
             let follows = acked_at.is_some_and(|time| time.elapsed() < limit) && self.keeps_up(*id);
 
-            follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
+            follows
+                && self
+                    .mutually_trusted_voters(*id)
+                    .iter()
+                    .filter(stays)
+                    .count()
+                    >= needed
         });
         successors
     }

@@ -58,7 +58,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
         let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
         let third = peer_with(&[], [(Tag::TrustedBoots.into(), boots)].into());
         let view = View {
-            me: Some(NodeId(1)),
+            own_id: Some(NodeId(1)),
             leader: Some(NodeId(3)),
             voters: [1, 2, 3].map(NodeId).into(),
             peers: [(NodeId(2), peer(&[])), (NodeId(3), third)].into(),
@@ -72,7 +72,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
         };
 
         assert_eq!(
-            view.may_fail(&Capabilities::default(), &times),
+            view.fault_tolerance(&Capabilities::default(), &times),
             Some(may_fail)
         );
         assert_eq!(view.successors(&times, true).len(), after_stop);
@@ -83,7 +83,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
 #[test]
 fn a_leader_without_a_quorum_is_not_reported() {
     let mut view = View {
-        me: Some(NodeId(1)),
+        own_id: Some(NodeId(1)),
         leader: Some(NodeId(2)),
         voters: (1..=5).map(NodeId).collect(),
         silent: [3, 4, 5].map(NodeId).into(),
@@ -106,7 +106,7 @@ fn a_leader_without_a_quorum_is_not_reported() {
 #[test]
 fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
     let mut view = View {
-        me: Some(NodeId(1)),
+        own_id: Some(NodeId(1)),
         voters: [1, 2, 3].map(NodeId).into(),
         peers: [(NodeId(2), peer(&[])), (NodeId(3), peer(&[]))].into(),
         ..View::default()
@@ -117,7 +117,7 @@ fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
             can_sign: [(key(), has_key)].into(),
             ..Capabilities::default()
         };
-        view.may_fail(&own, &times)
+        view.fault_tolerance(&own, &times)
     };
 
     assert_eq!(may_fail(&view, true), Some(0), "there is no leader");
@@ -135,7 +135,7 @@ fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
 #[test]
 fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
     let mut view = View {
-        me: Some(NodeId(1)),
+        own_id: Some(NodeId(1)),
         leader: Some(NodeId(2)),
         voters: [1, 2, 3].map(NodeId).into(),
         peers: [(NodeId(2), peer(&[])), (NodeId(3), peer(&[]))].into(),
@@ -145,7 +145,10 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
         can_sign: [(key(), false)].into(),
         ..Capabilities::default()
     };
-    assert_eq!(view.may_fail(&without_key, &Times::default()), Some(1));
+    assert_eq!(
+        view.fault_tolerance(&without_key, &Times::default()),
+        Some(1)
+    );
 
     let standby = view
         .peers
@@ -155,7 +158,10 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
         .as_mut()
         .unwrap();
     standby.disk = rules::member::DiskHealth::Full;
-    assert_eq!(view.may_fail(&without_key, &Times::default()), Some(0));
+    assert_eq!(
+        view.fault_tolerance(&without_key, &Times::default()),
+        Some(0)
+    );
 }
 
 #[test]
@@ -165,7 +171,7 @@ fn a_leaving_node_stays_while_its_vote_may_be_needed() {
         status: NodeStatus::Leaving,
     };
     let mut view = View {
-        me: Some(NodeId(4)),
+        own_id: Some(NodeId(4)),
         nodes: [(NodeId(4), leaving)].into(),
         committed_voters: [NodeId(1)].into(),
         voters: [1, 4].map(NodeId).into(),

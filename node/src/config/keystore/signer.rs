@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
-use tezos::typed::{is_hidden, trim};
+use tezos::user_input::{is_hidden, trim};
 
 use super::{KeystoreConfig, Table};
 use crate::config::checker::Checker;
@@ -44,11 +44,12 @@ pub enum SignerAddress {
 impl SignerAddress {
     /// The default ports of octez-signer (HTTP and socket), Signatory, tacoinfra's signer, TezBake
     /// and TezSign.
-    pub const USUAL_PORTS: [u16; 5] = [6732, 7732, 5000, 20090, 20091];
+    pub const COMMON_SIGNER_PORTS: [u16; 5] = [6732, 7732, 5000, 20090, 20091];
     /// The port that the manual recommends for an upstream signer.
-    pub const PORT: u16 = 20190;
+    pub const RECOMMENDED_PORT: u16 = 20190;
     /// The link-local address of a USB device that runs its own signer.
-    pub const CABLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)), 7732);
+    pub const USB_LINK_ADDRESS: SocketAddr =
+        SocketAddr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)), 7732);
 
     /// Returns its IP address and port, unless it is a Unix socket.
     pub const fn socket(&self) -> Option<SocketAddr> {
@@ -65,11 +66,11 @@ impl SignerAddress {
         };
 
         let port = socket.port();
-        if socket != Self::CABLE && Self::USUAL_PORTS.contains(&port) {
+        if socket != Self::USB_LINK_ADDRESS && Self::COMMON_SIGNER_PORTS.contains(&port) {
             return Err(format!(
                 "{port} is a well-known signer port, so a baker could still connect to it and \
                  bypass Quorate; move the signer to port {}",
-                Self::PORT
+                Self::RECOMMENDED_PORT
             ));
         }
         Ok(())
@@ -100,7 +101,9 @@ impl FromStr for SignerAddress {
         let socket = parse_authority(rest).ok_or(INVALID)?;
         match scheme.as_str() {
             "http" if socket.ip().is_loopback() => Ok(Self::Http(socket)),
-            "tcp" if socket.ip().is_loopback() || socket == Self::CABLE => Ok(Self::Tcp(socket)),
+            "tcp" if socket.ip().is_loopback() || socket == Self::USB_LINK_ADDRESS => {
+                Ok(Self::Tcp(socket))
+            }
             "http" | "tcp" => Err(format!(
                 "a baker could bypass Quorate by connecting to the signer at {} directly; run the \
                  signer on this machine and bind it to 127.0.0.1",
@@ -154,7 +157,10 @@ pub(super) fn check(
     let keys = format!("{prefix}.keys");
     checker.require(
         &address,
-        &format!("set address = \"http://127.0.0.1:{}\"", SignerAddress::PORT),
+        &format!(
+            "set address = \"http://127.0.0.1:{}\"",
+            SignerAddress::RECOMMENDED_PORT
+        ),
     );
     checker.require(
         &keys,

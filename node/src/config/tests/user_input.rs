@@ -7,7 +7,7 @@ fn load(bytes: &[u8]) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.toml");
     raft_store::disk::write_atomically(&file, &[bytes]).unwrap();
-    let config = Config::load(&file).map_err(|error| error.what)?;
+    let config = Config::load(&file).map_err(|error| error.message)?;
     // Each call uses a new temporary directory, which would make the results differ.
     let backup_dir = "backups".into();
     Ok(Config {

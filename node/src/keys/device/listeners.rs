@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use crate::config::SignerAddress;
 
@@ -36,7 +36,7 @@ impl Listener {
     }
 
     /// Returns the listening sockets of one process.
-    pub fn of(pid: impl std::fmt::Display) -> impl Iterator<Item = Self> {
+    pub fn for_process(pid: impl std::fmt::Display) -> impl Iterator<Item = Self> {
         let open_files: Vec<_> = match fs::read_dir(format!("/proc/{pid}/fd")) {
             Ok(entries) => entries
                 .flatten()
@@ -92,7 +92,7 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 }
 
 /// If other users or hosts can connect to `signer`, returns the problem and its fix.
-pub fn open_to_others(signer: &SignerAddress) -> Option<(String, String)> {
+pub fn diagnose_exposure(signer: &SignerAddress) -> Option<(String, String)> {
     let exposed_to;
     let fix;
     if let SignerAddress::Unix(path) = signer {
@@ -103,7 +103,7 @@ pub fn open_to_others(signer: &SignerAddress) -> Option<(String, String)> {
         exposed_to = "every user on this host".to_owned();
         fix = format!(
             "Run `chmod o-w {}`, and set `UMask=0007` in the signer's systemd unit",
-            shell(&path)
+            shell_quote(&path)
         );
     } else {
         let listener = Listener::all()

@@ -18,8 +18,8 @@
 pub mod listeners;
 mod signer;
 mod state;
+mod transport;
 mod upstream;
-mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -38,9 +38,9 @@ use tokio::task::JoinSet;
 use self::signer::DeviceSigner;
 use self::state::KeyState;
 pub(crate) use self::state::TRIAL_AFTER;
-pub use self::state::{Answer, Attempt};
+pub use self::state::{AttemptOutcome, FailedAttempt};
+pub use self::transport::{AuthorizedMessage, UpstreamError, UpstreamTransport, ask_public_key};
 use self::upstream::Device;
-pub use self::wire::{Allowed, Wire, WireError, ask_public_key};
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 
 /// The keys of one device. Dropping the keystore stops its health checks.
@@ -53,14 +53,16 @@ pub(super) struct DeviceKeystore {
 impl DeviceKeystore {
     /// Starts the health checks, and notifies `changes` when a key's availability may have changed.
     pub(super) fn start(
-        wire: Box<dyn Wire>,
+        wire: Box<dyn UpstreamTransport>,
         keys: impl IntoIterator<Item = PublicKeyHash>,
         timeout: Duration,
         changes: watch::Sender<()>,
     ) -> Self {
         let device = Arc::new(Device::new(wire, keys, timeout, changes));
         let mut health_checks = JoinSet::new();
-        health_checks.spawn(runtime::within(Arc::clone(&device).run_health_checks()));
+        health_checks.spawn(runtime::in_current_process(
+            Arc::clone(&device).run_health_checks(),
+        ));
 
         Self {
             device,
@@ -70,7 +72,7 @@ impl DeviceKeystore {
     }
 
     /// Returns every configured key, along with its failed or overdue attempt if it has one.
-    pub(super) fn keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
+    pub(super) fn keys(&self) -> BTreeMap<PublicKeyHash, Option<FailedAttempt>> {
         let state = self.device.state.borrow();
         state
             .keys
@@ -118,7 +120,7 @@ impl Keystore for DeviceKeystore {
 
         Err(match problem {
             Some(error) => KeystoreProblems {
-                errors: vec![error.what],
+                errors: vec![error.message],
                 warnings: Vec::new(),
                 restarting: error.restarting,
             },
@@ -146,7 +148,7 @@ impl Keystore for DeviceKeystore {
             .keys
             .keys()
             .filter_map(|key| self.device.problem(&state, key))
-            .map(|error| error.what)
+            .map(|error| error.message)
             .collect();
 
         // An unreachable device reports the same error for every key.
@@ -157,7 +159,7 @@ impl Keystore for DeviceKeystore {
         }
     }
 
-    fn try_again(&self) -> Result<(), String> {
+    fn clear_failures(&self) -> Result<(), String> {
         self.device
             .update_and_notify(|state| state.keys.values_mut().for_each(KeyState::clear_failure));
         Ok(())

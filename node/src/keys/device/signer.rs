@@ -9,9 +9,9 @@ use raft_store::runtime;
 use tezos::{Digest, Kind, LevelRound, PublicKey, Signature};
 use tokio::time::Instant;
 
-use super::state::{Answer, Attempt, CachedSignature, Position};
+use super::state::{AttemptOutcome, CachedSignature, FailedAttempt, Position};
+use super::transport::{AuthorizedMessage, UpstreamError};
 use super::upstream::{Device, QueueGuard};
-use super::wire::{Allowed, WireError};
 use crate::keys::{SignError, Signer};
 
 #[derive(Clone)]
@@ -48,7 +48,7 @@ impl DeviceSigner {
         };
         let signature = match response {
             Ok(signature) => signature,
-            Err(error @ WireError::Refused { .. }) if is_outdated => {
+            Err(error @ UpstreamError::Refused { .. }) if is_outdated => {
                 return Err(SignError::new(format!(
                     "{} refused {} after signing a later message ({error}); no action is needed",
                     device.name(),
@@ -57,7 +57,7 @@ impl DeviceSigner {
             }
             Err(error) => {
                 return Err(SignError {
-                    restarting: matches!(error, WireError::Silent(_)),
+                    restarting: matches!(error, UpstreamError::NoResponse(_)),
                     ..self.record_failure(&request, &error.to_string())
                 });
             }
@@ -114,7 +114,7 @@ impl DeviceSigner {
             .unless_unreachable(self.device.lock_queue())
             .await
             .map_err(|error| SignError {
-                what: format!("{} is not responding ({error})", self.device.name()),
+                message: format!("{} is not responding ({error})", self.device.name()),
                 restarting: true,
             })
     }
@@ -134,9 +134,9 @@ impl DeviceSigner {
         guard: QueueGuard,
         message: &[u8],
         consensus: Option<ConsensusRequest>,
-    ) -> Result<Signature, WireError> {
+    ) -> Result<Signature, UpstreamError> {
         let signer = self.clone();
-        let message = Allowed(message.to_vec());
+        let message = AuthorizedMessage(message.to_vec());
 
         // The request gets its own task, so that it continues, and keeps the queue locked, after
         // the caller has given up.
@@ -158,16 +158,16 @@ impl DeviceSigner {
         self.device
             .unless_unreachable(task)
             .await?
-            .map_err(|error| WireError::Silent(error.to_string()))?
+            .map_err(|error| UpstreamError::NoResponse(error.to_string()))?
     }
 
     async fn sign_and_cache(
         &self,
-        message: &Allowed,
+        message: &AuthorizedMessage,
         consensus: Option<ConsensusRequest>,
-    ) -> Result<Signature, WireError> {
+    ) -> Result<Signature, UpstreamError> {
         let started = Instant::now();
-        let signature = self.device.wire.sign(&self.key, message).await?;
+        let signature = self.device.transport.sign(&self.key, message).await?;
         let Some(request) = consensus else {
             return Ok(signature);
         };
@@ -218,7 +218,7 @@ impl Signer for DeviceSigner {
         self.clone().sign_grant(grant).boxed()
     }
 
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
+    fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         self.clone().sign_permit(permit).boxed()
     }
 
@@ -233,7 +233,7 @@ struct ConsensusRequest {
     kind: Kind,
     level_round: LevelRound,
     position: Position,
-    attempt: Attempt,
+    attempt: FailedAttempt,
 }
 
 impl ConsensusRequest {
@@ -244,11 +244,11 @@ impl ConsensusRequest {
             kind,
             level_round,
             position: Position::new(grant.consensus().chain(), level_round, kind),
-            attempt: Attempt {
+            attempt: FailedAttempt {
                 entry: grant.entry().index,
                 message: Digest::of(&[&key.hash().to_bytes(), grant.message()].concat()),
                 // A placeholder. `DeviceState::attempt` fills in the actual outcome.
-                answer: Answer::Failed,
+                answer: AttemptOutcome::Failed,
             },
         }
     }

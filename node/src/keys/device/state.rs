@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, LevelRound, PublicKey, PublicKeyHash, Signature};
 use tokio::time::Instant;
 
-use super::wire::WireError;
+use super::transport::UpstreamError;
 use crate::keys::KeystoreTiming;
 
 /// How long we wait for a late response. An unreachable device is also assumed to be restarting for
@@ -27,17 +27,17 @@ pub(crate) const TRIAL_AFTER: Duration = Duration::from_secs(60);
 ///
 /// Attempts are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Attempt {
+pub struct FailedAttempt {
     /// The index of the log entry that granted the signature.
     pub entry: u64,
     /// A hash of the key and the message.
     pub message: Digest,
-    pub answer: Answer,
+    pub answer: AttemptOutcome,
 }
 
 /// The outcome of an [`Attempt`], ordered from worst to best.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub enum Answer {
+pub enum AttemptOutcome {
     /// The device returned an error or never responded.
     Failed,
     /// The device may still respond.
@@ -51,7 +51,7 @@ pub(super) struct DeviceState {
     /// Set while the device is unreachable, during which it receives only health checks.
     pub(super) outage: Option<Outage>,
     /// The consensus message that the device is currently signing.
-    pub(super) pending: Option<Attempt>,
+    pub(super) pending: Option<FailedAttempt>,
     pub(super) timing: KeystoreTiming,
     pub(super) keys: BTreeMap<PublicKeyHash, KeyState>,
 }
@@ -79,7 +79,7 @@ impl DeviceState {
     }
 
     /// Returns the failed or overdue attempt of a key that passed its last health check.
-    pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<Attempt> {
+    pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<FailedAttempt> {
         let key = self.keys.get(hash)?;
         if !matches!(key.last_check, Some(Ok(_))) {
             return None;
@@ -92,13 +92,13 @@ impl DeviceState {
         };
 
         let answer = if key.has_cached(attempt.message) {
-            Answer::Kept
+            AttemptOutcome::Kept
         } else if self.pending == Some(attempt) {
-            Answer::Pending
+            AttemptOutcome::Pending
         } else {
-            Answer::Failed
+            AttemptOutcome::Failed
         };
-        Some(Attempt { answer, ..attempt })
+        Some(FailedAttempt { answer, ..attempt })
     }
 
     /// Returns the time until the next health check, and the key to check.
@@ -138,7 +138,7 @@ pub(super) struct Outage {
 
 #[derive(Default)]
 pub(super) struct KeyState {
-    pub(super) last_check: Option<Result<PublicKey, WireError>>,
+    pub(super) last_check: Option<Result<PublicKey, UpstreamError>>,
     /// Whether a check has ever passed with a response that we recognize.
     pub(super) has_passed_check: bool,
     /// When the key last signed or was checked.
@@ -181,7 +181,7 @@ impl KeyState {
         self.failure = None;
     }
 
-    pub(super) fn record_failure(&mut self, attempt: Attempt, description: String) {
+    pub(super) fn record_failure(&mut self, attempt: FailedAttempt, description: String) {
         // A late signature can arrive between the timeout and this call.
         if self.has_cached(attempt.message) {
             return;
@@ -209,7 +209,7 @@ impl KeyState {
         }
     }
 
-    pub(super) fn record_check(&mut self, result: Result<PublicKey, WireError>) {
+    pub(super) fn record_check(&mut self, result: Result<PublicKey, UpstreamError>) {
         // A passing check alone doesn't prove that the key can sign. But if the previous check
         // failed, the checks have seen both the fault and the recovery.
         if result.is_ok() && matches!(self.last_check, Some(Err(_))) {
@@ -230,7 +230,7 @@ pub(super) struct CachedSignature {
 
 /// A key's most recent failure to sign a consensus message.
 pub(super) struct Failure {
-    attempt: Attempt,
+    attempt: FailedAttempt,
     pub(super) description: String,
     at: Instant,
 }

@@ -1,6 +1,6 @@
 //! Tests health checks against mock devices, and the rules for clearing a key's failure.
 
-use test_kit::device::{Device as MockDevice, Model, Trouble};
+use test_kit::device::{Device as MockDevice, DeviceFault, Model};
 use tezos::{Curve, Digest, Kind, SecretKey};
 use tokio::time::{advance, timeout};
 
@@ -35,7 +35,7 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
         assert_eq!(wire.public_key(key.hash()).await.as_ref(), Ok(&key));
         assert_eq!(wire.check(&key).await, Ok(()), "{model:?}");
 
-        use Trouble::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
+        use DeviceFault::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
         for trouble in [
             Off,
             Unplugged,
@@ -44,7 +44,7 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
             CutAnswer,
             EndlessAnswer,
         ] {
-            device.state().trouble = Some(trouble);
+            device.state().fault = Some(trouble);
             let error = timeout(RESPONSE_TIME_MAX * 3, wire.check(&key))
                 .await
                 .unwrap()
@@ -62,7 +62,7 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
 
         let state = device.state();
         assert!(
-            state.complaints.is_empty() && state.asked.iter().all(|message| message[0] == 3),
+            state.complaints.is_empty() && state.requests.iter().all(|message| message[0] == 3),
             "{state:?}"
         );
     }
@@ -128,7 +128,7 @@ fn an_upstream_error_is_reduced_to_one_short_line_without_secrets() {
         message,
     };
 
-    let text = WireError::from(error).to_string();
+    let text = UpstreamError::from(error).to_string();
     assert!(
         text.starts_with("410: no [2J run reboot ")
             && text.len() <= 205
@@ -154,10 +154,10 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
         .unwrap()
         .public_key()
         .clone();
-    let attempt = Attempt {
+    let attempt = FailedAttempt {
         entry: 1,
         message: Digest::of(&[1]),
-        answer: Answer::Failed,
+        answer: AttemptOutcome::Failed,
     };
 
     let mut key = KeyState::default();
@@ -172,7 +172,7 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
     assert!(key.failure().is_none());
 
     key.record_failure(attempt, String::new());
-    key.record_check(Err(WireError::Silent(String::new())));
+    key.record_check(Err(UpstreamError::NoResponse(String::new())));
     key.record_check(Ok(public));
     assert!(
         key.failure().is_none(),

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::time::{Instant, timeout};
 
 use super::state::{DeviceState, KeyState, RESPONSE_TIME_MAX};
-use super::wire::{Wire, WireError};
+use super::transport::{UpstreamError, UpstreamTransport};
 use crate::keys::SignError;
 
 /// Exclusive permission to send a request to the device.
@@ -17,7 +17,7 @@ pub(super) type QueueGuard = OwnedMutexGuard<()>;
 
 /// An upstream signer, shared by all of its keys and by the health check task.
 pub(super) struct Device {
-    pub(super) wire: Box<dyn Wire>,
+    pub(super) transport: Box<dyn UpstreamTransport>,
     /// How long a caller waits for a response, not counting the time in the queue.
     pub(super) timeout: Duration,
     /// tokio's mutex is fair, so requests reach the device in order of arrival.
@@ -28,7 +28,7 @@ pub(super) struct Device {
 
 impl Device {
     pub(super) fn new(
-        wire: Box<dyn Wire>,
+        wire: Box<dyn UpstreamTransport>,
         keys: impl IntoIterator<Item = PublicKeyHash>,
         timeout: Duration,
         changes: watch::Sender<()>,
@@ -42,7 +42,7 @@ impl Device {
             ..DeviceState::default()
         });
         Self {
-            wire,
+            transport: wire,
             timeout,
             queue: Arc::default(),
             state,
@@ -51,7 +51,7 @@ impl Device {
     }
 
     pub(super) fn name(&self) -> String {
-        format!("the signer at {}", self.wire)
+        format!("the signer at {}", self.transport)
     }
 
     /// Updates the state, and tells the node that the set of usable keys may have changed.
@@ -80,7 +80,7 @@ impl Device {
     pub(super) fn problem(&self, state: &DeviceState, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
         let error = |problem: &str, restarting| SignError {
-            what: format!("{} {problem}", self.name()),
+            message: format!("{} {problem}", self.name()),
             restarting,
         };
 
@@ -110,8 +110,8 @@ impl Device {
     pub(super) async fn exchange<T>(
         &self,
         _guard: &QueueGuard,
-        request: impl Future<Output = Result<T, WireError>>,
-    ) -> Result<T, WireError> {
+        request: impl Future<Output = Result<T, UpstreamError>>,
+    ) -> Result<T, UpstreamError> {
         let mut request = pin!(request);
         let started = Instant::now();
         let response = match timeout(self.timeout, &mut request).await {
@@ -127,14 +127,14 @@ impl Device {
                 // Keep waiting, because the device may still sign and would then refuse a retry.
                 timeout(RESPONSE_TIME_MAX.saturating_sub(self.timeout), request)
                     .await
-                    .unwrap_or(Err(WireError::Silent(reason)))
+                    .unwrap_or(Err(UpstreamError::NoResponse(reason)))
             }
         };
 
         // Any response ends an outage, even a refusal.
         let outage = match &response {
-            Err(WireError::Silent(reason)) => Some(reason.clone()),
-            Ok(_) | Err(WireError::Refused { .. }) => None,
+            Err(UpstreamError::NoResponse(reason)) => Some(reason.clone()),
+            Ok(_) | Err(UpstreamError::Refused { .. }) => None,
         };
         if outage.is_some() || self.state.borrow().outage.is_some() {
             self.update_and_notify(|state| {
@@ -150,7 +150,7 @@ impl Device {
     pub(super) async fn unless_unreachable<T>(
         &self,
         work: impl Future<Output = T>,
-    ) -> Result<T, WireError> {
+    ) -> Result<T, UpstreamError> {
         let mut updates = self.state.subscribe();
         let outage = async {
             let state = updates
@@ -164,7 +164,7 @@ impl Device {
         // free.
         tokio::select! {
             biased;
-            Some(outage) = outage => Err(WireError::Silent(outage.reason)),
+            Some(outage) = outage => Err(UpstreamError::NoResponse(outage.reason)),
             output = work => Ok(output),
         }
     }
@@ -206,9 +206,9 @@ impl Device {
         let request = async {
             let key = match &previous {
                 Some(Ok(key)) => key.clone(),
-                Some(Err(_)) | None => self.wire.public_key(hash).await?,
+                Some(Err(_)) | None => self.transport.public_key(hash).await?,
             };
-            match self.wire.check(&key).await {
+            match self.transport.check(&key).await {
                 Ok(()) => self
                     .state
                     .send_modify(|state| state.key(hash).has_passed_check = true),
@@ -234,7 +234,7 @@ impl Device {
 }
 
 /// Completes a sentence that starts with the device's name.
-fn describe_failed_check(hash: &PublicKeyHash, error: &WireError) -> String {
+fn describe_failed_check(hash: &PublicKeyHash, error: &UpstreamError) -> String {
     match error.http_status() {
         Some(401) => "requires request authentication; disable it on that signer, because Quorate \
                       authenticates your baker's requests itself"

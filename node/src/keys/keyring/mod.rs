@@ -16,19 +16,19 @@ use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use rules::state::{Policy, SignatureMode, State};
 use serde::{Deserialize, Serialize};
-use tezos::printed::read_some_line;
+use tezos::sanitize::deserialize_optional_line;
 use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 use tokio::sync::watch;
 
-pub use self::trust::no_bakers;
+pub use self::trust::no_authorized_key_message;
 use self::trust::{TrustStore, check_authorized_keys};
-use super::device::{Attempt, DeviceKeystore, Wire};
+use super::device::{DeviceKeystore, FailedAttempt, UpstreamTransport};
 use super::file_store::FileKeystore;
 use super::pin::PinSource;
-use super::scan::whole_key_files;
+use super::scan::scan_full_key_files;
 use super::sealed_store::SealedKeystore;
-use super::share::{Holding, Holdings, Share};
-use super::shared_keys::SharedKeys;
+use super::share::{HeldShares, HeldSharesByKey, Share};
+use super::threshold_keys::ThresholdKeys;
 use super::token::{TokenKeystore, token_config};
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer, share_file};
 use crate::config::{Config, KeystoreConfig, Times, TokenSource};
@@ -71,7 +71,7 @@ impl Keyring {
     }
 
     /// Creates a keyring from existing keystores, without a configuration.
-    pub fn of(stores: impl IntoIterator<Item = Arc<dyn Keystore>>) -> Self {
+    pub fn from_keystores(stores: impl IntoIterator<Item = Arc<dyn Keystore>>) -> Self {
         Self {
             tokens: OnceLock::from(Vec::from_iter(stores)),
             ..Self::default()
@@ -79,7 +79,10 @@ impl Keyring {
     }
 
     /// Creates a keyring with a single device. Must be called within a tokio runtime.
-    pub fn of_device(wire: Box<dyn Wire>, keys: impl IntoIterator<Item = PublicKeyHash>) -> Self {
+    pub fn from_device(
+        wire: Box<dyn UpstreamTransport>,
+        keys: impl IntoIterator<Item = PublicKeyHash>,
+    ) -> Self {
         let keyring = Self::default();
         let device =
             DeviceKeystore::start(wire, keys, Times::DEVICE_TIMEOUT, keyring.changes.clone());
@@ -89,13 +92,13 @@ impl Keyring {
 
     /// Sets the authorized keys that shares trust by default, like the `bakers` setting.
     #[must_use]
-    pub fn with_bakers(mut self, bakers: Vec<PublicKey>) -> Self {
-        self.trust.set_default_bakers(bakers);
+    pub fn with_default_authorized_keys(mut self, bakers: Vec<PublicKey>) -> Self {
+        self.trust.set_default_authorized_keys(bakers);
         self
     }
 
     /// Loads the trust state from the data directory, and saves later changes there.
-    pub fn with_records(mut self, config: &Config) -> Result<Self, ExitError> {
+    pub fn with_trust_state(mut self, config: &Config) -> Result<Self, ExitError> {
         self.trust = TrustStore::load(config)?;
         Ok(self)
     }
@@ -181,7 +184,7 @@ impl Keyring {
         if retry_pins {
             for store in self.stores() {
                 store
-                    .try_again()
+                    .clear_failures()
                     .map_err(|error| ExitError::new(Exit::Password, error))?;
             }
         }
@@ -258,10 +261,10 @@ impl Keyring {
         let message = [problems.errors, problems.warnings].concat().join("; ");
         if !message.is_empty() {
             Err(SignError {
-                what: message,
+                message,
                 restarting: problems.restarting,
             })
-        } else if self.votes_only() {
+        } else if self.is_voting_only() {
             Err(SignError::new("this is a voting-only node"))
         } else {
             Err(SignError::new("this node does not have the secret key"))
@@ -276,7 +279,7 @@ impl Keyring {
     pub(crate) fn is_deterministic(&self, key: &PublicKeyHash) -> bool {
         match self.find(key) {
             Ok((store, _)) => store.is_deterministic(),
-            Err(_) => self.is_shared(key),
+            Err(_) => self.has_only_share(key),
         }
     }
 
@@ -291,9 +294,12 @@ impl Keyring {
     }
 
     /// Returns this node's full keys, including those in files that it hasn't opened.
-    pub fn whole_keys(&self) -> impl Iterator<Item = PublicKeyHash> + use<> {
-        let mut keys: BTreeSet<_> =
-            run_blocking(|| whole_key_files(&self.config).map(|(key, _)| key).collect());
+    pub fn full_keys(&self) -> impl Iterator<Item = PublicKeyHash> + use<> {
+        let mut keys: BTreeSet<_> = run_blocking(|| {
+            scan_full_key_files(&self.config)
+                .map(|(key, _)| key)
+                .collect()
+        });
         keys.extend(
             self.public_keys()
                 .iter()
@@ -332,7 +338,7 @@ impl Keyring {
 
         // Report on a share even if the full key is still here, so that the operator knows that the
         // share works before deleting the full key.
-        if self.holding(key).is_some() {
+        if self.held_shares(key).is_some() {
             deterministic = deterministic.or(Some(true));
             error = self.check_shared(key, policy).err();
         }
@@ -360,7 +366,7 @@ impl Keyring {
     }
 
     /// Returns whether this node has no keystore of any kind.
-    pub(crate) fn votes_only(&self) -> bool {
+    pub(crate) fn is_voting_only(&self) -> bool {
         self.config.is_empty()
             && self.devices().next().is_none()
             && self.tokens.get().is_none_or(Vec::is_empty)
@@ -384,7 +390,7 @@ impl Keyring {
 /// Keys in devices.
 impl Keyring {
     /// Returns every device key, along with its failed or overdue attempt if it has one.
-    pub(crate) fn device_keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
+    pub(crate) fn device_keys(&self) -> BTreeMap<PublicKeyHash, Option<FailedAttempt>> {
         self.devices().flat_map(DeviceKeystore::keys).collect()
     }
 
@@ -426,13 +432,13 @@ impl Keyring {
 /// Threshold keys.
 impl Keyring {
     /// Returns whether this node holds a share of `key` but not the full key.
-    pub fn is_shared(&self, key: &PublicKeyHash) -> bool {
+    pub fn has_only_share(&self, key: &PublicKeyHash) -> bool {
         !self.all_shares(key).is_empty() && !self.has_full_key(key)
     }
 
     /// Returns whether `key` is known to be a threshold key, even if this node holds no share of
     /// it.
-    pub(crate) fn knows_as_shared(&self, key: &PublicKeyHash) -> bool {
+    pub(crate) fn is_threshold_key(&self, key: &PublicKeyHash) -> bool {
         self.trust.contains(key)
     }
 
@@ -452,58 +458,62 @@ impl Keyring {
             )));
         }
 
-        if self.bakers(key).is_empty() {
-            return Err(SignError::new(no_bakers(key)));
+        if self.share_authorized_keys(key).is_empty() {
+            return Err(SignError::new(no_authorized_key_message(key)));
         }
         Ok(shares)
     }
 
     /// Returns the authorized keys that this node trusts to request partial signatures for `key`.
-    pub fn bakers(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
-        self.trust.bakers(key)
+    pub fn share_authorized_keys(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
+        self.trust.authorized_keys(key)
     }
 
     /// Returns a copy of the local trust state.
-    pub fn records(&self) -> SharedKeys {
+    pub fn trust_state(&self) -> ThresholdKeys {
         self.trust.snapshot()
     }
 
     /// Updates the local trust state from the replicated state and the splits that peers report.
-    pub(crate) fn follow(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
-        self.trust.follow(replica, splits);
+    pub(crate) fn sync_trust_state(
+        &self,
+        replica: &Replica,
+        splits: &[(PublicKeyHash, SplitNumber)],
+    ) {
+        self.trust.sync(replica, splits);
     }
 
     /// Describes this node's shares of `key`, if it has any.
-    pub fn holding(&self, key: &PublicKeyHash) -> Option<Holding> {
+    pub fn held_shares(&self, key: &PublicKeyHash) -> Option<HeldShares> {
         let shares = self.all_shares(key);
         if shares.is_empty() {
             return None;
         }
 
-        Some(Holding {
+        Some(HeldShares {
             shares: shares.iter().map(|share| share.report()).collect(),
             has_whole_key: self.has_full_key(key),
         })
     }
 
-    pub fn holdings(&self) -> Holdings {
+    pub fn all_held_shares(&self) -> HeldSharesByKey {
         self.public_keys()
             .iter()
             .map(PublicKey::hash)
-            .filter_map(|key| Some((key, self.holding(&key)?)))
+            .filter_map(|key| Some((key, self.held_shares(&key)?)))
             .collect()
     }
 
     /// Like [`Self::holding`], but only if some request could satisfy both `policy` and the local
     /// trust state.
-    pub fn usable_holding(&self, key: &PublicKeyHash, policy: &Policy) -> Option<Holding> {
+    pub fn usable_held_shares(&self, key: &PublicKeyHash, policy: &Policy) -> Option<HeldShares> {
         let authorized = &policy.authorized_keys;
         let accepts_requests = authorized.is_empty()
             || authorized
                 .iter()
-                .any(|baker| self.bakers(key).contains(baker));
+                .any(|baker| self.share_authorized_keys(key).contains(baker));
 
-        let holding = self.holding(key)?;
+        let holding = self.held_shares(key)?;
         if !accepts_requests || self.shares(key).is_err() {
             return None;
         }
@@ -511,9 +521,9 @@ impl Keyring {
     }
 
     /// Returns the keys for which this node holds shares, but none from the newest known split.
-    pub(crate) fn retired(&self) -> Vec<PublicKeyHash> {
+    pub(crate) fn keys_with_retired_shares(&self) -> Vec<PublicKeyHash> {
         let mut retired = Vec::new();
-        for (key, holding) in self.holdings() {
+        for (key, holding) in self.all_held_shares() {
             if let Some(newest) = self.trust.newest_split(&key)
                 && holding.shares.iter().all(|share| share.id != newest)
             {
@@ -530,8 +540,8 @@ impl Keyring {
         timeout: Duration,
     ) -> Result<(), ExitError> {
         // Record the deletion first, so that even after a crash the shares can't be imported again.
-        for (key, holding) in self.holdings() {
-            let old = holding.old();
+        for (key, holding) in self.all_held_shares() {
+            let old = holding.old_split_ids();
             self.trust.update(|records| {
                 let splits = &mut records.0.entry(key).or_default().splits;
                 splits.deleted.extend(old.intersection(ids));
@@ -549,7 +559,7 @@ impl Keyring {
     fn check_shared(&self, key: &PublicKeyHash, policy: Option<&Policy>) -> Result<(), SignError> {
         self.shares(key)?;
 
-        let bakers = self.bakers(key);
+        let bakers = self.share_authorized_keys(key);
         if let Some(baker) = bakers.iter().find(|baker| self.has_full_key(&baker.hash())) {
             return Err(SignError::new(format!(
                 "this node has the secret key of the authorized key {baker}, so it could \
@@ -565,10 +575,10 @@ impl Keyring {
 
     fn share_problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for (key, holding) in self.holdings() {
-            if self.bakers(&key).is_empty() {
-                problems.push(no_bakers(&key));
-            } else if !holding.old().is_empty() {
+        for (key, holding) in self.all_held_shares() {
+            if self.share_authorized_keys(&key).is_empty() {
+                problems.push(no_authorized_key_message(&key));
+            } else if !holding.old_split_ids().is_empty() {
                 problems.push(format!(
                     "this node has an old share of {key}; when every node has the new one, run \
                      `quorate key check`"
@@ -580,12 +590,12 @@ impl Keyring {
 
     /// Warns about any full keys on a node that also knows of threshold keys.
     fn full_key_warning(&self) -> Option<String> {
-        let full_keys: Vec<_> = self.whole_keys().collect();
+        let full_keys: Vec<_> = self.full_keys().collect();
         if full_keys.is_empty() || self.trust.is_empty() {
             return None;
         }
 
-        let keys = status::words::and(full_keys);
+        let keys = status::phrasing::join_with_and(full_keys);
         Some(format!(
             "this node holds the full key for {keys}; run `quorate key check` for details"
         ))
@@ -612,6 +622,6 @@ pub struct KeyStatus {
     /// Whether the keystore signs deterministically, or `None` if the key is unavailable.
     pub deterministic: Option<bool>,
     /// Why the node cannot sign with the key as it is enrolled.
-    #[serde(deserialize_with = "read_some_line")]
+    #[serde(deserialize_with = "deserialize_optional_line")]
     pub error: Option<String>,
 }

@@ -13,7 +13,7 @@ use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 use crate::config::Config;
 use crate::exit::ExitError;
 use crate::keys::SignError;
-use crate::keys::shared_keys::SharedKeys;
+use crate::keys::threshold_keys::ThresholdKeys;
 
 #[derive(Default)]
 pub(super) struct TrustStore {
@@ -21,19 +21,19 @@ pub(super) struct TrustStore {
     default_bakers: Vec<PublicKey>,
     /// Locates the file. Without a configuration, the records exist only in memory.
     config: Option<Config>,
-    records: RwLock<SharedKeys>,
+    records: RwLock<ThresholdKeys>,
     /// The last known contents of the file, which differ from `records` after a failed save.
     ///
     /// This lock also serializes updates. Unlike `records`, it is held during disk access, so that
     /// readers never wait for the disk.
-    saved: Mutex<SharedKeys>,
+    saved: Mutex<ThresholdKeys>,
     /// Keeps the retries of a failed save from flooding the log.
     is_failing: AtomicBool,
 }
 
 impl TrustStore {
     pub(super) fn load(config: &Config) -> Result<Self, ExitError> {
-        let records = SharedKeys::load(config)?;
+        let records = ThresholdKeys::load(config)?;
         Ok(Self {
             default_bakers: config.signer.bakers.clone(),
             config: Some(config.clone()),
@@ -43,7 +43,7 @@ impl TrustStore {
         })
     }
 
-    pub(super) fn set_default_bakers(&mut self, bakers: Vec<PublicKey>) {
+    pub(super) fn set_default_authorized_keys(&mut self, bakers: Vec<PublicKey>) {
         self.default_bakers = bakers;
     }
 
@@ -51,7 +51,7 @@ impl TrustStore {
     pub(super) fn reload(&self) -> Result<(), ExitError> {
         if let Some(config) = &self.config {
             let mut saved = self.saved.lock();
-            let on_disk = SharedKeys::load(config)?;
+            let on_disk = ThresholdKeys::load(config)?;
             let mut records = on_disk.clone();
             records.merge_unsaved(&saved, &self.records.read());
 
@@ -61,7 +61,7 @@ impl TrustStore {
         Ok(())
     }
 
-    pub(super) fn snapshot(&self) -> SharedKeys {
+    pub(super) fn snapshot(&self) -> ThresholdKeys {
         self.records.read().clone()
     }
 
@@ -74,8 +74,10 @@ impl TrustStore {
     }
 
     /// Returns the authorized keys that are trusted to request partial signatures for `key`.
-    pub(super) fn bakers(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
-        self.records.read().bakers(key, &self.default_bakers)
+    pub(super) fn authorized_keys(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
+        self.records
+            .read()
+            .authorized_keys(key, &self.default_bakers)
     }
 
     pub(super) fn newest_split(&self, key: &PublicKeyHash) -> Option<Digest> {
@@ -84,7 +86,7 @@ impl TrustStore {
 
     /// Records any newer splits that peers report, and applies revocations from the replicated
     /// state.
-    pub(super) fn follow(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
+    pub(super) fn sync(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
         let result = self.update(|records| {
             let state = replica.state();
             for (hash, split) in splits {
@@ -96,7 +98,7 @@ impl TrustStore {
                 // expensive and therefore comes last.
                 if is_newer
                     && let Some(key) = state.keys.get(hash)
-                    && split.is_of(&key.public_key)
+                    && split.is_certified_by(&key.public_key)
                 {
                     let record = records.0.entry(*hash).or_default();
                     record.splits.add(Some(split.clone()));
@@ -114,7 +116,7 @@ impl TrustStore {
     }
 
     /// Applies `change` in memory, and saves it along with any earlier changes whose save failed.
-    pub(super) fn update(&self, change: impl Fn(&mut SharedKeys)) -> Result<(), ExitError> {
+    pub(super) fn update(&self, change: impl Fn(&mut ThresholdKeys)) -> Result<(), ExitError> {
         let mut saved = lock_blocking(&self.saved);
         let previous = self.snapshot();
         let mut records = previous.clone();
@@ -129,7 +131,7 @@ impl TrustStore {
         // A command may have edited the file, so repeat the change there instead of overwriting it.
         if !is_saved && let Some(config) = &self.config {
             *saved = run_blocking(|| {
-                SharedKeys::update(config, |on_disk| {
+                ThresholdKeys::update(config, |on_disk| {
                     on_disk.merge_unsaved(&saved, &previous);
                     change(on_disk);
                 })
@@ -169,7 +171,7 @@ pub(super) fn check_authorized_keys(
 }
 
 /// Explains that a share is unusable until the node trusts an authorized key.
-pub fn no_bakers(key: &PublicKeyHash) -> String {
+pub fn no_authorized_key_message(key: &PublicKeyHash) -> String {
     format!(
         "a threshold key signs only authenticated requests, but this node trusts no authorized \
          key for it; {}",
@@ -195,7 +197,7 @@ mod tests {
     use raft_store::disk;
 
     use super::*;
-    use crate::keys::shared_keys;
+    use crate::keys::threshold_keys;
 
     /// A store that trusted two authorized keys, and failed to save the revocation of one.
     struct FailedSave {
@@ -213,17 +215,17 @@ mod tests {
             let config = Config::parse(text, &dir.path().join("node.toml")).unwrap();
             fs::create_dir_all(&config.data_dir).unwrap();
 
-            let file = config.data_dir.join(shared_keys::FILE);
+            let file = config.data_dir.join(threshold_keys::FILE);
             let golden = include_str!("../tests/shared-keys-format-1.json");
             disk::write_atomically(&file, &[golden.as_bytes()]).unwrap();
-            let revoked = SharedKeys::load(&config).unwrap();
+            let revoked = ThresholdKeys::load(&config).unwrap();
             let key = *revoked.0.keys().next().unwrap();
 
             let mut json: serde_json::Value = serde_json::from_str(golden).unwrap();
             json["keys"][key.to_string()]["revoked"] = serde_json::json!([]);
             disk::write_atomically(&file, &[json.to_string().as_bytes()]).unwrap();
             let store = TrustStore::load(&config).unwrap();
-            assert_eq!(store.bakers(&key).len(), 2);
+            assert_eq!(store.authorized_keys(&key).len(), 2);
 
             let moved = dir.path().join("moved");
             disk::rename(&config.data_dir, &moved).unwrap();
@@ -231,7 +233,7 @@ mod tests {
                 .update(|records| records.clone_from(&revoked))
                 .unwrap_err();
             disk::rename(&moved, &config.data_dir).unwrap();
-            assert_eq!(store.bakers(&key).len(), 1);
+            assert_eq!(store.authorized_keys(&key).len(), 1);
 
             Self {
                 store,
@@ -242,7 +244,9 @@ mod tests {
         }
 
         fn bakers_after_restart(&self) -> Vec<PublicKey> {
-            TrustStore::load(&self.config).unwrap().bakers(&self.key)
+            TrustStore::load(&self.config)
+                .unwrap()
+                .authorized_keys(&self.key)
         }
     }
 
@@ -257,7 +261,7 @@ mod tests {
     fn an_unsaved_revocation_survives_a_reload() {
         let failed = FailedSave::new();
         failed.store.reload().unwrap();
-        assert_eq!(failed.store.bakers(&failed.key).len(), 1);
+        assert_eq!(failed.store.authorized_keys(&failed.key).len(), 1);
 
         failed.store.update(|_| {}).unwrap();
         assert_eq!(failed.bakers_after_restart().len(), 1);
@@ -267,7 +271,7 @@ mod tests {
     fn an_unsaved_revocation_does_not_undo_a_later_key_trust() {
         let failed = FailedSave::new();
         let both = failed.bakers_after_restart();
-        SharedKeys::update(&failed.config, |records| {
+        ThresholdKeys::update(&failed.config, |records| {
             records.0.get_mut(&failed.key).unwrap().trust(both.clone());
         })
         .unwrap();

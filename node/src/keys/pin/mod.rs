@@ -161,7 +161,7 @@ impl PinStore for PinSource {
             before.filter(|before| file_version(source).as_ref() == Some(before));
 
         // Don't spend one of the token's few attempts on a PIN that was probably saved incorrectly.
-        if let Some(oddity) = pin.unseen() {
+        if let Some(oddity) = pin.hidden_character_hint() {
             return Err(format!(
                 "the PIN in {source} has {oddity}, so it was not tried; correct the PIN"
             ));
@@ -183,12 +183,12 @@ impl PinStore for PinSource {
             .any(|hash| hash.matches(pin)))
     }
 
-    fn has_worked(&self, token: &Token) -> bool {
+    fn was_accepted(&self, token: &Token) -> bool {
         self.accepted_marker(token)
             .is_some_and(|file| file.exists())
     }
 
-    fn set_worked(&self, token: &Token, worked: bool) -> Result<(), String> {
+    fn set_accepted(&self, token: &Token, worked: bool) -> Result<(), String> {
         let Some(marker) = self.accepted_marker(token) else {
             return Ok(());
         };
@@ -227,7 +227,7 @@ impl PinStore for PinSource {
             .ok()
     }
 
-    fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String> {
+    fn record_rejection(&self, token: &Token, pin: &Pin) -> Result<(), String> {
         *self.token.lock() = Some(token.clone());
 
         let mut file = self.rejected(&token.id())?.unwrap_or_else(|| RejectedPins {

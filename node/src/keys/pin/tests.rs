@@ -28,7 +28,7 @@ fn a_pin_stays_rejected_after_a_restart_for_its_token_only() {
 
     let before = source(dir.path());
     assert_eq!(before.was_rejected(&first, &wrong), Ok(false));
-    before.reject(&first, &wrong).unwrap();
+    before.record_rejection(&first, &wrong).unwrap();
 
     let after = source(dir.path());
     assert_eq!(after.was_rejected(&first, &wrong), Ok(true));
@@ -115,7 +115,7 @@ fn an_operator_can_allow_one_more_try() {
     let token = token("1");
     let pin = Pin::new(b"1234");
     let source = source(dir.path());
-    source.reject(&token, &pin).unwrap();
+    source.record_rejection(&token, &pin).unwrap();
 
     source.clear_rejected().unwrap();
     assert_eq!(source.was_rejected(&token, &pin), Ok(false));
@@ -127,7 +127,7 @@ fn a_damaged_record_blocks_logins_and_is_named_in_the_error() {
     let token = token("1");
     let pin = Pin::new(b"1234");
     let source = source(dir.path());
-    source.reject(&token, &pin).unwrap();
+    source.record_rejection(&token, &pin).unwrap();
 
     let file = source.path_for(&token.id(), "json");
     disk::write_atomically(&file, &[b"{"]).unwrap();
@@ -141,7 +141,7 @@ fn a_rejected_pin_is_not_stored_in_plaintext_r32() {
     let dir = tempfile::tempdir().unwrap();
     let source = source(dir.path());
     source
-        .reject(&token("1"), &Pin::new(b"secret-pin"))
+        .record_rejection(&token("1"), &Pin::new(b"secret-pin"))
         .unwrap();
 
     let text = std::fs::read_to_string(source.path_for(&token("1").id(), "json")).unwrap();
@@ -162,16 +162,16 @@ fn a_pin_counts_as_accepted_until_its_file_changes_r28() {
 
     disk::write_atomically(&file, &[b"1234"]).unwrap();
     let first = restarted();
-    assert!(!first.has_worked(&hsm));
+    assert!(!first.was_accepted(&hsm));
     for worked in [true, false, true] {
-        first.set_worked(&hsm, worked).unwrap();
-        assert_eq!(restarted().has_worked(&hsm), worked);
+        first.set_accepted(&hsm, worked).unwrap();
+        assert_eq!(restarted().was_accepted(&hsm), worked);
     }
-    assert!(!restarted().has_worked(&token("2")));
+    assert!(!restarted().was_accepted(&token("2")));
 
     // Rewriting the file invalidates the marker even if the PIN is the same. `first` read the
     // earlier version, so it can't vouch for the new one.
     disk::write_atomically(&file, &[b"1234"]).unwrap();
-    first.set_worked(&hsm, true).unwrap();
-    assert!(!restarted().has_worked(&hsm));
+    first.set_accepted(&hsm, true).unwrap();
+    assert!(!restarted().was_accepted(&hsm));
 }

@@ -72,7 +72,7 @@ impl TestKeys {
     /// Returns the exit code and the text of the error.
     fn load_error(&self) -> (Exit, String) {
         let error = self.load().unwrap_err();
-        (error.exit, error.what)
+        (error.exit, error.message)
     }
 }
 

@@ -9,7 +9,7 @@ use tezos::Sharing;
 
 use super::*;
 use crate::keys::share_file::{self, Locked, ShareFile};
-use crate::keys::shared_keys::{self, SharedKeys};
+use crate::keys::threshold_keys::{self, ThresholdKeys};
 
 /// A format 1 share that version 0.6.0 wrote, encrypted with [`PASSWORD`].
 const GOLDEN: &str = include_str!("format-1.share");
@@ -37,7 +37,7 @@ fn a_format_1_share_round_trips() {
     assert_eq!(path, keys.key_dir().join(format!("{}.share", share.key())));
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
 
-    let holding = keys.load().unwrap().holding(&share.key()).unwrap();
+    let holding = keys.load().unwrap().held_shares(&share.key()).unwrap();
     assert_eq!(
         holding.shares[0].to_string(),
         "any 2 of nodes 1, 2 and 3 can sign"
@@ -65,13 +65,13 @@ fn a_format_2_share_round_trips_and_rejects_an_altered_split_number() {
 fn format_1_records_load_unless_damaged() {
     let keys = TestKeys::new();
     let golden = include_str!("shared-keys-format-1.json");
-    let file = keys.key_dir().join(shared_keys::FILE);
+    let file = keys.key_dir().join(threshold_keys::FILE);
     keys.write(&file, golden, 0o600);
 
-    let records = SharedKeys::of_disk(&keys.key_dir()).unwrap();
+    let records = ThresholdKeys::load_from_data_dir(&keys.key_dir()).unwrap();
     let share = ShareFile::parse(include_str!("format-2.share")).unwrap();
     assert_eq!(records.0[&share.key()].splits.newest, share.split);
-    let bakers = records.bakers(&share.key(), &[]);
+    let bakers = records.authorized_keys(&share.key(), &[]);
     assert!(
         bakers.len() == 1 && golden.matches("edpk").count() == 2,
         "one of two is revoked"
@@ -83,9 +83,9 @@ fn format_1_records_load_unless_damaged() {
     ] {
         keys.write(&file, damaged, 0o600);
         assert!(
-            SharedKeys::of_disk(&keys.key_dir())
+            ThresholdKeys::load_from_data_dir(&keys.key_dir())
                 .unwrap_err()
-                .what
+                .message
                 .contains("is damaged")
         );
     }
@@ -112,7 +112,7 @@ fn a_reload_decrypts_only_what_has_changed() {
     let keyring = keys
         .load()
         .unwrap()
-        .with_bakers(vec![secret.public_key().clone()]);
+        .with_default_authorized_keys(vec![secret.public_key().clone()]);
     let open = || {
         keyring.reload(false, Duration::ZERO).unwrap();
         (
@@ -195,7 +195,10 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
     share.store(&keys.key_dir(), None).unwrap();
     let baker = SecretKey::generate(Curve::Ed25519).unwrap();
     let shares = |node, bakers: &[PublicKey]| {
-        let keyring = keys.load().unwrap().with_bakers(bakers.to_vec());
+        let keyring = keys
+            .load()
+            .unwrap()
+            .with_default_authorized_keys(bakers.to_vec());
         keyring.set_node(node);
         assert!(
             keyring
@@ -205,12 +208,15 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
         keyring
             .shares(&share.key())
             .map(|shares| shares.len())
-            .map_err(|error| error.what)
+            .map_err(|error| error.message)
     };
 
     let bakers = [baker.public_key().clone()];
     assert_eq!(shares(NodeId(1), &bakers), Ok(1));
-    assert_eq!(shares(NodeId(1), &[]), Err(no_bakers(&share.key())));
+    assert_eq!(
+        shares(NodeId(1), &[]),
+        Err(no_authorized_key_message(&share.key()))
+    );
     assert_eq!(
         shares(NodeId(2), &bakers),
         Err("this node's share belongs to node 1".to_owned())
@@ -248,7 +254,10 @@ fn storing_a_new_share_keeps_the_older_ones() {
         &dir.join(format!("{key}.old-2.share")),
     )
     .unwrap();
-    assert_eq!(keys.load().unwrap().holding(&key).unwrap().shares.len(), 2);
+    assert_eq!(
+        keys.load().unwrap().held_shares(&key).unwrap().shares.len(),
+        2
+    );
     shares[2].store(&dir, None).unwrap();
     assert_eq!(order(), [0, 1, 2]);
 
@@ -257,8 +266,11 @@ fn storing_a_new_share_keeps_the_older_ones() {
 
     let keyring = keys.load().unwrap();
     keyring
-        .delete_shares(&keyring.holding(&key).unwrap().old(), Duration::ZERO)
+        .delete_shares(
+            &keyring.held_shares(&key).unwrap().old_split_ids(),
+            Duration::ZERO,
+        )
         .unwrap();
     assert_eq!(order(), [0]);
-    assert_eq!(keyring.holding(&key).unwrap().shares.len(), 1);
+    assert_eq!(keyring.held_shares(&key).unwrap().shares.len(), 1);
 }

@@ -5,7 +5,7 @@ use rules::member::DiskHealth;
 use status::Verdict;
 use tokio::time::Instant;
 
-use super::facts::Facts;
+use super::facts::HealthFacts;
 use crate::config::Times;
 
 /// The result of one evaluation.
@@ -17,9 +17,9 @@ pub struct Health {
     /// The failing checks. The node is ready if there are none.
     pub failed: Vec<Check>,
     /// Whether this node is ready, and a quorum has recently acknowledged it as the leader.
-    pub leads: bool,
+    pub is_ready_leader: bool,
     /// How many voters can fail while the rest keep signing, or `None` without a quorum.
-    pub may_fail: Option<usize>,
+    pub fault_tolerance: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,10 +104,10 @@ impl HealthEvaluator {
         }
     }
 
-    pub fn evaluate(&mut self, facts: &Facts, now: Instant) -> Health {
+    pub fn evaluate(&mut self, facts: &HealthFacts, now: Instant) -> Health {
         let view = &facts.view;
         let leader = view.followed_leader(&self.times);
-        let role = role(view.me, leader);
+        let role = role(view.own_id, leader);
 
         // Hearing from the leader isn't enough, because a follower must be able to forward to it.
         if leader.is_some_and(|leader| !view.unreachable.contains(&leader)) {
@@ -115,7 +115,7 @@ impl HealthEvaluator {
         }
 
         let passes = |check: &Check| match check {
-            Check::Voter => view.me.is_some_and(|me| view.voters.contains(&me)),
+            Check::Voter => view.own_id.is_some_and(|me| view.voters.contains(&me)),
             Check::Serving => !facts.capabilities.draining && !facts.has_retired,
             Check::Store => facts.capabilities.disk != DiskHealth::Full && !view.is_stuck(),
             Check::Leader => self
@@ -134,13 +134,13 @@ impl HealthEvaluator {
             role,
             leader,
             failed,
-            leads,
-            may_fail: view.may_fail(&facts.capabilities, &self.times),
+            is_ready_leader: leads,
+            fault_tolerance: view.fault_tolerance(&facts.capabilities, &self.times),
         }
     }
 }
 
-fn passes_key_check(facts: &Facts, role: NodeRole) -> bool {
+fn passes_key_check(facts: &HealthFacts, role: NodeRole) -> bool {
     if facts.keys_enabled() == 0 {
         return facts
             .rivals

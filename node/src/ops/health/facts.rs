@@ -8,7 +8,7 @@ use crate::cluster::{Capabilities, Cluster, View};
 
 /// A snapshot of the node's state that is cheap enough to take several times a second.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct HealthFacts {
     pub view: View,
     pub capabilities: Capabilities,
     pub rivals: Vec<Rival>,
@@ -17,12 +17,12 @@ pub struct Facts {
 }
 
 /// Returns the current facts of one node, without blocking.
-pub type Source = Arc<dyn Fn() -> Facts + Send + Sync>;
+pub type HealthFactsSource = Arc<dyn Fn() -> HealthFacts + Send + Sync>;
 
-impl Facts {
+impl HealthFacts {
     /// Returns a source that reads from a running node.
     #[must_use]
-    pub fn source(cluster: &Cluster) -> Source {
+    pub fn source(cluster: &Cluster) -> HealthFactsSource {
         let cluster = cluster.clone();
         Arc::new(move || {
             let view = cluster.view().borrow().clone();

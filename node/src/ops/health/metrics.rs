@@ -12,7 +12,7 @@ use rules::member::DiskHealth;
 use status::OldNode;
 use tezos::{LevelRound, PublicKeyHash};
 
-use super::{Check, Facts, Health, Monitor};
+use super::{Check, Health, HealthFacts, Monitor};
 use crate::cluster::View;
 use crate::peers::peer_table::PeerState;
 
@@ -80,7 +80,7 @@ impl Collector for ClusterMetrics {
         encode_health(&mut encoder, &facts, &self.monitor.health())?;
 
         let help = "Nodes of a lost cluster that may still sign with the keys of this one";
-        let old_nodes = count(OldNode::all(&self.replica.state()).len());
+        let old_nodes = count(OldNode::unfenced(&self.replica.state()).len());
         gauge(&mut encoder, "old_nodes", help, old_nodes)?;
 
         let help = "Enabled keys that a competing cluster with a quorum also claims";
@@ -99,7 +99,7 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
         (
             "raft_is_leader",
             "1 if this node is the leader, and a quorum follows it",
-            u64::from(health.leader == view.me && view.me.is_some()),
+            u64::from(health.leader == view.own_id && view.own_id.is_some()),
         ),
         (
             "raft_has_leader",
@@ -152,7 +152,7 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
 
     let help = "Time from the last status message to this peer until its reply, -1 if there was \
          none";
-    let round_trip = |peer: &PeerState| peer.last_trip().map_or(-1.0, |time| time.as_secs_f64());
+    let round_trip = |peer: &PeerState| peer.last_rtt().map_or(-1.0, |time| time.as_secs_f64());
     family(
         encoder,
         "raft_peer_round_trip_seconds",
@@ -184,14 +184,14 @@ fn encode_clocks(encoder: &mut DescriptorEncoder<'_>, view: &View) -> fmt::Resul
 /// status message took half a round trip.
 fn clock_offset(peer: &PeerState, now: Duration) -> Option<f64> {
     let sent_at = peer.hello.as_ref()?.clock;
-    let transit = peer.last_trip().unwrap_or_default().div_f64(2.0);
+    let transit = peer.last_rtt().unwrap_or_default().div_f64(2.0);
     let theirs = sent_at.saturating_add(transit).saturating_add(peer.age()?);
     Some(theirs.as_secs_f64() - now.as_secs_f64())
 }
 
 fn encode_health(
     encoder: &mut DescriptorEncoder<'_>,
-    facts: &Facts,
+    facts: &HealthFacts,
     health: &Health,
 ) -> fmt::Result {
     for (name, help, value) in [
@@ -216,7 +216,7 @@ fn encode_health(
         (
             "votes_only",
             "1 if this node has no keystore",
-            u64::from(facts.capabilities.votes_only),
+            u64::from(facts.capabilities.is_voting_only),
         ),
         (
             "keys_enabled",
@@ -233,7 +233,9 @@ fn encode_health(
     }
 
     let help = "Number of node failures that signing can tolerate, or -1 without a quorum";
-    let may_fail = health.may_fail.and_then(|nodes| i64::try_from(nodes).ok());
+    let may_fail = health
+        .fault_tolerance
+        .and_then(|nodes| i64::try_from(nodes).ok());
     gauge(encoder, "nodes_may_fail", help, may_fail.unwrap_or(-1))?;
 
     let checks = Check::ALL.into_iter().map(|check| {

@@ -22,7 +22,7 @@ use crate::cluster::Ticker;
 use crate::config::Times;
 
 pub use evaluate::{Check, Health, HealthEvaluator, NodeRole};
-pub use facts::{Facts, Source};
+pub use facts::{HealthFacts, HealthFactsSource};
 pub use metrics::ClusterMetrics;
 pub(super) use metrics::family;
 
@@ -36,14 +36,14 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// Evaluates health in the background, until the last clone is dropped.
 #[derive(Clone)]
 pub struct Monitor {
-    source: Source,
+    source: HealthFactsSource,
     /// The latest health, and when it was evaluated.
     latest: watch::Receiver<(Health, Instant)>,
 }
 
 impl Monitor {
     /// Starts evaluating the facts from `source`.
-    pub fn start(source: Source, times: &Times, ticker: Ticker) -> Self {
+    pub fn start(source: HealthFactsSource, times: &Times, ticker: Ticker) -> Self {
         let mut evaluator = HealthEvaluator::new(times);
         let facts = Arc::clone(&source);
         let mut evaluate = move || {
@@ -65,7 +65,7 @@ impl Monitor {
         Self { source, latest }
     }
 
-    pub fn facts(&self) -> Facts {
+    pub fn facts(&self) -> HealthFacts {
         (self.source)()
     }
 

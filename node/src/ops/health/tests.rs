@@ -11,15 +11,15 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::cluster::{Capabilities, View};
-use crate::metrics::{Metrics, Stage, Via};
+use crate::metrics::{Metrics, RequestRoute, Stage};
 use crate::ops::{Ops, serve_ops};
 use crate::peers::peer_table::PeerState;
 use crate::request::reply::Reply;
 
-fn leader() -> Facts {
-    Facts {
+fn leader() -> HealthFacts {
+    HealthFacts {
         view: View {
-            me: Some(NodeId(1)),
+            own_id: Some(NodeId(1)),
             voters: [1, 2, 3].map(NodeId).into(),
             leader: Some(NodeId(1)),
             is_leader: true,
@@ -30,11 +30,11 @@ fn leader() -> Facts {
             can_sign: [(key(), true)].into(),
             ..Capabilities::default()
         },
-        ..Facts::default()
+        ..HealthFacts::default()
     }
 }
 
-fn follower() -> Facts {
+fn follower() -> HealthFacts {
     let mut facts = leader();
     let mut peer = PeerState::default();
     peer.hello_at = ago(100);
@@ -54,7 +54,7 @@ fn ago(ms: u64) -> Option<Instant> {
     Instant::now().checked_sub(Duration::from_millis(ms))
 }
 
-fn health(facts: &Facts) -> Health {
+fn health(facts: &HealthFacts) -> Health {
     HealthEvaluator::new(&Times::default()).evaluate(facts, Instant::now())
 }
 
@@ -69,18 +69,18 @@ fn an_idle_cluster_of_one_node_is_ready() {
 #[test]
 fn a_leader_and_a_follower_are_ready() {
     assert!(health(&leader()).is_ready());
-    assert!(health(&leader()).leads);
+    assert!(health(&leader()).is_ready_leader);
     assert!(
         health(&follower()).is_ready(),
         "a follower is ready without a secret key"
     );
-    assert!(!health(&follower()).leads);
+    assert!(!health(&follower()).is_ready_leader);
 }
 
 #[test]
 fn each_condition_of_readiness_has_a_check() {
-    type Change = fn(&mut Facts);
-    let rows: [(Facts, Change, Check); 10] = [
+    type Change = fn(&mut HealthFacts);
+    let rows: [(HealthFacts, Change, Check); 10] = [
         (
             leader(),
             |facts| facts.view.voters = [2, 3].map(NodeId).into(),
@@ -130,16 +130,16 @@ fn each_condition_of_readiness_has_a_check() {
         let health = health(&facts);
         assert_eq!(health.failed, [expected], "{facts:?}");
         assert_eq!(health.leader.is_none(), expected == Check::Leader);
-        assert!(!health.leads, "{facts:?}");
+        assert!(!health.is_ready_leader, "{facts:?}");
     }
 
     let mut nothing_enrolled = leader();
     nothing_enrolled.capabilities.can_sign.clear();
     assert!(health(&nothing_enrolled).is_ready());
-    assert_eq!(health(&Facts::default()).role, NodeRole::Unformed);
+    assert_eq!(health(&HealthFacts::default()).role, NodeRole::Unformed);
 }
 
-fn leader_peer(facts: &mut Facts) -> &mut PeerState {
+fn leader_peer(facts: &mut HealthFacts) -> &mut PeerState {
     facts.view.peers.get_mut(&NodeId(2)).unwrap()
 }
 
@@ -180,17 +180,17 @@ fn readiness_survives_an_election_but_not_quorum_loss() {
 struct Probe {
     port: u16,
     metrics: Arc<Metrics>,
-    facts: Arc<Mutex<Facts>>,
+    facts: Arc<Mutex<HealthFacts>>,
     monitor: Monitor,
     stop: watch::Sender<bool>,
 }
 
-async fn probe(facts: Facts) -> Probe {
+async fn probe(facts: HealthFacts) -> Probe {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let facts = Arc::new(Mutex::new(facts));
     let shared = Arc::clone(&facts);
-    let source: Source = Arc::new(move || shared.lock().unwrap().clone());
+    let source: HealthFactsSource = Arc::new(move || shared.lock().unwrap().clone());
     let monitor = Monitor::start(source, &Times::default(), Ticker::start());
 
     let metrics = Arc::new(Metrics::default());
@@ -369,12 +369,12 @@ async fn every_series_exists_before_its_first_count() {
     }
 
     for (kind, reply) in replies {
-        for via in [Via::Here, Via::Peer, Via::Leader] {
+        for via in [RequestRoute::Here, RequestRoute::Peer, RequestRoute::Leader] {
             probe.metrics.count_reply(kind, &reply, via, Duration::ZERO);
         }
     }
     for stage in [Stage::Commit, Stage::Sign, Stage::Release] {
-        probe.metrics.time(stage, async {}).await;
+        probe.metrics.time_stage(stage, async {}).await;
     }
 
     let after = probe.counters().await;

@@ -88,7 +88,7 @@ fn check_header(
     let kind = header.request_kind().map_err(CallError::NotHandled)?;
 
     // Don't buffer a large body, or one from outside the cluster, only to reject it afterward.
-    if header.length > MAX_FRAME || peer.is_stranger() {
+    if header.length > MAX_FRAME || peer.is_unpinned() {
         service.check(peer, kind, header.boot)?;
     }
     Ok(kind)

@@ -20,9 +20,9 @@ const GROUP_LEN: usize = 5;
 
 /// A secret code, stored as one 5-bit digit per byte, without the check digits.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Code([[u8; 4]; GROUPS]);
+pub struct InvitationCode([[u8; 4]; GROUPS]);
 
-impl Code {
+impl InvitationCode {
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut groups = [[0; 4]; GROUPS];
         getrandom::fill(groups.as_flattened_mut())?;
@@ -35,7 +35,7 @@ impl Code {
     }
 }
 
-impl fmt::Display for Code {
+impl fmt::Display for InvitationCode {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let groups: Vec<String> = (1..)
             .zip(self.0)
@@ -45,13 +45,13 @@ impl fmt::Display for Code {
     }
 }
 
-impl fmt::Debug for Code {
+impl fmt::Debug for InvitationCode {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Code(..)")
     }
 }
 
-impl FromStr for Code {
+impl FromStr for InvitationCode {
     type Err = CodeError;
 
     /// Parses a code in either case, with any separators or none.
@@ -175,22 +175,22 @@ mod tests {
     fn a_missing_or_doubled_character_is_reported_in_its_group() {
         for (first, second) in (0..32).flat_map(|first| (0..32).map(move |second| (first, second)))
         {
-            let text = Code([[first, second, 3, 9]; 4]).to_string();
+            let text = InvitationCode([[first, second, 3, 9]; 4]).to_string();
             // Try every character of the first three groups, skipping the separators.
             for index in (0..17).filter(|index| index % 6 != 5) {
                 let missing = [&text[..index], &text[index + 1..]].concat();
                 let doubled = [&text[..=index], &text[index..]].concat();
 
                 let expected = Err(CodeError::Part(u8::try_from(index / 6 + 1).unwrap()));
-                assert_eq!(missing.parse::<Code>(), expected);
-                assert_eq!(doubled.parse::<Code>(), expected);
+                assert_eq!(missing.parse::<InvitationCode>(), expected);
+                assert_eq!(doubled.parse::<InvitationCode>(), expected);
             }
         }
     }
 
     #[test]
     fn parsing_accepts_lookalike_characters_and_detects_typos() {
-        let code = Code([[0, 1, 31, 7], [24, 30, 10, 31], [1, 1, 0, 0], [16, 8, 4, 2]]);
+        let code = InvitationCode([[0, 1, 31, 7], [24, 30, 10, 31], [1, 1, 0, 0], [16, 8, 4, 2]]);
         let text = code.to_string();
         let retyped = text.to_lowercase().replace('0', "o").replace('1', "l");
         for separator in ["-", " ", "", "–"] {
@@ -199,7 +199,11 @@ mod tests {
 
         let correct = text.replace('-', "").into_bytes();
         let is_unchanged_or_rejected = |typed: Vec<u8>| {
-            typed == correct || String::from_utf8(typed).unwrap().parse::<Code>().is_err()
+            typed == correct
+                || String::from_utf8(typed)
+                    .unwrap()
+                    .parse::<InvitationCode>()
+                    .is_err()
         };
         for index in 0..20 {
             for digit in ALPHABET.bytes() {

@@ -16,7 +16,7 @@ use rules::names::{Address, NodeName, Version};
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-pub use self::code::{Code, CodeError};
+pub use self::code::{CodeError, InvitationCode};
 use crate::config::HeartbeatUrl;
 use crate::octez_node::OctezNode;
 
@@ -26,13 +26,13 @@ const NODES_ADDED: usize = 2;
 /// An invitation and its progress, as stored by the inviting node.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Invitation {
-    pub code: Code,
+    pub code: InvitationCode,
     /// When the invitation expires, in seconds since the Unix epoch.
     pub ends_at_s: u64,
     /// The members to replace. If this is empty, the cluster grows by two nodes.
     pub replaces: BTreeSet<NodeId>,
     /// The joining nodes that have registered so far.
-    pub guests: Vec<Guest>,
+    pub guests: Vec<JoiningNode>,
     /// Set when the operator confirms, to the keys that the new nodes will receive. With `--yes`,
     /// that happens before they register.
     pub confirmed: Option<Vec<PublicKeyHash>>,
@@ -42,7 +42,7 @@ pub struct Invitation {
 
 impl Invitation {
     /// Returns how many more nodes are expected to register.
-    pub fn missing(&self) -> usize {
+    pub fn remaining_slots(&self) -> usize {
         let expected = if self.replaces.is_empty() {
             NODES_ADDED
         } else {
@@ -53,17 +53,17 @@ impl Invitation {
 
     /// Returns whether every node has registered and been confirmed, which invalidates the code.
     pub fn is_used(&self) -> bool {
-        self.missing() == 0 && self.confirmed.is_some()
+        self.remaining_slots() == 0 && self.confirmed.is_some()
     }
 
     /// Registers a joining node, or returns the error to show to its operator.
-    pub(crate) fn admit(&mut self, node: Guest) -> Result<(), String> {
+    pub(crate) fn admit(&mut self, node: JoiningNode) -> Result<(), String> {
         // A machine that runs `quorate join` again replaces its earlier registration.
         self.guests
             .retain(|other| other.member.address != node.member.address);
 
-        if self.missing() == 0 {
-            let registered: Vec<_> = self.guests.iter().map(Guest::describe).collect();
+        if self.remaining_slots() == 0 {
+            let registered: Vec<_> = self.guests.iter().map(JoiningNode::describe).collect();
             return Err(format!(
                 "this invitation has already been claimed by {}. If you do not recognize a node, \
                  decline the confirmation on the inviting machine.",
@@ -88,21 +88,25 @@ impl Invitation {
 
 /// A node that is waiting to be added to the cluster.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Guest {
+pub struct JoiningNode {
     pub name: NodeName,
     pub member: Member,
 }
 
-impl Guest {
+impl JoiningNode {
     /// Returns "NAME at ADDRESS", for use in messages.
     pub fn describe(&self) -> String {
-        format!("{} at {}", self.name, self.member.address.short())
+        format!(
+            "{} at {}",
+            self.name,
+            self.member.address.without_default_port()
+        )
     }
 }
 
 /// A request from `quorate join` to the inviting node.
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Visit {
+pub enum JoinRequest {
     /// Fetches the cluster's settings, before the joining machine has written any files.
     Ask {
         /// The address of the joining node's peer port.
@@ -111,12 +115,12 @@ pub enum Visit {
         name: Option<NodeName>,
     },
     /// Registers the joining node, once it is running.
-    Arrive(Guest),
+    Arrive(JoiningNode),
 }
 
 /// The response to a [`Visit`]. The only secret that it contains is `heartbeat_url`.
 #[derive(Debug, Deserialize, Serialize)]
-pub struct Welcome {
+pub struct JoinResponse {
     /// The inviting node's name.
     pub host: NodeName,
     /// The name assigned to the joining node.
@@ -128,7 +132,7 @@ pub struct Welcome {
     /// The cluster's current members.
     pub members: Vec<Member>,
     /// The joining nodes that have registered so far.
-    pub guests: Vec<Guest>,
+    pub guests: Vec<JoiningNode>,
     /// How many more nodes are expected to register.
     pub missing: usize,
     /// Whether the operator has confirmed the joining nodes.
@@ -175,7 +179,7 @@ pub enum Refusal {
 
 /// Explains that the machine at `source` can't reach a port on `target`, and suggests a firewall
 /// rule.
-pub fn firewall(
+pub fn firewall_advice(
     source_name: &str,
     source: &Address,
     (target, port): (&Address, u16),

@@ -21,7 +21,7 @@ pub struct Clients {
     /// The interval between Raft heartbeats.
     pub heartbeat: Duration,
     /// The highest log index whose commit the followers must learn of without delay.
-    pub urgent: watch::Sender<u64>,
+    pub urgent_commit_index: watch::Sender<u64>,
 }
 
 impl Clients {

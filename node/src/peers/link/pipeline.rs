@@ -143,7 +143,7 @@ impl Pipeline {
 
             // Only new entries are worth sending early, so wait for one before taking a request.
             let next_request = async {
-                self.log.grows_beyond(self.last_sent).await;
+                self.log.wait_for_append_after(self.last_sent).await;
                 self.requests.next().await
             };
 
@@ -167,7 +167,7 @@ impl Pipeline {
 
     fn has_unsent_entries(&self) -> bool {
         self.log
-            .grows_beyond(self.last_sent)
+            .wait_for_append_after(self.last_sent)
             .now_or_never()
             .is_some()
     }
@@ -195,7 +195,7 @@ impl Pipeline {
         let vote = request.vote;
         let (acked, common) = self
             .client
-            .read_peer(|peer| peer.acked_to(vote).zip(common_prefix(peer, vote)))?;
+            .read_peer(|peer| peer.acked_under_vote(vote).zip(common_prefix(peer, vote)))?;
         let first_unacked = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
         let previous = request.prev_log_id?;
 
@@ -250,7 +250,7 @@ impl Pipeline {
     /// Briefly holds back a request without entries, in case a later request supersedes it. An
     /// urgent commit ends the wait.
     async fn delay_if_empty(&mut self, mut request: Request) -> Request {
-        let mut urgent_index = self.client.clients.urgent.subscribe();
+        let mut urgent_index = self.client.clients.urgent_commit_index.subscribe();
         let now = Instant::now();
         let deadline = now.checked_add(COMMIT_NOTICE_DELAY).unwrap_or(now);
 

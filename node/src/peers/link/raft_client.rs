@@ -40,7 +40,7 @@ impl RaftClient {
         // Read this before sending. An acknowledgment that arrives during the call says nothing
         // about what the peer had when it handled this request.
         let known_stored =
-            self.read_peer(|peer| peer.acked_to(vote).max(peer.log_end_at_vote(vote)));
+            self.read_peer(|peer| peer.acked_under_vote(vote).max(peer.log_end_at_vote(vote)));
 
         let Response::Append(response) = self.call(&Request::Append(request), timeout).await?
         else {

@@ -184,7 +184,7 @@ impl PeerTable {
     /// Extends a peer's record with what it has acknowledged to this leader since its last hello.
     /// Otherwise, a rollback by less than the interval between hellos would go unnoticed.
     fn add_acks_to_record(&self, state: &PeerState, peer: NodeId, leadership: LeaderPosition) {
-        let Some(acked) = state.acked_to(leadership.vote) else {
+        let Some(acked) = state.acked_under_vote(leadership.vote) else {
             return;
         };
         let Some(committed) = leadership.committed else {
@@ -219,7 +219,7 @@ impl PeerTable {
         let state = peers.entry(peer).or_default();
 
         // Acknowledgments can arrive out of order.
-        let highest = state.acked_to(vote).unwrap_or(last).max(last);
+        let highest = state.acked_under_vote(vote).unwrap_or(last).max(last);
         state.acked = Some((vote, highest));
     }
 
@@ -244,7 +244,7 @@ impl PeerTable {
     }
 
     /// Records that a boot has exited, so that its successor isn't mistaken for a clone.
-    pub(crate) fn record_end(&self, peer: NodeId, boot: Boot) {
+    pub(crate) fn record_exit(&self, peer: NodeId, boot: Boot) {
         let mut peers = self.0.peers.lock();
         if let Some(state) = peers.get_mut(&peer)
             && state.trusted == Some(boot)
@@ -273,8 +273,12 @@ impl PeerTable {
         state.address = Some(address);
         state.call_error = None;
 
-        let previous_report = state.reported.take();
-        state.reported = Some(ReportedTrust::now(trust, previous_report, self.0.timeout));
+        let previous_report = state.reported_trust.take();
+        state.reported_trust = Some(ReportedTrust::record(
+            trust,
+            previous_report,
+            self.0.timeout,
+        ));
 
         let boot_counter = state.trusted.map(|boot| boot.counter);
         state.outage_log.record_response(peer, boot_counter);
@@ -284,8 +288,9 @@ impl PeerTable {
         } else {
             None
         };
-        let is_newly_trusted = mutually_trusted.is_some() && mutually_trusted != state.answered;
-        state.answered = mutually_trusted;
+        let is_newly_trusted =
+            mutually_trusted.is_some() && mutually_trusted != state.mutually_trusted_boot;
+        state.mutually_trusted_boot = mutually_trusted;
         drop(peers);
 
         self.notify();

@@ -40,7 +40,7 @@ pub struct PeerState {
     /// Why the peer, or a second process with its key, isn't trusted.
     pub untrusted_because: Option<String>,
     /// The peer's verdict on this node.
-    pub reported: Option<ReportedTrust>,
+    pub reported_trust: Option<ReportedTrust>,
 
     /// The durations of the latest hello exchanges, newest first.
     pub round_trips: VecDeque<Duration>,
@@ -54,7 +54,7 @@ pub struct PeerState {
     pub(super) granted_vote: Option<GrantedVote>,
 
     /// The trusted boot, once it has confirmed that it trusts this node in return.
-    pub(crate) answered: Option<Boot>,
+    pub(crate) mutually_trusted_boot: Option<Boot>,
     /// The only boot whose messages this node accepts.
     pub(super) trusted: Option<Boot>,
     /// When the trusted boot was seen to exit.
@@ -83,7 +83,7 @@ impl PeerState {
     }
 
     /// Returns how long the last exchange of hellos took.
-    pub fn last_trip(&self) -> Option<Duration> {
+    pub fn last_rtt(&self) -> Option<Duration> {
         self.round_trips.front().copied()
     }
 
@@ -103,7 +103,7 @@ impl PeerState {
     }
 
     /// Returns whether the round-trip time has consistently exceeded `limit`.
-    pub(crate) fn is_farther_than(&self, limit: Duration) -> bool {
+    pub(crate) fn rtt_exceeds(&self, limit: Duration) -> bool {
         self.round_trips.len() == RTT_SAMPLES && self.round_trips.iter().all(|time| *time > limit)
     }
 
@@ -113,12 +113,12 @@ impl PeerState {
     }
 
     pub(super) fn is_unreachable(&self, timeout: Duration) -> bool {
-        let since_response = self.reported.as_ref().map(ReportedTrust::age);
+        let since_response = self.reported_trust.as_ref().map(ReportedTrust::age);
         self.call_error.is_some() && since_response.is_none_or(|age| age > timeout)
     }
 
     /// Returns the last entry that the peer acknowledged while this node led with `vote`.
-    pub(crate) fn acked_to(&self, vote: Vote) -> Option<LogId> {
+    pub(crate) fn acked_under_vote(&self, vote: Vote) -> Option<LogId> {
         match self.acked {
             Some((leader_vote, acked)) if leader_vote == vote => Some(acked),
             _ => None,
@@ -139,7 +139,7 @@ impl PeerState {
 
     /// Returns why the peer does not trust this node.
     pub fn distrusts_us_because(&self) -> Option<&str> {
-        self.reported.as_ref()?.trust.reason()
+        self.reported_trust.as_ref()?.trust.reason()
     }
 
     /// Returns the last hello, provided that its boot is still trusted.
@@ -168,18 +168,22 @@ impl PeerState {
     }
 
     /// Returns whether the trusted boot was seen to exit.
-    pub(crate) const fn has_ended(&self) -> bool {
+    pub(crate) const fn has_exited(&self) -> bool {
         self.exited_at.is_some()
     }
 
     /// Returns the trusted boot, unless it has exited.
     pub(crate) fn running_boot(&self) -> Option<Boot> {
-        if self.has_ended() { None } else { self.trusted }
+        if self.has_exited() {
+            None
+        } else {
+            self.trusted
+        }
     }
 
     /// Returns whether the peer has reported that it trusts this node.
     pub(crate) fn trusts_this_node(&self) -> bool {
-        self.reported.is_some() && self.distrusts_us_because().is_none()
+        self.reported_trust.is_some() && self.distrusts_us_because().is_none()
     }
 
     /// Returns whether the peer trusts the given boot of a third node.
@@ -207,7 +211,7 @@ impl PeerState {
 
         // An exit doesn't clear a boot that we have already rejected, because the two may have
         // overlapped.
-        if self.has_ended() && self.untrusted != Some(boot) {
+        if self.has_exited() && self.untrusted != Some(boot) {
             return None;
         }
 
@@ -239,7 +243,7 @@ impl PeerState {
     /// this leader. Openraft would treat such a loss as a broken invariant, and shut the leader
     /// down.
     pub(super) fn detect_lost_entry(&self, hello: &Hello, leader_vote: Vote) -> Option<String> {
-        let acked = self.acked_to(leader_vote)?;
+        let acked = self.acked_under_vote(leader_vote)?;
 
         // Only a later leader could have truncated the peer's log. As long as the peer follows this
         // one, it must have every acknowledged entry, committed or not.

@@ -6,7 +6,7 @@ use std::thread;
 use rules::NodeId;
 
 use super::*;
-use crate::peers::tls_transport::{TlsTransport, key_at};
+use crate::peers::tls_transport::{TlsTransport, fetch_fingerprint};
 use crate::peers::transport::Transport as _;
 
 /// Longer than the connect timeouts, but shorter than the resolver's retry interval.
@@ -154,7 +154,7 @@ fn a_single_probe_waits_for_a_slow_lookup() {
     with_named_peer(async |caller| {
         caller.dns.lock().unwrap().delay = SLOW;
         assert_eq!(
-            key_at(&caller.peer.address).await,
+            fetch_fingerprint(&caller.peer.address).await,
             Some(caller.peer.fingerprint)
         );
     });

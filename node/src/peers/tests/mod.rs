@@ -96,12 +96,12 @@ struct Service {
 }
 
 impl PeerService for Service {
-    fn meet(
+    fn handle_discovery(
         &self,
         (key, _): (Fingerprint, Option<std::net::IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        self.handle(Peer::stranger(key), request)
+        self.handle(Peer::unpinned(key), request)
     }
 
     fn check(&self, _: Peer, _: RequestKind, _: Boot) -> Result<(), CallError> {

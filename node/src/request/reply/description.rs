@@ -19,12 +19,12 @@ pub(crate) struct ErrorDescription {
 /// Details that make the advice in a refusal more specific. They aren't part of the leader's reply,
 /// so the node that responds to the client supplies them.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Known<'a> {
+pub struct RefusalContext<'a> {
     /// The requested key, if it is enrolled. Its policy is needed to suggest a complete command.
     pub enrolled: Option<&'a EnrolledKey>,
     pub client: ClientAddress,
     /// Whether the request is for a proof of possession.
-    pub proves: bool,
+    pub is_proof_of_possession: bool,
     /// Whether the requested key is a threshold key.
-    pub is_shared: bool,
+    pub is_threshold_key: bool,
 }

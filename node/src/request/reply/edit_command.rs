@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use rules::state::{Chains, Policy};
-use status::words::authorizing;
+use status::phrasing::authorized_key_options;
 use tezos::{Ballot, ChainId, Kind, OperationName, PublicKey, PublicKeyHash};
 
 /// Formats commands for one key, in backticks, for use in an error message.
@@ -69,7 +69,7 @@ impl EditCommand<'_> {
 
     pub(super) fn remove_authorized_key(&self, removed: PublicKeyHash) -> String {
         let remaining = self.authorized_keys().filter(|key| key.hash() != removed);
-        self.with_options(&authorizing(remaining))
+        self.with_options(&authorized_key_options(remaining))
     }
 
     pub(super) fn with_options(&self, options: &str) -> String {
@@ -111,7 +111,7 @@ mod tests {
     use tezos::{Curve, Level, SecretKey};
 
     use super::*;
-    use crate::request::reply::{Known, Refused};
+    use crate::request::reply::{RefusalContext, Refused};
 
     /// Returns a key whose policy has exactly one item in each list.
     fn enrolled_key(client: &PublicKey) -> EnrolledKey {
@@ -206,9 +206,9 @@ mod tests {
                 key: client.hash(),
                 consensus: None,
             };
-            let text = refused.text(Known {
+            let text = refused.text(RefusalContext {
                 enrolled: Some(key),
-                ..Known::default()
+                ..RefusalContext::default()
             });
             let command = format!("`quorate key edit {} {options}`", client.hash());
             assert!(text.contains(&command), "{command} is not in: {text}");

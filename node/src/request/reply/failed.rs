@@ -8,7 +8,7 @@ use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use status::Reason;
 use tezos::PublicKeyHash;
-use tezos::printed::read_line;
+use tezos::sanitize::deserialize_line;
 
 use super::description::ErrorDescription;
 use crate::admission::AdmissionError;
@@ -40,7 +40,7 @@ pub enum Failed {
     /// This node has left consensus permanently.
     #[error("this node has stopped: {reason}; use another node")]
     Stopped {
-        #[serde(deserialize_with = "read_line")]
+        #[serde(deserialize_with = "deserialize_line")]
         reason: String,
     },
     /// The leader cannot sign with this key.
@@ -53,7 +53,7 @@ pub enum Failed {
         /// The leader.
         node: NodeId,
         /// The keystore's error, which never contains a secret.
-        #[serde(deserialize_with = "read_line")]
+        #[serde(deserialize_with = "deserialize_line")]
         reason: String,
         /// Whether a retry may succeed soon, because the leader's HSM is restarting or a node that
         /// can sign is about to take over.
@@ -82,14 +82,14 @@ pub enum Failed {
     #[error("internal error in {place}; the message may have been signed, but it is safe to retry")]
     Internal {
         /// The component that failed.
-        #[serde(deserialize_with = "read_line")]
+        #[serde(deserialize_with = "deserialize_line")]
         place: String,
     },
     /// A competing cluster may be signing with the same key.
     #[error("{reason}")]
     LostClusterSigns {
         /// The complete message, which names the other nodes and says what to do.
-        #[serde(deserialize_with = "read_line")]
+        #[serde(deserialize_with = "deserialize_line")]
         reason: String,
     },
 }

@@ -22,10 +22,10 @@ use serde_json::json;
 use tezos::Signature;
 
 pub(crate) use self::description::ErrorDescription;
-pub use self::description::Known;
+pub use self::description::RefusalContext;
 pub use self::failed::Failed;
-pub use self::refused::{Refused, UNKNOWN_KEY_MARK};
-pub(crate) use self::response::{empty, json, text, trace, trace_body};
+pub use self::refused::{Refused, UNKNOWN_KEY_MARKER};
+pub(crate) use self::response::{empty, error_trace, error_trace_body, json, text};
 
 /// The outcome of a request. Followers relay it unchanged, so a refusal stays a refusal (R21).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,12 +45,12 @@ pub enum Reply {
 
 impl Reply {
     /// Returns the HTTP response, with generic advice in case of a refusal.
-    pub fn http(&self) -> Response<Full<Bytes>> {
-        self.http_with(Known::default())
+    pub fn to_http(&self) -> Response<Full<Bytes>> {
+        self.to_http_with(RefusalContext::default())
     }
 
     /// Returns the HTTP response, using `known` to tailor the advice in a refusal.
-    pub fn http_with(&self, known: Known<'_>) -> Response<Full<Bytes>> {
+    pub fn to_http_with(&self, known: RefusalContext<'_>) -> Response<Full<Bytes>> {
         let error = match self {
             Self::Signed { signature, .. } => return signature_response("signature", signature),
             Self::Proven { proof } => return signature_response("bls_prove_possession", proof),
@@ -58,7 +58,7 @@ impl Reply {
             Self::Failed(failed) => failed.describe(),
         };
 
-        let mut response = trace(error.status, &error.text);
+        let mut response = error_trace(error.status, &error.text);
         if matches!(self, Self::Failed(Failed::Overloaded(_))) {
             response
                 .headers_mut()
@@ -83,12 +83,12 @@ impl Reply {
 
     /// Returns the reason for a refusal or failure as a label for logs and metrics.
     pub fn reason(&self) -> Option<&'static str> {
-        let error = self.describe_error(Known::default())?;
+        let error = self.describe_error(RefusalContext::default())?;
         Some(error.reason.name())
     }
 
     /// Describes a refusal or failure, or returns `None` if the request succeeded.
-    pub(crate) fn describe_error(&self, known: Known<'_>) -> Option<ErrorDescription> {
+    pub(crate) fn describe_error(&self, known: RefusalContext<'_>) -> Option<ErrorDescription> {
         match self {
             Self::Signed { .. } | Self::Proven { .. } => None,
             Self::Refused(refused) => Some(refused.describe(known)),

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use status::Reason;
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 
-use super::description::{ErrorDescription, Known};
+use super::description::{ErrorDescription, RefusalContext};
 use super::edit_command::EditCommand;
 
 /// Text that every version includes in its reply for an unknown key. The CLI looks for it to tell
 /// Quorate from other signers, even through a load balancer.
-pub const UNKNOWN_KEY_MARK: &str = "`quorate key";
+pub const UNKNOWN_KEY_MARKER: &str = "`quorate key";
 
 /// A decision not to sign, and the request that it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    pub(super) fn describe(&self, known: Known<'_>) -> ErrorDescription {
+    pub(super) fn describe(&self, known: RefusalContext<'_>) -> ErrorDescription {
         // A refusal is final, and Octez retries none of these statuses.
         let (status, reason) = match &self.refusal {
             Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, Reason::Malformed),
@@ -88,7 +88,7 @@ impl Refused {
         clippy::wildcard_enum_match_arm,
         reason = "the remaining refusals need nothing beyond their `Display` text"
     )]
-    pub fn text(&self, known: Known<'_>) -> String {
+    pub fn text(&self, known: RefusalContext<'_>) -> String {
         let key = self.key;
         let edit = EditCommand {
             key,
@@ -102,7 +102,7 @@ impl Refused {
         match &self.refusal {
             Refusal::Malformed { reason } => reason.clone(),
             Refusal::UnknownKey => format!(
-                "no keys for the source contract {key}: it is not enrolled; see {UNKNOWN_KEY_MARK} \
+                "no keys for the source contract {key}: it is not enrolled; see {UNKNOWN_KEY_MARKER} \
                  list`, or enroll it with `quorate key enroll`"
             ),
             Refusal::VersionNotSupported { version } => {
@@ -115,7 +115,7 @@ impl Refused {
                      or 3; {advice}"
                 )
             }
-            Refusal::NotAuthenticated if known.proves => format!(
+            Refusal::NotAuthenticated if known.is_proof_of_possession => format!(
                 "missing authentication signature field: octez-client sends none for a proof of \
                  possession. Run `quorate key prove-possession {key}` on a node, and pass its \
                  output to octez-client with --consensus-key-pop or --companion-key-pop"
@@ -273,8 +273,8 @@ impl Refused {
 }
 
 /// Lists the likely causes of two different messages for the same level and round.
-fn explain_conflict(known: Known<'_>) -> String {
-    let causes = if known.is_shared {
+fn explain_conflict(known: RefusalContext<'_>) -> String {
+    let causes = if known.is_threshold_key {
         "either another baker is using this key, or this baker has lost its state files. Because \
          this is a threshold key, a single compromised node could now double sign; run `quorate \
          check`"

@@ -9,12 +9,12 @@ use hyper::{Response, StatusCode};
 use serde_json::json;
 
 /// Creates an error response whose `message` Octez shows to the user.
-pub(crate) fn trace(status: StatusCode, message: &str) -> Response<Full<Bytes>> {
-    json(status, &trace_body(message))
+pub(crate) fn error_trace(status: StatusCode, message: &str) -> Response<Full<Bytes>> {
+    json(status, &error_trace_body(message))
 }
 
 /// Wraps `message` in an *error trace*, Octez's JSON format for RPC errors.
-pub(crate) fn trace_body(message: &str) -> serde_json::Value {
+pub(crate) fn error_trace_body(message: &str) -> serde_json::Value {
     json!([{ "kind": "temporary", "id": "failure", "msg": message }])
 }
 

@@ -105,7 +105,7 @@ impl AuditFile {
     }
 
     /// Returns whether the open file was moved or deleted, or a volume was mounted over it.
-    pub fn is_hidden(&self) -> bool {
+    pub fn is_detached(&self) -> bool {
         // Signatures wait for this lock, so release it before a `stat` that could hang.
         let file = self.appender.lock().file.try_clone();
         let open_id = file
@@ -116,7 +116,7 @@ impl AuditFile {
     }
 
     /// Returns the number of lines that could not be written.
-    pub const fn lost(&self) -> &Counter {
+    pub const fn lost_lines(&self) -> &Counter {
         &self.lost
     }
 
@@ -198,7 +198,7 @@ pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile
 
         // The file system can hang, which must not stop the tasks that sign.
         let reopened = spawn_blocking(move || {
-            if requested || audit.is_hidden() {
+            if requested || audit.is_detached() {
                 Some(audit.reopen())
             } else {
                 None

@@ -106,7 +106,7 @@ fn a_lost_line_is_counted_and_does_not_stop_the_node_r46() {
     let audit = AuditFile::open(Path::new("/dev/full")).unwrap();
     emit_release(&audit, false);
     emit_release(&audit, false);
-    assert_eq!(audit.lost().get(), 2);
+    assert_eq!(audit.lost_lines().get(), 2);
 }
 
 #[test]

@@ -101,7 +101,7 @@ impl Write for &Queue {
         let line = if is_plain {
             Cow::Borrowed(text)
         } else {
-            Cow::Owned(tezos::printed::line(&String::from_utf8_lossy(text)).into_bytes())
+            Cow::Owned(tezos::sanitize::single_line(&String::from_utf8_lossy(text)).into_bytes())
         };
 
         let mut state = self.state.lock();

@@ -20,7 +20,7 @@ async fn an_undecodable_message_is_refused() {
         let reply = world
             .send(NodeId(1), sign_request(&signer.key(), bytes))
             .await;
-        assert_eq!(reply.http().status(), 400, "{reply:?}");
+        assert_eq!(reply.to_http().status(), 400, "{reply:?}");
     }
 
     assert_eq!(signer.signed(), 0);
@@ -36,7 +36,7 @@ async fn unknown_keys_and_plain_http_are_refused() {
             .send(node, sign_request(&stranger, attestation(10, 1)))
             .await;
         assert_eq!(refusal(&reply), Refusal::UnknownKey);
-        assert_eq!(reply.http().status(), 404);
+        assert_eq!(reply.to_http().status(), 404);
     }
 
     let mut plain = sign_request(&signer.key(), attestation(10, 1));
@@ -46,7 +46,7 @@ async fn unknown_keys_and_plain_http_are_refused() {
     sign.authorized_only = true;
     let reply = world.send(NodeId(2), plain).await;
     assert_eq!(
-        (reply.http().status().as_u16(), reply.reason()),
+        (reply.to_http().status().as_u16(), reply.reason()),
         (403, Some("plain_http"))
     );
     assert_eq!(signer.signed(), 0);
@@ -81,7 +81,7 @@ async fn only_authorized_clients_get_a_signature() {
         (3, authenticated(&client, &attestation(11, 1)), 403),
     ] {
         assert_eq!(
-            world.send(NodeId(node), request).await.http().status(),
+            world.send(NodeId(node), request).await.to_http().status(),
             status
         );
     }
@@ -91,7 +91,7 @@ async fn only_authorized_clients_get_a_signature() {
     let reply = world
         .send(NodeId(2), authenticated(&client, &message))
         .await;
-    assert_eq!(reply.http().status(), 200);
+    assert_eq!(reply.to_http().status(), 200);
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +105,7 @@ async fn every_node_refuses_a_disabled_key() {
     for node in (1..=3).map(NodeId) {
         let reply = world.sign(node, &signer, attestation(10, 1)).await;
         assert_eq!(refusal(&reply), Refusal::Disabled);
-        assert_eq!(reply.http().status(), 409);
+        assert_eq!(reply.to_http().status(), 409);
     }
 }
 
@@ -121,7 +121,7 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
     let follower = world.follower().await;
 
     let prove = |key: &PublicKey, authorized_only| {
-        SignerRequest::Prove(ProveRequest {
+        SignerRequest::Prove(PossessionRequest {
             key: key.hash(),
             bls_pk: None,
             requester: Requester::Operator,
@@ -143,7 +143,7 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
             .send(follower, prove(&key.key(), authorized_only))
             .await;
         assert_eq!(
-            (reply.http().status().as_u16(), reply.reason()),
+            (reply.to_http().status().as_u16(), reply.reason()),
             (403, Some(reason))
         );
     }
@@ -165,12 +165,15 @@ async fn a_follower_forwards_the_authentication_of_a_proof() {
     let signed = tezos::authentication::possession_authentication_message(&key, None);
 
     for (authentication, status) in [(None, 401), (Some(client.sign(&signed).to_string()), 200)] {
-        let request = SignerRequest::Prove(ProveRequest {
+        let request = SignerRequest::Prove(PossessionRequest {
             key,
             bls_pk: None,
             requester: Requester::Client { authentication },
             authorized_only: true,
         });
-        assert_eq!(world.send(follower, request).await.http().status(), status);
+        assert_eq!(
+            world.send(follower, request).await.to_http().status(),
+            status
+        );
     }
 }

@@ -9,7 +9,7 @@ use crate::config::Times;
 use crate::peers::FORWARDED_MAX;
 
 fn is_retryable_failure(reply: &Reply) -> bool {
-    matches!(reply, Reply::Failed(_)) && reply.http().status() == 502
+    matches!(reply, Reply::Failed(_)) && reply.to_http().status() == 502
 }
 
 #[tokio::test(start_paused = true)]
@@ -18,7 +18,7 @@ async fn a_forwarded_request_is_not_forwarded_again_r21() {
     let follower = world.follower().await;
     let path = Arc::clone(&world.nodes[&follower].path);
     let request = sign_request(&signer.key(), attestation(10, 1));
-    let forwarded = Forwarded {
+    let forwarded = ForwardContext {
         from: NodeId(9),
         remaining: Duration::from_secs(1),
     };

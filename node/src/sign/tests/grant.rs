@@ -52,8 +52,8 @@ fn allowed_consensus(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> Allo
     allowed
 }
 
-fn allowed_other(decision: PolicyDecision) -> AllowedOther {
-    let PolicyDecision::Other(allowed) = decision else {
+fn allowed_other(decision: PolicyDecision) -> AllowedNonConsensus {
+    let PolicyDecision::NonConsensus(allowed) = decision else {
         panic!("expected an allowed operation or proof")
     };
     allowed
@@ -140,7 +140,11 @@ async fn a_wrong_signature_is_refused_r29() {
         let grant = grant(replica, key, message.clone()).await;
         assert_eq!(grant.into_signed(wrong).unwrap_err().key, key.hash());
     }
-    assert_eq!(replica.outstanding(), None, "a failure uses up the grant");
+    assert_eq!(
+        replica.lowest_outstanding_index(),
+        None,
+        "a failure uses up the grant"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,7 +206,7 @@ async fn a_permit_needs_a_signature_by_the_enrolled_key() {
 async fn an_ordinary_signature_is_rejected_as_a_proof_of_possession() {
     let (world, secret) = start(1, Curve::Bls12_381, SignatureMode::Deterministic).await;
     let replica = world.nodes[&NodeId(1)].path.replica();
-    let request = ProveRequest {
+    let request = PossessionRequest {
         key: secret.public_key().hash(),
         bls_pk: None,
         requester: Requester::Operator,
@@ -230,11 +234,11 @@ async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Recorded).await;
     let replica = world.nodes[&NodeId(1)].path.replica();
     let key = secret.public_key();
-    assert_eq!(replica.outstanding(), None);
+    assert_eq!(replica.lowest_outstanding_index(), None);
 
     let grant = grant(replica, key, attestation(10, 1)).await;
     let index = grant.entry().index;
-    assert_eq!(replica.outstanding(), Some(index));
+    assert_eq!(replica.lowest_outstanding_index(), Some(index));
 
     let key = key.hash();
     for command in [
@@ -246,17 +250,25 @@ async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
 
     let signature = secret.sign(grant.message());
     let signed = grant.into_signed(signature).unwrap();
-    assert_eq!(replica.outstanding(), Some(index), "signed, not released");
+    assert_eq!(
+        replica.lowest_outstanding_index(),
+        Some(index),
+        "signed, not released"
+    );
 
     let released = release(replica, signed).await;
     assert!(
         released.entry().index > index,
         "recorded after the commands"
     );
-    assert_eq!(replica.outstanding(), Some(index), "released, not sent");
+    assert_eq!(
+        replica.lowest_outstanding_index(),
+        Some(index),
+        "released, not sent"
+    );
 
     drop(released);
-    assert_eq!(replica.outstanding(), None);
+    assert_eq!(replica.lowest_outstanding_index(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -270,13 +282,13 @@ async fn an_uncommitted_request_is_outstanding() {
     let pending = advance(replica, secret.public_key(), attestation(10, 1));
     let waiting = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(replica.outstanding(), Some(applied + 1));
+        assert_eq!(replica.lowest_outstanding_index(), Some(applied + 1));
 
         node.disk.hold_syncs(false);
     };
     let (decision, ()) = tokio::join!(pending, waiting);
     drop(decision.unwrap());
-    assert_eq!(replica.outstanding(), None);
+    assert_eq!(replica.lowest_outstanding_index(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -313,7 +325,7 @@ async fn a_commit_timeout_never_allows_two_conflicting_grants_r15() {
         .await
         .unwrap_err();
     assert_eq!(error, CommitError::TimedOut);
-    assert_eq!(replica.outstanding(), None);
+    assert_eq!(replica.lowest_outstanding_index(), None);
 
     let allowed = allowed_consensus(replica, key, attestation(10, 2));
     let error = replica
@@ -393,6 +405,6 @@ async fn a_key_in_memory_signs_only_if_both_copies_match_the_enrolled_key() {
             assert_eq!(result.unwrap_err(), SignError::wrong_signature());
         }
 
-        assert_eq!(replica.outstanding(), None);
+        assert_eq!(replica.lowest_outstanding_index(), None);
     }
 }

@@ -23,7 +23,7 @@ async fn every_reply_is_counted_by_its_result_r45() {
     }
     world.sign(follower, &signer, attestation(11, 1)).await;
 
-    let scrape = |node: NodeId| world.nodes[&node].metrics.text().unwrap();
+    let scrape = |node: NodeId| world.nodes[&node].metrics.encode_text().unwrap();
     for (node, line) in [
         (
             leader,
@@ -72,7 +72,7 @@ async fn a_request_retried_during_an_hsm_restart_is_counted_once_r45() {
         let mut sum = 0;
 
         for node in world.nodes.values() {
-            for line in node.metrics.text().unwrap().lines() {
+            for line in node.metrics.encode_text().unwrap().lines() {
                 if let Some((series, count)) = line.rsplit_once(' ')
                     && series.contains(pattern)
                 {
@@ -111,9 +111,9 @@ async fn the_metrics_show_each_high_watermark() {
     let (world, signer) = start_cluster(1, Curve::Ed25519).await;
     assert_signed(&world.sign(NodeId(1), &signer, attestation(10, 1)).await);
 
-    let source: health::Source = Arc::new(|| health::Facts {
+    let source: health::HealthFactsSource = Arc::new(|| health::HealthFacts {
         view: View {
-            me: Some(NodeId(1)),
+            own_id: Some(NodeId(1)),
             leader: Some(NodeId(1)),
             is_leader: true,
             quorum_ack_at: Some(Instant::now()),
@@ -126,7 +126,7 @@ async fn the_metrics_show_each_high_watermark() {
     let replica = node.path.replica().clone();
     node.metrics
         .register_collector(health::ClusterMetrics::new(replica, monitor));
-    let text = node.metrics.text().unwrap();
+    let text = node.metrics.encode_text().unwrap();
     let short: String = signer.key().hash().to_string().chars().take(12).collect();
     let watermark = format!(
         "quorate_watermark_level{{key=\"{short}\",chain=\"NetXdQprcVkpaWU\",\

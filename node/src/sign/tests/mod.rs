@@ -17,13 +17,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rules::NodeId;
 use rules::command::{OperatorCommand, Refusal};
-use rules::policy::{ProveRequest, Requester};
+use rules::policy::{PossessionRequest, Requester};
 use rules::state::SignatureMode;
 use tezos::{Curve, Kind, PublicKey, Signature};
 use tokio::time::Instant;
 
 use super::*;
-use crate::cluster::{Forwarded, KeyHolder as _};
+use crate::cluster::{ForwardContext, KeyHolder as _};
 use crate::request::SignRequest;
 use crate::request::reply::Failed;
 use signer::TestSigner;
@@ -271,7 +271,7 @@ async fn a_forwarded_request_times_out_at_its_deadline() {
 
     signer.hang().await;
     let started = Instant::now();
-    let forwarded = Forwarded {
+    let forwarded = ForwardContext {
         from: NodeId(9),
         remaining: Duration::from_millis(300),
     };

@@ -169,7 +169,7 @@ async fn an_overtaken_grant_releases_nothing() {
         matches!(refusal(&earlier), Refusal::Overtaken { .. }),
         "{earlier:?}"
     );
-    assert_eq!(earlier.http().status(), 409);
+    assert_eq!(earlier.to_http().status(), 409);
     assert_signed(&later);
 }
 
@@ -214,7 +214,7 @@ async fn leave_commit_overdue(world: &World, hsm: &TestSigner, request: SignerRe
     hsm.hang().await;
 
     // A short deadline ends the request before the node considers its disk hung.
-    let forwarded = Forwarded {
+    let forwarded = ForwardContext {
         from: NodeId(9),
         remaining: Duration::from_millis(100),
     };
@@ -248,7 +248,7 @@ async fn a_request_with_different_authentication_cannot_take_over_an_overdue_com
         .collect();
     world
         .command(OperatorCommand::Format {
-            format: rules::command::BAKERS_FORMAT,
+            format: rules::command::REDUNDANT_BAKERS_FORMAT,
         })
         .await;
     world
@@ -313,7 +313,7 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
     let node = &world.nodes[&NodeId(1)];
     let replica = node.path.replica();
     let outstanding = replica
-        .outstanding()
+        .lowest_outstanding_index()
         .expect("an overdue commit keeps its grant outstanding");
     let (disabled, retry, ()) = tokio::join!(
         replica.propose(
@@ -337,7 +337,7 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
         ),
         "{retry:?}"
     );
-    assert_eq!(replica.outstanding(), None);
+    assert_eq!(replica.lowest_outstanding_index(), None);
 
     // A disabled key signs nothing new, but still replays its recorded signature.
     assert_eq!(

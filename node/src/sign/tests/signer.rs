@@ -99,7 +99,10 @@ impl TestSigner {
     /// Like [`Self::set_failing`], but with the transient error of an HSM that is restarting.
     pub(crate) fn set_restarting(&self, restarting: bool) {
         let what = "the token is gone".to_owned();
-        self.fail_with(restarting.then_some(SignError { what, restarting }));
+        self.fail_with(restarting.then_some(SignError {
+            message: what,
+            restarting,
+        }));
     }
 
     fn fail_with(&self, failure: Option<SignError>) {
@@ -155,7 +158,7 @@ impl Signer for TestSigner {
         })
     }
 
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
+    fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
             let signature = match &inner.secret {

@@ -13,7 +13,7 @@ use super::*;
 use crate::cluster::{KeyHolder, NodeShares};
 use crate::keys::KeyStatus;
 use crate::keys::share::Share;
-use crate::request::{PartRequest, Parts};
+use crate::request::{PartialSignRequest, PartialsBySplit};
 
 /// Three nodes with a share each, and a baker that signs its requests.
 struct ThresholdCluster {
@@ -54,7 +54,7 @@ impl ThresholdCluster {
                 .iter()
                 .map(|split| Arc::clone(&splits[*split][&node]));
             let keyring = Keyring::default().with_shares(shares);
-            keyring.with_bakers(vec![baker.public_key().clone()])
+            keyring.with_default_authorized_keys(vec![baker.public_key().clone()])
         };
         let world = World::with_keyrings(3, &Limits::default(), keyring).await;
         // Leave request authentication out of the policy, as a compromised leader could.
@@ -90,18 +90,18 @@ impl ThresholdCluster {
     }
 
     /// Asks a follower directly for its partial signature, as a compromised leader could.
-    async fn request_partial(&self, request: SignRequest) -> Result<Parts, String> {
+    async fn request_partial(&self, request: SignRequest) -> Result<PartialsBySplit, String> {
         let leader = self.world.leader().await;
         let follower = self.world.follower().await;
         let node = &self.world.nodes[&leader];
-        let request = PartRequest {
+        let request = PartialSignRequest {
             request,
             entry: node.path.replica().state().applied().unwrap().index,
             splits: [self.splits[0][&leader].sharing().id()].into(),
         };
         node.node
             .cluster
-            .parts(follower, request, Duration::from_secs(1))
+            .request_partial_signatures(follower, request, Duration::from_secs(1))
             .await
     }
 }
@@ -241,7 +241,7 @@ async fn a_threshold_key_proves_possession_but_refuses_operations() {
     );
 
     let prove = |bls_pk| {
-        let request = ProveRequest {
+        let request = PossessionRequest {
             key: cluster.key(),
             bls_pk,
             requester: Requester::Operator,
@@ -284,10 +284,14 @@ async fn signing_requires_two_shares_from_the_same_split() {
 }
 
 /// A node that immediately responds with fixed partial signatures.
-struct ByzantineNode(Parts);
+struct ByzantineNode(PartialsBySplit);
 
 impl KeyHolder for ByzantineNode {
-    fn sign(self: Arc<Self>, _: SignerRequest, _: Option<Forwarded>) -> BoxFuture<'static, Reply> {
+    fn sign(
+        self: Arc<Self>,
+        _: SignerRequest,
+        _: Option<ForwardContext>,
+    ) -> BoxFuture<'static, Reply> {
         std::future::pending().boxed()
     }
 
@@ -295,12 +299,12 @@ impl KeyHolder for ByzantineNode {
         Vec::new()
     }
 
-    fn parts(
+    fn sign_partial(
         self: Arc<Self>,
         _: NodeId,
-        _: PartRequest,
+        _: PartialSignRequest,
         _: Instant,
-    ) -> BoxFuture<'static, Result<Parts, String>> {
+    ) -> BoxFuture<'static, Result<PartialsBySplit, String>> {
         std::future::ready(Ok(self.0.clone())).boxed()
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft_store::memory::MemoryDisk;
 use raft_store::replica::Committed;
-use raft_store::runtime::{self, Seeded};
+use raft_store::runtime::{self, SeedGuard};
 use rules::NodeId;
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
@@ -30,7 +30,7 @@ pub(crate) struct World {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     /// Makes elections take the same time in each run. Otherwise, two candidates sometimes split
     /// the vote, and a request waits for a leader in vain.
-    _seeded: Seeded,
+    _seeded: SeedGuard,
 }
 
 pub(crate) struct Node {
@@ -52,7 +52,7 @@ impl World {
         limits: &Limits,
         signers: impl Fn(NodeId) -> Vec<Arc<dyn Keystore>>,
     ) -> Self {
-        Self::with_keyrings(count, limits, |node| Keyring::of(signers(node))).await
+        Self::with_keyrings(count, limits, |node| Keyring::from_keystores(signers(node))).await
     }
 
     /// Starts `count` nodes, each with the keyring that `keyring` returns.
@@ -80,12 +80,17 @@ impl World {
     pub(crate) async fn cut_power(&mut self, signers: &[Arc<dyn Keystore>]) {
         for node in self.nodes.values() {
             node.disk.power_cut(0);
-            node.node.process.end();
+            node.node.process.kill();
         }
         lock(&self.network.ports).clear();
         for (id, node) in &mut self.nodes {
             let started = simulation::Node::start(*id, node.disk.clone(), &self.network).await;
-            *node = Node::new(started, Keyring::of(signers.to_vec()), &Limits::default()).await;
+            *node = Node::new(
+                started,
+                Keyring::from_keystores(signers.to_vec()),
+                &Limits::default(),
+            )
+            .await;
         }
         self.leader().await;
     }
@@ -97,7 +102,7 @@ impl World {
                 if node
                     .path
                     .replica()
-                    .confirm(deadline_in_secs(1))
+                    .read_barrier(deadline_in_secs(1))
                     .await
                     .is_ok()
                 {
@@ -138,13 +143,17 @@ impl World {
         );
         for (_, node) in self.connected() {
             let replica = node.path.replica();
-            assert!(replica.applied(entry.index, deadline_in_secs(5)).await);
+            assert!(
+                replica
+                    .wait_until_applied(entry.index, deadline_in_secs(5))
+                    .await
+            );
         }
     }
 
     /// Sends a request to node `to`.
     pub(crate) async fn send(&self, to: NodeId, request: SignerRequest) -> Reply {
-        self.nodes[&to].path.request(request).await
+        self.nodes[&to].path.handle_request(request).await
     }
 
     /// Asks node `to` to sign `message` with the key of `signer`.

@@ -9,7 +9,7 @@ use rules::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level};
 
-use crate::octez_node::mempool::Pending;
+use crate::octez_node::mempool::MempoolPreattestation;
 
 /// A signer that was stopped in time may still have signed the two levels after the head.
 const ABOVE_HEAD: u32 = 3;
@@ -44,8 +44,8 @@ pub(super) fn is_last_granted(key: &EnrolledKey, message: &ConsensusMessage) -> 
 pub(super) fn find_proof<'a>(
     key: &EnrolledKey,
     head: Level,
-    pending: &'a [Pending],
-) -> Option<&'a Pending> {
+    pending: &'a [MempoolPreattestation],
+) -> Option<&'a MempoolPreattestation> {
     pending
         .iter()
         .filter(|candidate| {

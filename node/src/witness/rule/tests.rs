@@ -29,14 +29,14 @@ impl Baker {
     fn new(curve: Curve) -> Self {
         let secret = SecretKey::generate(curve).unwrap();
         let chains = Chains::Listed([(CHAIN, level(130))].into());
-        let policy = Edit::default().of_new_key(chains);
+        let policy = Edit::default().into_new_policy(chains);
 
         let mut key = EnrolledKey::new(secret.public_key().clone(), policy, 0);
         key.enabled = true;
         Self { secret, key }
     }
 
-    fn signs_on(&self, chain: ChainId, at: u32, round: u32, content: u64) -> Pending {
+    fn signs_on(&self, chain: ChainId, at: u32, round: u32, content: u64) -> MempoolPreattestation {
         let curve = self.key.public_key.curve();
         let at = LevelRound::new(level(at), Round::new(round).unwrap());
 
@@ -64,14 +64,14 @@ impl Baker {
         let Ok(SignableMessage::Consensus(message)) = SignableMessage::decode(curve, bytes) else {
             panic!("no preattestation")
         };
-        Pending { message, signature }
+        MempoolPreattestation { message, signature }
     }
 
-    fn signs(&self, at: u32, round: u32, content: u64) -> Pending {
+    fn signs(&self, at: u32, round: u32, content: u64) -> MempoolPreattestation {
         self.signs_on(CHAIN, at, round, content)
     }
 
-    fn set_watermark(&mut self, at: &Pending, state: WatermarkState) {
+    fn set_watermark(&mut self, at: &MempoolPreattestation, state: WatermarkState) {
         let watermark = HighWatermark {
             level_round: at.message.level_round(),
             state,
@@ -81,7 +81,7 @@ impl Baker {
         self.key.watermarks.insert(place, watermark);
     }
 
-    fn grant(&mut self, pending: &Pending) {
+    fn grant(&mut self, pending: &MempoolPreattestation) {
         let granted = WatermarkState::Granted {
             digest: pending.message.digest(),
             signature: None,
@@ -89,7 +89,7 @@ impl Baker {
         self.set_watermark(pending, granted);
     }
 
-    fn is_proved_by(&self, head: u32, pending: Pending) -> bool {
+    fn is_proved_by(&self, head: u32, pending: MempoolPreattestation) -> bool {
         find_proof(&self.key, level(head), &[pending]).is_some()
     }
 }
@@ -145,7 +145,7 @@ fn an_invented_preattestation_proves_nothing_r24() {
         let baker = Baker::new(curve);
         let stranger = Baker::new(curve);
         let later = baker.signs(201, 0, 0);
-        let with_signature_of = |other: Pending| Pending {
+        let with_signature_of = |other: MempoolPreattestation| MempoolPreattestation {
             message: later.message.clone(),
             signature: other.signature,
         };

@@ -12,7 +12,7 @@ use std::{
     process::Command,
 };
 
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use super::mount::{self, Mount};
 
@@ -123,7 +123,7 @@ pub fn check_mounted(path: &Path) -> io::Result<()> {
     let Some(point) = mount::find_unmounted(&fstab, &mounts, path) else {
         return Ok(());
     };
-    let point = shell(point);
+    let point = shell_quote(point);
     let message = format!("{point}: listed in /etc/fstab, but not mounted; run `mount {point}`");
     Err(io::Error::new(io::ErrorKind::NotFound, message))
 }
@@ -381,7 +381,7 @@ fn check_zfs_dataset(name: &Path) -> Result<(), DurabilityRisk> {
         .output();
 
     if output.is_ok_and(|output| output.stdout.trim_ascii() == b"disabled") {
-        let name = shell(name);
+        let name = shell_quote(name);
         let risk = DurabilityRisk::certain(format!("{name} has `sync=disabled`"));
         return Err(risk.with_remedy(format!("run `zfs set sync=standard {name}`")));
     }

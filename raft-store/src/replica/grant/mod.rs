@@ -11,16 +11,16 @@
     reason = "an unexpected outcome permits and releases nothing"
 )]
 
-mod part;
+mod partial;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
-pub use part::{BakerRequest, PartGrant};
+pub use partial::{AuthenticatedRequest, PartialGrant};
 use rules::command::{Advance, ApplyOutcome, Record, Refusal};
 use rules::mutant::{self, Mutant};
-use rules::policy::{AllowedConsensus, AllowedOther, Subject};
+use rules::policy::{AllowedConsensus, AllowedNonConsensus, NonConsensusMessage};
 use rules::state::SignatureMode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -110,7 +110,7 @@ pub struct Grant {
 /// ```
 pub struct Permit {
     key: PublicKey,
-    subject: Subject,
+    subject: NonConsensusMessage,
     ticket: Ticket,
 }
 
@@ -181,7 +181,7 @@ pub(super) fn decide(
 
 /// Interprets the outcome of the `Permit` entry that was proposed for `allowed`.
 pub(super) fn decide_permit(
-    allowed: AllowedOther,
+    allowed: AllowedNonConsensus,
     ticket: Ticket,
     committed: Committed,
 ) -> Result<PermitDecision, CommitError> {
@@ -229,7 +229,7 @@ impl Grant {
     ///
     /// # Errors
     /// Returns an error if the signatures differ or `signer` is not the enrolled key.
-    pub fn into_compared(
+    pub fn into_cross_checked(
         self,
         signer: &PublicKey,
         signatures: [Signature; 2],
@@ -304,7 +304,7 @@ impl Permit {
         }
 
         // A faulty signature could reveal the secret key, so this must follow the verification.
-        if let Subject::Operation(_) = self.subject {
+        if let NonConsensusMessage::Operation(_) = self.subject {
             self.ticket.auditor().emit(|| AuditEvent::Signed {
                 key: self.key.hash(),
                 bytes: self.message(),
@@ -326,7 +326,7 @@ impl Permit {
     /// Returns whether this is a proof of possession, which has its own signature scheme.
     #[must_use]
     pub const fn is_possession(&self) -> bool {
-        matches!(self.subject, Subject::Possession(_))
+        matches!(self.subject, NonConsensusMessage::Possession(_))
     }
 
     /// Returns the log entry that authorized this permit.

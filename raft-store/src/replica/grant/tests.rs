@@ -46,7 +46,7 @@ fn assert_audits_only_the_valid_signature(message: &[u8]) {
             SignableMessage::Operation(operation) => {
                 let permit = Permit {
                     key,
-                    subject: Subject::Operation(operation),
+                    subject: NonConsensusMessage::Operation(operation),
                     ticket,
                 };
                 permit.into_released(signature).map(drop)

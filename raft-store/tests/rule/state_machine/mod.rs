@@ -196,7 +196,14 @@ fn check_against_model(steps: Vec<(Step, Disruption)>) {
                 stored = disk.open_store().unwrap();
                 replica = StateMachine::open(stored.clone()).unwrap();
                 assert_eq!(replica.reader().state().applied(), committed);
-                assert_eq!(replica.reader().with_whole_log(&stored).unwrap().0, model);
+                assert_eq!(
+                    replica
+                        .reader()
+                        .state_including_uncommitted(&stored)
+                        .unwrap()
+                        .0,
+                    model
+                );
                 let levels = replica
                     .reader()
                     .state()

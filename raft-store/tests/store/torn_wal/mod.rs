@@ -166,7 +166,7 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         other.zero_sector(offset);
 
         let (dir, mut log) = open(&other.path).unwrap();
-        let torn = log.torn().unwrap().clone();
+        let torn = log.torn_tail().unwrap().clone();
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
         let readable = usize::try_from(torn.readable).unwrap();
         assert!((guarded..=offset).contains(&readable), "{torn:?}");
@@ -189,7 +189,7 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         append(&mut log, 1, count, count + 30).await;
         drop((dir, log));
         let (_dir, mut log) = open(&other.path).unwrap();
-        assert_eq!(log.torn(), None);
+        assert_eq!(log.torn_tail(), None);
         assert_eq!(indexes(&mut log).await, (0..count + 30).collect::<Vec<_>>());
     }
 }
@@ -260,7 +260,7 @@ async fn the_wal_is_never_truncated_after_a_clean_shutdown_r8() {
         }
 
         fs::write(newest_log(&killed.path), intact).unwrap();
-        assert_eq!(open(&killed.path).unwrap().1.torn(), None);
+        assert_eq!(open(&killed.path).unwrap().1.torn_tail(), None);
     }
 }
 
@@ -303,7 +303,7 @@ async fn zeros_at_the_end_of_a_block_are_not_skipped_r8() {
     let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await, [0, 1]);
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
-    assert!(log.torn().is_some());
+    assert!(log.torn_tail().is_some());
 }
 
 #[tokio::test]
@@ -340,7 +340,7 @@ async fn other_damage_beside_a_torn_log_is_refused_r8() {
         fs::write(&path, intact).unwrap();
     }
 
-    assert!(open(&killed.path).unwrap().1.torn().is_some());
+    assert!(open(&killed.path).unwrap().1.torn_tail().is_some());
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn unused_space_after_a_crash_is_not_a_torn_log_r8() {
     );
 
     let (_dir, mut log) = open(&killed.path).unwrap();
-    assert_eq!(log.torn(), None);
+    assert_eq!(log.torn_tail(), None);
     assert_eq!(indexes(&mut log).await.len(), 120);
 }
 

@@ -137,7 +137,7 @@ fn a_listener_that_requires_authentication_refuses_keys_without_authorized_keys(
     let requester = Requester::Client {
         authentication: None,
     };
-    let proof = ProveRequest {
+    let proof = PossessionRequest {
         key: baker.key.hash(),
         bls_pk: None,
         requester,

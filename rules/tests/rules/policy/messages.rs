@@ -11,7 +11,7 @@ fn an_allowed_operation_carries_the_requested_key_bytes_and_contents() {
     enrollment.policy.operations = [OperationName::Ballot, OperationName::Reveal].into();
     enrollment.policy.ballots = [Ballot::Yay, Ballot::Pass].into();
     let baker = Baker::new(&tz1(), enrollment);
-    let PolicyDecision::Other(allowed) = baker.allowed(&baker.request(ballot(0))) else {
+    let PolicyDecision::NonConsensus(allowed) = baker.allowed(&baker.request(ballot(0))) else {
         panic!("a ballot is not a consensus message");
     };
 
@@ -23,7 +23,7 @@ fn an_allowed_operation_carries_the_requested_key_bytes_and_contents() {
         names: [OperationName::Ballot].into(),
         ballots: [Ballot::Yay].into(),
     };
-    assert_eq!(subject.permitted(), contents);
+    assert_eq!(subject.to_permit_subject(), contents);
 }
 
 #[test]

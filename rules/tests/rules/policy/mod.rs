@@ -4,7 +4,7 @@ mod authorized_keys;
 mod messages;
 
 use rules::command::{Advance, Enrollment, OperatorCommand, Refusal};
-use rules::policy::{self, PolicyDecision, ProveRequest, Request, Requester};
+use rules::policy::{self, PolicyDecision, PossessionRequest, Request, Requester};
 use rules::state::{KeyRole, Policy};
 use tezos::message::SignableMessage;
 use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature, authentication};
@@ -90,7 +90,7 @@ impl Baker {
     }
 
     fn prove(&self, bls_pk: Option<&PublicKey>, requester: Requester) -> Option<Refusal> {
-        let request = ProveRequest {
+        let request = PossessionRequest {
             key: self.key.hash(),
             bls_pk: bls_pk.cloned(),
             requester,
@@ -103,7 +103,7 @@ impl Baker {
 fn refusal(decision: PolicyDecision) -> Option<Refusal> {
     match decision {
         PolicyDecision::Refused(refusal) => Some(refusal),
-        PolicyDecision::Consensus(_) | PolicyDecision::Other(_) => None,
+        PolicyDecision::Consensus(_) | PolicyDecision::NonConsensus(_) => None,
     }
 }
 
@@ -152,7 +152,7 @@ fn the_policy_distinguishes_consensus_messages_from_operations() {
     let vote = baker.allowed(&baker.request(attestation(Curve::Ed25519, 0x13, 21)));
     assert!(matches!(vote, PolicyDecision::Consensus(_)), "{vote:?}");
     let yay = baker.allowed(&baker.request(ballot(0)));
-    assert!(matches!(yay, PolicyDecision::Other(_)), "{yay:?}");
+    assert!(matches!(yay, PolicyDecision::NonConsensus(_)), "{yay:?}");
 }
 
 #[test]

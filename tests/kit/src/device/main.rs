@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use clap::{Parser, ValueEnum as _};
-use test_kit::device::{Device, Model, Trouble};
+use test_kit::device::{Device, DeviceFault, Model};
 use tezos::SecretKey;
 
 /// Run a mock remote signer, and print its address
@@ -42,7 +42,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             .trouble_file
             .as_ref()
             .and_then(|file| fs::read_to_string(file).ok());
-        device.state().trouble = text.and_then(|text| Trouble::from_str(text.trim(), true).ok());
+        device.state().fault = text.and_then(|text| DeviceFault::from_str(text.trim(), true).ok());
         thread::sleep(Duration::from_millis(50));
     }
 }

@@ -36,7 +36,7 @@ pub enum Model {
 
 /// A fault to inject.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub enum Trouble {
+pub enum DeviceFault {
     /// Its signer closes each connection
     Off,
     /// Its signer knows the public keys, but has no device
@@ -60,7 +60,7 @@ pub enum Trouble {
 /// The mock's settings, and its record of the requests that it has received.
 #[derive(Debug, Default)]
 pub struct State {
-    pub trouble: Option<Trouble>,
+    pub fault: Option<DeviceFault>,
     /// If set, every signing request is rejected with status 403 and this message.
     pub forbidden: Option<&'static str>,
     /// How long each operation takes.
@@ -68,7 +68,7 @@ pub struct State {
     /// Overrides `delay` for the next consensus message.
     pub next_delay: Option<Duration>,
     /// Each message that it was asked to sign.
-    pub asked: Vec<Vec<u8>>,
+    pub requests: Vec<Vec<u8>>,
     /// Each consensus message that it has signed. The answer may still be on its way.
     pub signed: Vec<Vec<u8>>,
     /// Misuse that would have caused problems with a real device.
@@ -126,16 +126,16 @@ impl Device {
     }
 
     /// Returns how often it was asked to sign a message.
-    pub fn times_asked(&self, message: &[u8]) -> usize {
+    pub fn request_count(&self, message: &[u8]) -> usize {
         self.state()
-            .asked
+            .requests
             .iter()
             .filter(|asked| *asked == message)
             .count()
     }
 
-    fn has(&self, trouble: Trouble) -> bool {
-        self.state().trouble == Some(trouble)
+    fn has(&self, trouble: DeviceFault) -> bool {
+        self.state().fault == Some(trouble)
     }
 
     fn complain(&self, what: &str) {
@@ -156,14 +156,16 @@ impl Device {
     }
 
     fn check_available(&self) -> Result<(), Refusal> {
-        while self.has(Trouble::Hangs) {
+        while self.has(DeviceFault::Hangs) {
             sleep(Duration::from_millis(10));
         }
 
-        match self.state().trouble {
-            Some(Trouble::Unplugged) => Err((500, "no device")),
-            Some(Trouble::Locked) => Err((404, "key not found")),
-            Some(Trouble::WantsAuthentication) => Err((401, "missing authentication signature")),
+        match self.state().fault {
+            Some(DeviceFault::Unplugged) => Err((500, "no device")),
+            Some(DeviceFault::Locked) => Err((404, "key not found")),
+            Some(DeviceFault::WantsAuthentication) => {
+                Err((401, "missing authentication signature"))
+            }
             _ => Ok(()),
         }
     }
@@ -190,7 +192,7 @@ impl Device {
     }
 
     fn sign(&self, hash: PublicKeyHash, bytes: &[u8]) -> Result<Signature, Refusal> {
-        self.state().asked.push(bytes.to_vec());
+        self.state().requests.push(bytes.to_vec());
         let key = self.key(hash)?;
         self.check_available()?;
         if let Some(message) = self.state().forbidden {
@@ -219,7 +221,7 @@ impl Device {
             }
         }
 
-        let bytes = if self.has(Trouble::WrongSignature) {
+        let bytes = if self.has(DeviceFault::WrongSignature) {
             b"other"
         } else {
             bytes
@@ -272,7 +274,7 @@ impl Device {
         }
 
         let is_stale = !is_higher && !is_allowed_retry;
-        if is_stale || state.trouble == Some(Trouble::Refuses) {
+        if is_stale || state.fault == Some(DeviceFault::Refuses) {
             let status = if model == Model::Tacoinfra { 410 } else { 409 };
             return Err((status, "stale level/round"));
         }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tezos::{PublicKeyHash, SecretKey};
 
-use super::{Device, Model, Refusal, Trouble};
+use super::{Device, DeviceFault, Model, Refusal};
 
 // Request tags in octez-signer's socket protocol.
 const SIGN: u8 = 0;
@@ -51,7 +51,7 @@ impl Device {
         thread::spawn(move || {
             loop {
                 let stream = next();
-                if device.has(Trouble::Off) {
+                if device.has(DeviceFault::Off) {
                     continue;
                 }
 
@@ -70,13 +70,13 @@ impl Device {
             self.socket(&mut stream)?
         };
 
-        if self.has(Trouble::EndlessAnswer) {
+        if self.has(DeviceFault::EndlessAnswer) {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").ok()?;
             loop {
                 stream.write_all(&[b' '; 4096]).ok()?;
             }
         }
-        if self.has(Trouble::CutAnswer) {
+        if self.has(DeviceFault::CutAnswer) {
             response.truncate(response.len() / 2);
         }
         stream.write_all(&response).ok()

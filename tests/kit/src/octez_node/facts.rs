@@ -74,7 +74,7 @@ pub struct Facts {
     /// The levels at which the delegate has baking rights. The default access list hides them.
     pub rights: Vec<u32>,
     /// The levels that the delegate has baked.
-    pub made: Vec<u32>,
+    pub baked: Vec<u32>,
     /// The request count and the bytes in both directions, by last path segment.
     pub traffic: BTreeMap<String, (u64, u64)>,
     pub(super) chain: ChainId,
@@ -105,7 +105,7 @@ impl Facts {
             pong: "",
             denunciations: 0,
             rights: Vec::new(),
-            made: Vec::new(),
+            baked: Vec::new(),
             traffic: BTreeMap::new(),
             chain,
             stubs: BTreeMap::new(),
@@ -243,7 +243,7 @@ impl Facts {
                 .map(|level| json!({ "level": level }))
                 .collect(),
             (_, ["metadata"]) => {
-                let is_baked = self.made.contains(&block.parse().unwrap());
+                let is_baked = self.baked.contains(&block.parse().unwrap());
                 let key = match self.baker {
                     Some((_, key)) if is_baked => key.to_string(),
                     _ => "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned(),

@@ -80,7 +80,7 @@ impl MockOctezNode {
     }
 
     /// Waits for `more` additional [requests](Self::requests).
-    pub async fn asked(&self, last_segment: &str, more: u64) {
+    pub async fn wait_for_requests(&self, last_segment: &str, more: u64) {
         let wanted = self.requests(last_segment) + more;
         let have_arrived = || async {
             let count = self.requests(last_segment);

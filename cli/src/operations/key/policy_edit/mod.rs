@@ -10,7 +10,7 @@ use std::fmt::Display;
 use node::admin::KeyPolicyReport;
 use rules::command::Edit;
 use rules::state::Chains;
-use status::words::and;
+use status::phrasing::join_with_and;
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, PublicKeyHash};
 
 use crate::migrate::highest;
@@ -115,7 +115,7 @@ impl<Item, Id: Display + Ord> ListEdit<Item, Id> {
             if !current.contains(id) {
                 return Err(format!(
                     "cannot remove {id}: it is not among the key's {list} ({})",
-                    and(current)
+                    join_with_and(current)
                 ));
             }
         }

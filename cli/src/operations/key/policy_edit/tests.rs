@@ -177,7 +177,7 @@ fn enrolled() -> KeyPolicyReport {
     KeyPolicyReport {
         generation: 3,
         enabled: true,
-        policy: settings.of_new_key(Chains::Listed([mainnet_from(100)].into())),
+        policy: settings.into_new_policy(Chains::Listed([mainnet_from(100)].into())),
         watermarks: Vec::new(),
     }
 }

@@ -41,7 +41,7 @@ const FRAGMENTS_MAX: usize = 8;
 
 /// Returns the secret key in a text. If there are several, `name` must select one.
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
-    if ShareFile::is_in(text) {
+    if ShareFile::is_recognized(text) {
         return Err(UNEXPECTED_SHARE.to_owned());
     }
     if FullKeyFile::is_recognized(text) {
@@ -82,7 +82,7 @@ pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
 }
 
 /// Returns whether a paste looks unfinished, so that more lines may follow.
-pub(crate) fn continues(text: &str) -> bool {
+pub(crate) fn is_incomplete(text: &str) -> bool {
     if has_unclosed(text, '[', ']') || has_unclosed(text, '{', '}') {
         return true;
     }
@@ -95,7 +95,7 @@ fn has_unclosed(text: &str, opening: char, closing: char) -> bool {
 
 /// Parses a `secret_keys` file, ignoring any shell prompts that were copied along with it.
 fn entries(text: &str) -> Vec<Entry<'_>> {
-    serde_json::from_str(input::json(text).unwrap_or_default()).unwrap_or_default()
+    serde_json::from_str(input::extract_json(text).unwrap_or_default()).unwrap_or_default()
 }
 
 /// Returns the only secret key in free-form text.

@@ -9,11 +9,11 @@ use std::time::SystemTime;
 use node::input;
 use rules::command::ImportedWatermark;
 use rules::state::Chains;
-use status::words::duration;
+use status::phrasing::duration;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
 use crate::local::signer_files::{self, SignerFile};
-use crate::migrate::{self, Content, ForeignWatermark, Gathered};
+use crate::migrate::{self, Content, ForeignWatermark, GatheredWatermarks};
 use crate::ui::output;
 
 /// A baker's file that is older than this is probably a copy, or from the wrong wallet.
@@ -47,7 +47,7 @@ impl FromStr for WatermarkSource {
         if let Some((name, path)) = text.split_once(':')
             && let Some(format) = SignerFormat::from_name(name)
         {
-            return input::argument(path).map(|path| Self::Files(format, path));
+            return input::expand_path_argument(path).map(|path| Self::Files(format, path));
         }
         parse_manual(text).map(Self::Manual)
     }
@@ -99,7 +99,7 @@ pub(crate) fn gather(
     keys: &[PublicKeyHash],
     chains: Option<&Chains>,
     now: SystemTime,
-) -> Result<Gathered, String> {
+) -> Result<GatheredWatermarks, String> {
     let mut manual = Vec::new();
     let mut found = Vec::new();
     let mut table_rows = Vec::new();
@@ -212,27 +212,27 @@ impl SignerFormat {
         let watermarks =
             match self {
                 Self::Octez => {
-                    let files = signer_files::of_octez(path, now)?;
-                    migrate::all(files.iter().map(|(kind, file)| {
+                    let files = signer_files::read_octez_signer(path, now)?;
+                    migrate::collect_all_errors(files.iter().map(|(kind, file)| {
                         migrate::octez::watermarks(&file.name, *kind, &file.text)
                     }))
                 }
                 Self::Signatory => {
-                    let files = signer_files::of_signatory(path, now)?;
-                    migrate::all(files.iter().map(|(chain, file)| {
+                    let files = signer_files::read_signatory(path, now)?;
+                    migrate::collect_all_errors(files.iter().map(|(chain, file)| {
                         migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
                     }))
                 }
                 Self::OctezBaker => {
-                    let files = signer_files::of_octez_baker(path, now)?;
+                    let files = signer_files::read_octez_baker(path, now)?;
                     warn_if_stale(path, &files, now);
-                    migrate::all(files.iter().map(|(chain, file)| {
+                    migrate::collect_all_errors(files.iter().map(|(chain, file)| {
                         migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
                     }))
                 }
                 Self::DynamoDb if path.is_dir() => {
-                    let files = signer_files::of_table(path)?;
-                    migrate::all(files.iter().map(|file| exported_rows(file, keys)))
+                    let files = signer_files::read_dynamodb_export(path)?;
+                    migrate::collect_all_errors(files.iter().map(|file| exported_rows(file, keys)))
                 }
                 Self::DynamoDb => {
                     let file = SignerFile::read(path)?;

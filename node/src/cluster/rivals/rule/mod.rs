@@ -22,7 +22,7 @@
 use std::collections::BTreeSet;
 
 use rules::command::OperatorCommand;
-use rules::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
+use rules::lost_cluster::{FencingOrder, FencingSignatures, LostCluster, LostNode};
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::state::{Chains, EnrolledKey, NodeStatus, State};
@@ -32,7 +32,7 @@ use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
 use crate::hello::VerifiedAnnouncement;
-use crate::hello::announcement::{Card, Claim, LastSigned, chains};
+use crate::hello::announcement::{Announcement, Claim, LastSigned, chains};
 
 /// After this many forged signatures in one announcement, the rest are discarded unverified.
 const FORGED_MAX: usize = 4;
@@ -56,19 +56,22 @@ pub(super) struct LocalCluster<'a> {
 
 impl LocalCluster<'_> {
     /// Row 1: returns the fencing order for this cluster, if one of our own keys has signed it.
-    pub(super) fn fencing_order<'a>(&self, announcement: &'a Card) -> Option<&'a Orders> {
+    pub(super) fn fencing_order<'a>(
+        &self,
+        announcement: &'a Announcement,
+    ) -> Option<&'a FencingSignatures> {
         let cluster = self.cluster?;
         announcement
             .orders
             .get(&cluster)
-            .filter(|orders| StopOrder::new(cluster).is_signed(self.state, orders))
+            .filter(|orders| FencingOrder::new(cluster).has_valid_signature(self.state, orders))
     }
 
     /// Row 2: returns the command that records a fenced node's report, if it contains anything new.
     pub(super) fn handover(
         &self,
         sender: Fingerprint,
-        announcement: &Card,
+        announcement: &Announcement,
     ) -> Option<OperatorCommand> {
         let (id, lost) = self.lost_cluster_of(sender)?;
         if announcement.stopped.is_empty() {
@@ -115,7 +118,7 @@ impl LocalCluster<'_> {
 
         let add = Box::new(LostCluster {
             nodes,
-            orders: Orders::new(),
+            orders: FencingSignatures::new(),
         });
         Some(OperatorCommand::LostCluster { id, add, signed })
     }
@@ -127,7 +130,7 @@ impl LocalCluster<'_> {
     pub(super) fn verdict(
         &self,
         sender: Fingerprint,
-        announcement: &Card,
+        announcement: &Announcement,
         theirs: &Claim,
         chain: Option<ChainId>,
     ) -> Option<Verdict> {
@@ -204,7 +207,7 @@ impl LocalCluster<'_> {
     pub(super) fn worst_verdict(
         &self,
         sender: Fingerprint,
-        announcement: &Card,
+        announcement: &Announcement,
         claim: &Claim,
     ) -> Option<Verdict> {
         self.chains_of(announcement, claim)
@@ -228,7 +231,7 @@ impl LocalCluster<'_> {
     /// chains for which the announcement has no specific claim.
     pub(super) fn chains_of(
         &self,
-        announcement: &Card,
+        announcement: &Announcement,
         claim: &Claim,
     ) -> impl Iterator<Item = Option<ChainId>> {
         let our_chains = match self.state.keys.get(&claim.key) {
@@ -246,7 +249,7 @@ impl LocalCluster<'_> {
     ///
     /// Anyone can send an announcement, so this also drops duplicate claims and limits unrelated
     /// ones, which would otherwise slow down every signing request.
-    pub(super) fn verify(&self, sender: Fingerprint, announcement: &mut Card) {
+    pub(super) fn verify(&self, sender: Fingerprint, announcement: &mut Announcement) {
         // Without an enabled key there is nothing to slow down, and a lost node's report must stay
         // complete.
         let has_enabled_key = self.state.keys.values().any(|key| key.enabled);
@@ -288,7 +291,7 @@ impl LocalCluster<'_> {
 
     /// Returns this cluster's own claim for `key` on `chain`.
     pub(super) fn claim(&self, key: PublicKeyHash, chain: Option<ChainId>) -> Option<Claim> {
-        Claim::of(key, self.state.keys.get(&key)?, chain)
+        Claim::for_key(key, self.state.keys.get(&key)?, chain)
     }
 
     pub(super) fn lost_cluster_of(
@@ -326,7 +329,7 @@ impl LocalCluster<'_> {
     }
 
     /// Returns whether we have a fencing order for the sender, signed by a key that it knows.
-    fn can_fence(&self, sender: Fingerprint, announcement: &Card) -> bool {
+    fn can_fence(&self, sender: Fingerprint, announcement: &Announcement) -> bool {
         let Some((_, lost)) = self.lost_cluster_of(sender) else {
             return false;
         };
@@ -363,7 +366,10 @@ impl LocalCluster<'_> {
 ///
 /// `key` must have been read after a read barrier. With a stale state, this cluster's own latest
 /// signature would look like proof.
-pub(crate) fn proven(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
+pub(crate) fn verify_other_signer(
+    key: &EnrolledKey,
+    last: &LastSigned,
+) -> Option<ConsensusMessage> {
     let message = newer_foreign_message(key, last)?;
     if !has_valid_signature(key, last) {
         return None;
@@ -383,7 +389,7 @@ fn newer_foreign_message(key: &EnrolledKey, last: &LastSigned) -> Option<Consens
 
     let chain = message.chain();
     let level = message.level_round().level;
-    let highest = key.highest(chain).map(|highest| highest.level);
+    let highest = key.highest_watermark(chain).map(|highest| highest.level);
     if level < key.policy.chains.first_level(chain)? || Some(level) < highest {
         return None;
     }

@@ -45,7 +45,8 @@ struct TestCluster<'a> {
 
 impl<'a> TestCluster<'a> {
     fn new(number: u8, secret: &'a SecretKey, first: u32) -> Self {
-        let policy = Edit::default().of_new_key(Chains::Listed([(CHAIN, level(first))].into()));
+        let policy =
+            Edit::default().into_new_policy(Chains::Listed([(CHAIN, level(first))].into()));
         let mut key = EnrolledKey::new(secret.public_key().clone(), policy, 0);
         key.enabled = true;
 
@@ -95,11 +96,11 @@ impl<'a> TestCluster<'a> {
         };
         let fencing_order = self
             .secret
-            .sign(StopOrder::new(ClusterId([THEIRS; 16])).bytes());
+            .sign(FencingOrder::new(ClusterId([THEIRS; 16])).bytes());
         let orders = has_order.then(|| (self.secret.public_key().hash(), fencing_order));
         let lost = LostCluster {
             nodes: [(NodeId(1), node)].into(),
-            orders: Orders::from_iter(orders),
+            orders: FencingSignatures::from_iter(orders),
         };
         self.state
             .lost_clusters
@@ -118,13 +119,13 @@ impl<'a> TestCluster<'a> {
         }
     }
 
-    fn announcement(&self) -> Card {
+    fn announcement(&self) -> Announcement {
         let own = member(self.number);
         let mut claims = Claim::all(&self.state);
         claims[0].last.clone_from(&self.last);
 
         let lost = self.state.lost_clusters.iter();
-        Card {
+        Announcement {
             cluster: Some(ClusterId([self.number; 16])),
             address: own.address.clone(),
             majority: [own.fingerprint].into(),
@@ -135,12 +136,12 @@ impl<'a> TestCluster<'a> {
         }
     }
 
-    fn verdict_on(&self, announcement: Card) -> Option<Verdict> {
+    fn verdict_on(&self, announcement: Announcement) -> Option<Verdict> {
         verdict_on(&self.local(), announcement)
     }
 }
 
-fn verdict_on(local: &LocalCluster<'_>, mut announcement: Card) -> Option<Verdict> {
+fn verdict_on(local: &LocalCluster<'_>, mut announcement: Announcement) -> Option<Verdict> {
     local.verify(
         announcement.members[&NodeId(1)].fingerprint,
         &mut announcement,
@@ -205,9 +206,12 @@ fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
         &mut ours.state,
         &rules::command::Proposal { at_s: 0, action },
     );
-    assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
+    assert_eq!(
+        ours.key().highest_watermark(CHAIN).unwrap().level,
+        level(20)
+    );
     let missing: Vec<_> = ours.state.lost_clusters[&ClusterId([THEIRS; 16])]
-        .missing()
+        .unfenced_nodes()
         .collect();
     assert_eq!(missing, [(NodeId(2), &member(7))]);
     assert_eq!(ours.local().handover(sender, &announcement), None);
@@ -281,7 +285,7 @@ fn an_old_signature_of_an_unused_chain_disables_nothing() {
 fn verification_keeps_every_proof_and_limits_unrelated_claims() {
     let keys = [(); 10].map(|()| secret());
     let mut ours = TestCluster::new(OURS, &keys[0], 10);
-    let mut announcement = Card::default();
+    let mut announcement = Announcement::default();
     for key in &keys {
         ours.state
             .keys
@@ -340,11 +344,11 @@ fn a_claim_needs_an_enabled_key_and_a_quorum() {
     let mut ours = TestCluster::new(OURS, &key, 10);
     let mut theirs = TestCluster::new(THEIRS, &key, 1);
 
-    let alone = Card {
+    let alone = Announcement {
         majority: BTreeSet::new(),
         ..theirs.announcement()
     };
-    let with_us = Card {
+    let with_us = Announcement {
         majority: [OURS, THEIRS].map(|node| member(node).fingerprint).into(),
         ..theirs.announcement()
     };
@@ -372,7 +376,7 @@ fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
     let mut local = ours.local();
     let sender = member(THEIRS).fingerprint;
     local.members.insert(sender);
-    let mut announcement = Card {
+    let mut announcement = Announcement {
         cluster: local.cluster,
         ..TestCluster::new(THEIRS, &key, 10).announcement()
     };

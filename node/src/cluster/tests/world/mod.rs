@@ -61,7 +61,7 @@ impl Drop for World {
 
         let end = async {
             for (node, directory) in running {
-                node.end().await;
+                node.shutdown().await;
                 drop(node);
                 wait_until_unlocked(&directory).await;
             }
@@ -277,7 +277,7 @@ impl World {
     /// Stops a node without transferring leadership first.
     pub(super) async fn stop(&mut self, id: NodeId) {
         let node = self.nodes.remove(&id).unwrap();
-        node.end().await;
+        node.shutdown().await;
         drop(node);
         self.wait_until_free(id).await;
     }
@@ -285,7 +285,7 @@ impl World {
     /// Stops two nodes at the same time, without waiting for them to unlock their data directories.
     pub(super) async fn stop_both(&mut self, ids: [NodeId; 2]) {
         let [first, second] = ids.map(|id| self.nodes.remove(&id).unwrap());
-        tokio::join!(first.end(), second.end());
+        tokio::join!(first.shutdown(), second.shutdown());
     }
 
     /// Waits until a stopped node has unlocked its data directory.
@@ -316,7 +316,7 @@ impl World {
     pub(super) async fn stop_copies(&self) {
         let copies = std::mem::take(&mut *self.copies.lock().unwrap());
         for (node, path) in copies {
-            node.end().await;
+            node.shutdown().await;
             drop(node);
             wait_until_unlocked(&path).await;
         }

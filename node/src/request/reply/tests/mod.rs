@@ -36,7 +36,13 @@ fn signature() -> Signature {
 }
 
 async fn body(reply: &Reply) -> String {
-    let body = reply.http().into_body().collect().await.unwrap().to_bytes();
+    let body = reply
+        .to_http()
+        .into_body()
+        .collect()
+        .await
+        .unwrap()
+        .to_bytes();
     String::from_utf8(body.to_vec()).unwrap()
 }
 
@@ -64,7 +70,7 @@ fn refused(refusal: Refusal) -> Reply {
 #[tokio::test]
 async fn every_refusal_and_failure_has_its_status_and_its_text() {
     for (reply, status, reason, text) in rows() {
-        let response = reply.http();
+        let response = reply.to_http();
         assert_eq!(response.status(), status, "{text}");
         assert_eq!(response.headers()[header::CONTENT_TYPE], "application/json");
         assert_eq!(message(&reply).await, text);
@@ -86,9 +92,9 @@ fn an_unauthenticated_proof_request_suggests_prove_possession() {
     let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else {
         panic!("not refused")
     };
-    let text = refused.text(Known {
-        proves: true,
-        ..Known::default()
+    let text = refused.text(RefusalContext {
+        is_proof_of_possession: true,
+        ..RefusalContext::default()
     });
 
     for part in [
@@ -108,7 +114,7 @@ async fn a_replayed_signature_has_the_same_response() {
             signature: signature.clone(),
             replayed,
         };
-        assert_eq!(reply.http().status(), 200);
+        assert_eq!(reply.to_http().status(), 200);
         assert_eq!(
             body(&reply).await,
             format!("{{\"signature\":\"{signature}\"}}\n")
@@ -185,7 +191,7 @@ fn refused_operator_commands_share_one_status_and_reason() {
     ] {
         let reply = refused(refusal);
         assert_eq!(
-            (reply.http().status().as_u16(), reply.reason()),
+            (reply.to_http().status().as_u16(), reply.reason()),
             (409, Some("command_refused"))
         );
     }

@@ -10,12 +10,12 @@ use raft_store::replica::system_clock;
 use rules::NodeId;
 use rules::member::Fingerprint;
 use rules::names::NodeName;
-use status::{DrillHistory, Fault, Note};
+use status::{DrillHistory, Fault, NodeDiagnostics};
 use tokio::time::Instant;
 
 use super::{Observer, load, microseconds, milliseconds, store};
 use crate::cluster::View;
-use crate::input::foreign;
+use crate::input::parse_untrusted_json;
 
 /// Stores the members' names, so that an unreachable node keeps its name across our restarts.
 const NAMES_FILE: &str = "names.json";
@@ -37,7 +37,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The diagnostic state that no other component owns.
 #[derive(Debug)]
-pub(crate) struct Notes {
+pub(crate) struct DiagnosticsState {
     names: BTreeMap<Fingerprint, NodeName>,
     checks: BTreeMap<IpAddr, HealthChecks>,
     /// When Prometheus last scraped the metrics.
@@ -52,7 +52,7 @@ struct HealthChecks {
     host_name: Option<NodeName>,
 }
 
-impl Notes {
+impl DiagnosticsState {
     pub(super) fn load(dir: &Path, own: Fingerprint) -> Self {
         // A node that was reinitialized in the same directory hasn't passed a drill yet.
         let drill = match load::<(Fingerprint, DrillHistory)>(&dir.join(DRILL_FILE)) {
@@ -92,9 +92,9 @@ impl Notes {
 
 impl Observer {
     /// Records the result of a drill that has just finished.
-    pub(crate) fn note_drill(&self, failed: bool) -> std::io::Result<()> {
+    pub(crate) fn record_drill(&self, failed: bool) -> std::io::Result<()> {
         let passed_at_s = if failed {
-            self.notes.lock().drill.passed_at_s
+            self.diagnostics.lock().drill.passed_at_s
         } else {
             Some(system_clock()().as_secs())
         };
@@ -105,12 +105,12 @@ impl Observer {
 
         let path = self.config.data_dir.join(DRILL_FILE);
         store(&path, &(self.cluster.data_dir().fingerprint(), drill))?;
-        self.notes.lock().drill = drill;
+        self.diagnostics.lock().drill = drill;
         Ok(())
     }
 
     /// Publishes this node's diagnostics, and remembers the names that its peers have published.
-    pub(super) fn share_note(&self, view: &View) {
+    pub(super) fn publish_diagnostics(&self, view: &View) {
         // A listener stays open when its address is removed from the host, but a new bind fails.
         let is_address_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
             .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable);
@@ -119,19 +119,19 @@ impl Observer {
 
         let note = self.own_note(view);
         self.cluster
-            .publish(|extensions| extensions.note = Some(note));
+            .update_hello_extensions(|extensions| extensions.diagnostics = Some(note));
 
         self.store_names(view);
     }
 
-    pub(super) fn note_of(&self, view: &View, id: NodeId) -> Option<Note> {
-        if view.me == Some(id) {
+    pub(super) fn diagnostics_of(&self, view: &View, id: NodeId) -> Option<NodeDiagnostics> {
+        if view.own_id == Some(id) {
             // Sanitize our own note the way that peers do, so that every node shows the same text.
-            return foreign(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();
+            return parse_untrusted_json(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();
         }
 
         let peer = view.peers.get(&id)?;
-        let mut note = peer.extensions.note.clone()?;
+        let mut note = peer.extensions.diagnostics.clone()?;
         for unsigned in &mut note.unsigned {
             unsigned.last.age_s = unsigned.last.age_s.saturating_add(peer.age()?.as_secs());
         }
@@ -139,9 +139,13 @@ impl Observer {
     }
 
     /// Returns a node's name, using the stored one until its first status message arrives.
-    pub(super) fn name_of(&self, note: &Note, fingerprint: Fingerprint) -> Option<NodeName> {
-        if *note == Note::default() {
-            return self.notes.lock().names.get(&fingerprint).cloned();
+    pub(super) fn name_of(
+        &self,
+        note: &NodeDiagnostics,
+        fingerprint: Fingerprint,
+    ) -> Option<NodeName> {
+        if *note == NodeDiagnostics::default() {
+            return self.diagnostics.lock().names.get(&fingerprint).cloned();
         }
         note.name.clone()
     }
@@ -156,24 +160,24 @@ impl Observer {
         self.faults.all().into_iter().chain(keystores).collect()
     }
 
-    fn own_note(&self, view: &View) -> Note {
+    fn own_note(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
-        let extra_bakers = self.extra_bakers();
-        let whole_keys = if self.shared_keys(view).is_empty() {
+        let extra_bakers = self.extra_authorized_keys();
+        let whole_keys = if self.threshold_keys(view).is_empty() {
             Vec::new()
         } else {
-            self.keyring.whole_keys().take(KEYS_MAX).collect()
+            self.keyring.full_keys().take(KEYS_MAX).collect()
         };
         let shared = self
             .keyring
-            .records()
+            .trust_state()
             .0
             .into_iter()
             .take(KEYS_MAX)
             .map(|(key, record)| (key, record.splits.newest))
             .collect();
 
-        let mut notes = self.notes.lock();
+        let mut notes = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
         notes
             .checks
@@ -182,8 +186,8 @@ impl Observer {
         let measured_peers = view
             .peers
             .iter()
-            .filter(|(_, peer)| peer.last_trip().is_some());
-        Note {
+            .filter(|(_, peer)| peer.last_rtt().is_some());
+        NodeDiagnostics {
             name: self.config.name.clone(),
             checks: notes
                 .checks
@@ -205,16 +209,16 @@ impl Observer {
             shared,
             whole_keys,
             extra_bakers,
-            retired: self.keyring.retired(),
-            unsigned: recent.unsigned(),
-            speed: recent.speed(),
+            retired: self.keyring.keys_with_retired_shares(),
+            unsigned: recent.rejections(),
+            speed: recent.signing_latency(),
             fsync_us: microseconds(view.last_fsync),
             trips_ms: measured_peers
                 .clone()
                 .map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt())))
                 .collect(),
             far: measured_peers
-                .filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX))
+                .filter(|(_, peer)| peer.rtt_exceeds(ROUND_TRIP_MAX))
                 .map(|(id, _)| *id)
                 .collect(),
         }
@@ -228,13 +232,13 @@ impl Observer {
 
         let mut names = BTreeMap::new();
         for (id, member) in &view.members {
-            let note = self.note_of(view, *id).unwrap_or_default();
+            let note = self.diagnostics_of(view, *id).unwrap_or_default();
             if let Some(name) = self.name_of(&note, member.fingerprint) {
                 names.insert(member.fingerprint, name);
             }
         }
 
-        let previous = std::mem::replace(&mut self.notes.lock().names, names.clone());
+        let previous = std::mem::replace(&mut self.diagnostics.lock().names, names.clone());
         if previous == names {
             return;
         }

@@ -18,41 +18,41 @@ use tokio::sync::broadcast::Receiver;
 use tokio::time::timeout;
 use tokio_rustls::{client, server};
 
-use super::invitation::{Code, Refusal, Visit, Welcome};
+use super::invitation::{InvitationCode, JoinRequest, JoinResponse, Refusal};
 use super::tls::{HANDSHAKE_TIMEOUT, OwnKey, join_client_config};
 use super::{dial, json_frame};
-use crate::metrics::Answer;
+use crate::metrics::RequestOutcome;
 
 /// The part of a node that serves `quorate join` and `quorate drill` running on other machines.
-pub(crate) trait Host: Send + Sync {
+pub(crate) trait OperatorService: Send + Sync {
     /// Subscribes to the replies that this node gives its clients, unless a drill is already
     /// running.
-    fn answers(&self) -> Option<Receiver<Answer>>;
+    fn subscribe_to_outcomes(&self) -> Option<Receiver<RequestOutcome>>;
 
     /// Returns the invitation code, if an invitation is currently valid.
-    fn code(&self) -> Option<Code>;
+    fn invitation_code(&self) -> Option<InvitationCode>;
 
     /// Handles a request from a machine that has proven that it knows `code`.
-    fn answer(
+    fn handle_join(
         self: Arc<Self>,
-        code: Code,
-        request: Visit,
-    ) -> BoxFuture<'static, Result<Welcome, Refusal>>;
+        code: InvitationCode,
+        request: JoinRequest,
+    ) -> BoxFuture<'static, Result<JoinResponse, Refusal>>;
 }
 
 /// A slot for the [`Host`], which is created after the peer port.
-pub(crate) type SharedHost = Arc<OnceLock<Weak<dyn Host>>>;
+pub(crate) type SharedOperatorService = Arc<OnceLock<Weak<dyn OperatorService>>>;
 
 /// Sends a join request to the inviting node, and returns its response or refusal.
 ///
 /// # Errors
 /// Fails if the connection breaks or the other end doesn't know `code`. The error kind is
 /// `InvalidInput` if the response is malformed.
-pub async fn visit(
+pub async fn send_join_request(
     tcp: TcpStream,
-    code: &Code,
-    request: &Visit,
-) -> io::Result<Result<Welcome, Refusal>> {
+    code: &InvitationCode,
+    request: &JoinRequest,
+) -> io::Result<Result<JoinResponse, Refusal>> {
     let mut stream = connect(tcp).await?;
 
     let challenges = Challenges::export(stream.get_ref().1)?;
@@ -66,10 +66,10 @@ pub async fn visit(
 /// Serves one join request on the inviting node.
 pub(super) async fn serve(
     mut stream: server::TlsStream<TcpStream>,
-    host: Arc<dyn Host>,
+    host: Arc<dyn OperatorService>,
 ) -> io::Result<()> {
     let code = host
-        .code()
+        .invitation_code()
         .ok_or_else(|| io::Error::other("the invitation is no longer valid"))?;
     let challenges = Challenges::export(stream.get_ref().1)?;
 
@@ -81,7 +81,7 @@ pub(super) async fn serve(
     })
     .await??;
 
-    let response = host.answer(code, request).await;
+    let response = host.handle_join(code, request).await;
     timeout(HANDSHAKE_TIMEOUT, json_frame::write(&mut stream, &response)).await?
 }
 
@@ -115,7 +115,7 @@ impl Challenges {
 
 async fn send_proof(
     stream: &mut (impl AsyncWrite + Unpin),
-    code: &Code,
+    code: &InvitationCode,
     challenge: [u8; 32],
 ) -> io::Result<()> {
     let proof = hmac::sign(&code.key(), &challenge);
@@ -125,7 +125,7 @@ async fn send_proof(
 
 async fn verify_proof(
     stream: &mut (impl AsyncRead + Unpin),
-    code: &Code,
+    code: &InvitationCode,
     challenge: [u8; 32],
 ) -> io::Result<()> {
     let mut proof = [0; 32];
@@ -143,20 +143,20 @@ mod tests {
     use super::*;
     use crate::peers::tls::join_server_config;
 
-    impl Host for Code {
-        fn answers(&self) -> Option<Receiver<Answer>> {
+    impl OperatorService for InvitationCode {
+        fn subscribe_to_outcomes(&self) -> Option<Receiver<RequestOutcome>> {
             None
         }
 
-        fn code(&self) -> Option<Code> {
+        fn invitation_code(&self) -> Option<InvitationCode> {
             Some(self.clone())
         }
 
-        fn answer(
+        fn handle_join(
             self: Arc<Self>,
-            _: Code,
-            _: Visit,
-        ) -> BoxFuture<'static, Result<Welcome, Refusal>> {
+            _: InvitationCode,
+            _: JoinRequest,
+        ) -> BoxFuture<'static, Result<JoinResponse, Refusal>> {
             Box::pin(async { Err(Refusal::Text("heard".to_owned())) })
         }
     }
@@ -180,8 +180,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_guessed_relayed_or_replayed_proof_is_rejected() {
-        let code = Code::random().unwrap();
-        let request = Visit::Ask {
+        let code = InvitationCode::random().unwrap();
+        let request = JoinRequest::Ask {
             address: Default::default(),
             name: None,
         };
@@ -192,10 +192,10 @@ mod tests {
 
         // Only the correct code reaches the handler.
         assert!(matches!(
-            visit(host().await, &code, &request).await,
+            send_join_request(host().await, &code, &request).await,
             Ok(Err(Refusal::Text(_)))
         ));
-        visit(host().await, &Code::random().unwrap(), &request)
+        send_join_request(host().await, &InvitationCode::random().unwrap(), &request)
             .await
             .unwrap_err();
 
@@ -206,17 +206,21 @@ mod tests {
                 .await
                 .map(drop)
         });
-        visit(relay.await, &code, &request).await.unwrap_err();
+        send_join_request(relay.await, &code, &request)
+            .await
+            .unwrap_err();
 
         // A fake inviter reflects the client's own proof.
         let mirror = server(async |mut stream| {
             let mut proof = [0; 32];
             stream.read_exact(&mut proof).await?;
             stream.write_all(&proof).await?;
-            json_frame::read::<Visit>(&mut stream).await?;
-            json_frame::write(&mut stream, &Err::<Welcome, _>("heard")).await
+            json_frame::read::<JoinRequest>(&mut stream).await?;
+            json_frame::write(&mut stream, &Err::<JoinResponse, _>("heard")).await
         });
-        visit(mirror.await, &code, &request).await.unwrap_err();
+        send_join_request(mirror.await, &code, &request)
+            .await
+            .unwrap_err();
 
         // A valid proof is replayed on a second connection.
         let mut first = connect(host().await).await.unwrap();

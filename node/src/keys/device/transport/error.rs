@@ -10,16 +10,16 @@ const ERROR_CHARS_MAX: usize = 200;
 
 /// Why a request to an upstream signer failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum WireError {
+pub enum UpstreamError {
     /// No complete response arrived.
     #[error("{0}")]
-    Silent(String),
+    NoResponse(String),
     /// The signer responded with an error or with invalid data. `status` is set only for HTTP.
     #[error("{}{text}", status.map(|status| format!("{status}: ")).unwrap_or_default())]
     Refused { status: Option<u16>, text: String },
 }
 
-impl WireError {
+impl UpstreamError {
     pub(super) fn refused(text: impl ToString) -> Self {
         Self::Refused {
             status: None,
@@ -30,7 +30,7 @@ impl WireError {
     pub(in crate::keys::device) fn http_status(&self) -> Option<u16> {
         match self {
             Self::Refused { status, .. } => *status,
-            Self::Silent(_) => None,
+            Self::NoResponse(_) => None,
         }
     }
 
@@ -52,13 +52,13 @@ impl WireError {
     }
 }
 
-impl From<io::Error> for WireError {
+impl From<io::Error> for UpstreamError {
     fn from(error: io::Error) -> Self {
-        Self::Silent(error.kind().to_string())
+        Self::NoResponse(error.kind().to_string())
     }
 }
 
-impl From<ClientError> for WireError {
+impl From<ClientError> for UpstreamError {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::ErrorResponse {
@@ -70,7 +70,7 @@ impl From<ClientError> for WireError {
             ClientError::InvalidSignature { why, .. } => Self::refused(why),
             ClientError::NoResponse { why, .. } => {
                 let root_cause = why.rsplit(": ").next().unwrap_or(&why);
-                Self::Silent(sanitize(root_cause))
+                Self::NoResponse(sanitize(root_cause))
             }
             ClientError::AllNodesFailed { mut attempts } => match attempts.pop() {
                 Some(last) => Self::from(last),

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 
 use serde::{Deserialize as _, Deserializer};
 
-use crate::typed::is_hidden;
+use crate::user_input::is_hidden;
 
 /// The length at which untrusted text is truncated. It leaves room for a refusal that lists 64
 /// authorized keys.
@@ -13,7 +13,7 @@ const CHARS_MAX: usize = 8_192;
 
 /// Replaces invisible and control characters, except newlines, with `\u{...}` escapes.
 #[must_use]
-pub fn visible(text: &str) -> String {
+pub fn escape_invisible(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         if is_hidden(c) && c != '\n' {
@@ -28,33 +28,33 @@ pub fn visible(text: &str) -> String {
 /// Reduces `text` to one printable line of bounded length. Call this wherever free-form text enters
 /// the program.
 #[must_use]
-pub fn line(text: &str) -> String {
+pub fn single_line(text: &str) -> String {
     let truncated: String = text.chars().take(CHARS_MAX).collect();
-    visible(&truncated.replace('\n', " "))
+    escape_invisible(&truncated.replace('\n', " "))
 }
 
 /// Deserializes a string and sanitizes it with [`line()`], for `#[serde(deserialize_with)]`.
 ///
 /// # Errors
 /// Returns an error if the value isn't a string.
-pub fn read_line<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub fn deserialize_line<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let text = String::deserialize(deserializer)?;
-    Ok(line(&text))
+    Ok(single_line(&text))
 }
 
 /// Like [`read_line`], for an optional field.
 ///
 /// # Errors
 /// Returns an error if the value is present but isn't a string.
-pub fn read_some_line<'de, D: Deserializer<'de>>(
+pub fn deserialize_optional_line<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<String>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
-    Ok(text.as_deref().map(line))
+    Ok(text.as_deref().map(single_line))
 }
 
 /// Quotes a value as a single shell argument, in the most readable form that is safe.
-pub fn shell(word: impl AsRef<OsStr>) -> String {
+pub fn shell_quote(word: impl AsRef<OsStr>) -> String {
     let word = word.as_ref();
     let Some(text) = word.to_str() else {
         return ansi_c_quote(word);

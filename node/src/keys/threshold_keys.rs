@@ -28,17 +28,20 @@ const FORMAT: u32 = 1;
 
 /// The trust state of every threshold key that this node knows about.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct SharedKeys(pub BTreeMap<PublicKeyHash, Record>);
+pub struct ThresholdKeys(pub BTreeMap<PublicKeyHash, TrustRecord>);
 
-impl SharedKeys {
+impl ThresholdKeys {
     /// Reads the file, and merges in the splits of the share files on disk.
     pub fn load(config: &Config) -> Result<Self, ExitError> {
-        Self::load_with_shares(&config.data_dir, share_file::stored(&config.keystores))
+        Self::load_with_shares(
+            &config.data_dir,
+            share_file::read_from_keystores(&config.keystores),
+        )
     }
 
     /// Like [`Self::load`], for a stopped node whose configuration is unknown. Assumes the default
     /// keystore directories.
-    pub fn of_disk(data_dir: &Path) -> Result<Self, ExitError> {
+    pub fn load_from_data_dir(data_dir: &Path) -> Result<Self, ExitError> {
         let shares = ["keys", "sealed"]
             .into_iter()
             .flat_map(|dir| share_file::read_all(&data_dir.join(dir)))
@@ -62,7 +65,8 @@ impl SharedKeys {
     pub fn update(config: &Config, change: impl FnOnce(&mut Self)) -> Result<Self, ExitError> {
         // Both the node and commands update the file, so lock it from the read until the write.
         let lock_path = config.data_dir.join(LOCK_FILE);
-        let _lock = lock(&lock_path).map_err(|error| ExitError::io(disk::at(&lock_path, error)))?;
+        let _lock = lock(&lock_path)
+            .map_err(|error| ExitError::io(disk::with_path_context(&lock_path, error)))?;
 
         let mut records = Self::load(config)?;
         change(&mut records);
@@ -100,7 +104,7 @@ impl SharedKeys {
 
     /// Returns the authorized keys that are trusted for `key`. `configured` is the `bakers`
     /// setting.
-    pub fn bakers(&self, key: &PublicKeyHash, configured: &[PublicKey]) -> Vec<PublicKey> {
+    pub fn authorized_keys(&self, key: &PublicKeyHash, configured: &[PublicKey]) -> Vec<PublicKey> {
         let Some(record) = self.0.get(key) else {
             return configured.to_vec();
         };
@@ -125,7 +129,7 @@ impl SharedKeys {
     pub(super) fn apply_revocations(&mut self, state: &State, configured: &[PublicKey]) {
         let hashes: Vec<_> = self.0.keys().copied().collect();
         for hash in hashes {
-            let bakers = self.bakers(&hash, configured);
+            let bakers = self.authorized_keys(&hash, configured);
             let snapshot = self.clone();
             let (Some(record), Some(key)) = (self.0.get_mut(&hash), state.keys.get(&hash)) else {
                 continue;
@@ -153,7 +157,7 @@ impl SharedKeys {
 
     /// Returns the authorized keys that `record` must revoke unless its policy lists them. A key
     /// that has never been used isn't among them, because it may be about to be added.
-    fn revocable_for(&self, record: &Record) -> BTreeSet<PublicKeyHash> {
+    fn revocable_for(&self, record: &TrustRecord) -> BTreeSet<PublicKeyHash> {
         let mut revocable = record.used.clone();
 
         // The `bakers` setting doesn't say which threshold key each entry is for, so we infer it:
@@ -172,8 +176,8 @@ impl SharedKeys {
 
 /// The trust state of one threshold key.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Record {
-    pub splits: Splits,
+pub struct TrustRecord {
+    pub splits: SplitHistory,
     /// The authorized keys that the operator has trusted. If empty, the `bakers` setting applies.
     trusted: Vec<PublicKey>,
     /// The trusted keys that the key's policy has listed at some point.
@@ -184,7 +188,7 @@ pub struct Record {
     generation: u64,
 }
 
-impl Record {
+impl TrustRecord {
     /// Replaces the trusted keys, and forgets all revocations.
     pub fn trust(&mut self, trusted: Vec<PublicKey>) {
         *self = Self {
@@ -204,7 +208,7 @@ impl Record {
 
 /// The history needed to recognize a share from a retired split.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Splits {
+pub struct SplitHistory {
     /// The split with the highest number.
     pub newest: Option<SplitNumber>,
     /// The splits whose shares were deleted. These are IDs because version 0.6.0 didn't number its
@@ -212,7 +216,7 @@ pub struct Splits {
     pub deleted: BTreeSet<Digest>,
 }
 
-impl Splits {
+impl SplitHistory {
     /// Records `split` if it is the newest so far. The caller must have verified its signature.
     pub fn add(&mut self, split: Option<SplitNumber>) {
         if let Some(split) = split
@@ -228,12 +232,12 @@ impl Splits {
     /// Merges in the history from another node or a backup, ignoring a split that `key` didn't
     /// sign.
     pub fn merge(&mut self, other: Self, key: &PublicKey) {
-        self.add(other.newest.filter(|split| split.is_of(key)));
+        self.add(other.newest.filter(|split| split.is_certified_by(key)));
         self.deleted.extend(other.deleted);
     }
 
     /// Returns whether `share` belongs to a split that was deleted or superseded.
-    pub fn retires(&self, share: &ShareFile) -> bool {
+    pub fn is_retired(&self, share: &ShareFile) -> bool {
         let id = share.sharing.id();
         if self.deleted.contains(&id) {
             return true;
@@ -250,20 +254,22 @@ impl Splits {
 #[derive(Deserialize, Serialize)]
 struct Json {
     format: u32,
-    keys: BTreeMap<PublicKeyHash, Record>,
+    keys: BTreeMap<PublicKeyHash, TrustRecord>,
 }
 
-fn read(path: &Path) -> Result<SharedKeys, ExitError> {
+fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(SharedKeys::default()),
-        Err(error) => return Err(ExitError::io(disk::at(path, error))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(ThresholdKeys::default());
+        }
+        Err(error) => return Err(ExitError::io(disk::with_path_context(path, error))),
     };
 
     if let Ok(json) = serde_json::from_slice::<Json>(&bytes)
         && json.format == FORMAT
     {
-        return Ok(SharedKeys(json.keys));
+        return Ok(ThresholdKeys(json.keys));
     }
 
     // Not `Exit::Damaged`, which would advise the operator to replace the whole node.

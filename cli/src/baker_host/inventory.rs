@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 use std::ptr;
 
-use super::client::{Client, real_path, uses};
+use super::client::{WalletClient, real_path, uses};
 use super::connection::Connection;
 use crate::local::octez::Program;
 use crate::local::wallets::Wallet;
 use crate::ui::Progress;
 
-pub(crate) struct Survey {
+pub(crate) struct HostInventory {
     pub(crate) connections: Vec<Connection>,
     pub(crate) programs: Vec<Program>,
 }
 
-impl Survey {
-    pub(crate) fn take(connections: Vec<Connection>) -> Self {
+impl HostInventory {
+    pub(crate) fn collect(connections: Vec<Connection>) -> Self {
         let _progress = Progress::start("Searching for bakers and signers");
         let mut programs = Program::find(true);
         programs.retain(|program| program.is_baker || !program.is_opaque());
@@ -31,7 +31,7 @@ impl Survey {
                     .filter(|program| program.is_baker)
                     .any(|baker| baker.belongs_to(unit) || uses(baker, wallet));
                 if !was_found {
-                    programs.extend(Program::remembered(wallet, unit));
+                    programs.extend(Program::from_recorded_unit(wallet, unit));
                 }
             }
         }
@@ -85,16 +85,16 @@ impl Survey {
     }
 
     /// Opens the wallets that can be read.
-    pub(crate) fn clients(&self) -> Vec<Client<'_>> {
+    pub(crate) fn clients(&self) -> Vec<WalletClient<'_>> {
         self.wallets()
             .into_iter()
-            .filter_map(|wallet| Client::open(&self.programs, wallet))
+            .filter_map(|wallet| WalletClient::open(&self.programs, wallet))
             .collect()
     }
 
     /// Leaves out the wallets that belong to another cluster's connection, unless they could double
     /// sign with this one.
-    pub(crate) fn clients_for(&self, connection: &Connection) -> Vec<Client<'_>> {
+    pub(crate) fn clients_for(&self, connection: &Connection) -> Vec<WalletClient<'_>> {
         let cluster = connection.profile();
 
         let mut clients = self.clients();

@@ -20,9 +20,9 @@ use raft_store::types::{
 use rules::NodeId;
 use rules::command::{Action, Proposal};
 
-use crate::sim::dice::Dice;
-use crate::sim::host::{Host, Running};
+use crate::sim::host::{Host, RunningNode};
 use crate::sim::network::Machine;
+use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// How long the Byzantine node waits for a response.
@@ -32,9 +32,9 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 pub(super) struct Link<'a> {
     pub(super) world: &'a World,
     pub(super) host: &'a Host,
-    pub(super) running: &'a Running,
+    pub(super) running: &'a RunningNode,
     pub(super) victim: Machine,
-    pub(super) victim_node: &'a Running,
+    pub(super) victim_node: &'a RunningNode,
 }
 
 /// Impersonates a leader, with a new term for every message.
@@ -146,7 +146,7 @@ impl Forger {
 
 impl Link<'_> {
     /// Draws a membership in which the other honest node no longer has a say.
-    pub(super) fn draw_membership(&self, dice: &mut Dice) -> Option<Membership> {
+    pub(super) fn draw_membership(&self, dice: &mut SimRng) -> Option<Membership> {
         let own_id = NodeId(self.host.machine.0);
         let mut members = self.victim_node.cluster.view().borrow().members.clone();
         let mut voters = BTreeSet::from([own_id, NodeId(self.victim.0)]);
@@ -169,7 +169,7 @@ impl Link<'_> {
 
     /// Resends the Byzantine node's last status message with one field falsified. Returns `Some` if
     /// the victim still trusts the sender.
-    pub(super) async fn send_hello(&self, dice: &mut Dice) -> Option<()> {
+    pub(super) async fn send_hello(&self, dice: &mut SimRng) -> Option<()> {
         let peer = self
             .victim_node
             .cluster

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use test_kit::device::{Device, Model, Trouble};
+use test_kit::device::{Device, DeviceFault, Model};
 use tezos::{Curve, PublicKey, SecretKey};
 
-use super::{Wire as _, WireError};
+use super::{UpstreamError, UpstreamTransport as _};
 use crate::config::SignerAddress;
 
 fn start_signer(
@@ -31,7 +31,7 @@ async fn a_key_removed_from_octez_signer_does_not_make_the_signer_unreachable() 
             signer.public_key(removed.hash()).await.map(drop),
         ] {
             assert!(
-                matches!(result, Err(WireError::Refused { .. })),
+                matches!(result, Err(UpstreamError::Refused { .. })),
                 "{curve:?}: {result:?}"
             );
         }
@@ -42,14 +42,14 @@ async fn a_key_removed_from_octez_signer_does_not_make_the_signer_unreachable() 
 #[tokio::test]
 async fn a_signer_that_closes_every_connection_is_unreachable() {
     let (device, signer, key) = start_signer(Model::OctezSigner, "tcp", Curve::Ed25519);
-    for trouble in [Trouble::Off, Trouble::CutAnswer] {
-        device.state().trouble = Some(trouble);
+    for trouble in [DeviceFault::Off, DeviceFault::CutAnswer] {
+        device.state().fault = Some(trouble);
         for result in [
             signer.check(&key).await,
             signer.public_key(key.hash()).await.map(drop),
         ] {
             assert!(
-                matches!(result, Err(WireError::Silent(_))),
+                matches!(result, Err(UpstreamError::NoResponse(_))),
                 "{trouble:?}: {result:?}"
             );
         }
@@ -64,7 +64,7 @@ async fn assert_403_fails_the_first_check(message: &'static str) {
     assert!(
         matches!(
             result,
-            Err(WireError::Refused {
+            Err(UpstreamError::Refused {
                 status: Some(403),
                 ..
             })

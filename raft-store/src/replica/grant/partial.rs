@@ -24,49 +24,50 @@ use crate::replica::outstanding::Ticket;
 
 /// A request that is proven to come from the baker. Only [`Replica::check_baker`] creates one.
 #[derive(Debug)]
-pub struct BakerRequest {
+pub struct AuthenticatedRequest {
     key: PublicKey,
     message: SignableMessage,
 }
 
-/// Permission to sign one message with a key share. Only [`Replica::grant_part`] creates one.
+/// Permission to sign one message with a key share. Only [`Replica::grant_partial`] creates one.
 ///
 /// Reading the message compiles:
 /// ```
-/// fn length(grant: raft_store::replica::PartGrant) -> usize { grant.message().len() }
+/// fn length(grant: raft_store::replica::PartialGrant) -> usize { grant.message().len() }
 /// ```
 /// Replacing it does not:
 /// ```compile_fail,E0451
-/// use raft_store::replica::{BakerRequest, PartGrant};
-/// fn forge(grant: PartGrant, request: BakerRequest) -> PartGrant {
-///     PartGrant { request, ..grant }
+/// use raft_store::replica::{BakerRequest, PartialGrant};
+/// fn forge(grant: PartialGrant, request: BakerRequest) -> PartialGrant {
+///     PartialGrant { request, ..grant }
 /// }
 /// ```
-pub struct PartGrant {
-    request: BakerRequest,
+pub struct PartialGrant {
+    request: AuthenticatedRequest,
     _ticket: Ticket,
 }
 
-assert_not_impl_any!(PartGrant: Clone, Default, Serialize, DeserializeOwned);
-assert_not_impl_any!(BakerRequest: Clone, Default, Serialize, DeserializeOwned);
+assert_not_impl_any!(PartialGrant: Clone, Default, Serialize, DeserializeOwned);
+assert_not_impl_any!(AuthenticatedRequest: Clone, Default, Serialize, DeserializeOwned);
 
 impl Replica {
     /// Checks that one of `bakers` has signed the request for exactly this key and these bytes.
-    pub fn check_baker(
+    pub fn authenticate_request(
         &self,
         bakers: &[PublicKey],
         key: &PublicKey,
         bytes: &[u8],
         authentication: Option<&str>,
-    ) -> Result<BakerRequest, Refusal> {
+    ) -> Result<AuthenticatedRequest, Refusal> {
         let payload = authentication_message(&key.hash(), bytes);
         let signature = authentication.unwrap_or_default();
         let is_from_baker = if mutant::active(Mutant::BakersFromState) {
             self.state().keys.get(&key.hash()).is_some_and(|key| {
-                policy::signer_of(&key.policy.authorized_keys, &payload, signature).is_some()
+                policy::find_authenticating_key(&key.policy.authorized_keys, &payload, signature)
+                    .is_some()
             })
         } else {
-            policy::signer_of(bakers, &payload, signature).is_some()
+            policy::find_authenticating_key(bakers, &payload, signature).is_some()
         };
         if !is_from_baker && !mutant::active(Mutant::BakerNotChecked) {
             return Err(match authentication {
@@ -80,7 +81,7 @@ impl Replica {
                 reason: error.to_string(),
             }
         })?;
-        Ok(BakerRequest {
+        Ok(AuthenticatedRequest {
             key: key.clone(),
             message,
         })
@@ -88,11 +89,11 @@ impl Replica {
 
     /// Authorizes a partial signature for node `asked_by`, provided that the request is for the
     /// most recently granted consensus message according to this node's own applied state.
-    pub fn grant_part(
+    pub fn grant_partial(
         &self,
-        request: BakerRequest,
+        request: AuthenticatedRequest,
         asked_by: NodeId,
-    ) -> Result<PartGrant, Refusal> {
+    ) -> Result<PartialGrant, Refusal> {
         // Take the ticket before reading the state. If the key is being disabled concurrently,
         // either the check below sees that, or the operator's command waits for this ticket.
         let ticket = self.ticket();
@@ -115,7 +116,7 @@ impl Replica {
             bytes: request.message.bytes(),
             asked_by,
         });
-        Ok(PartGrant {
+        Ok(PartialGrant {
             request,
             _ticket: ticket,
         })
@@ -127,7 +128,7 @@ impl Replica {
     }
 }
 
-impl PartGrant {
+impl PartialGrant {
     /// Returns the bytes to sign.
     pub fn message(&self) -> &[u8] {
         self.request.message.bytes()
@@ -168,8 +169,8 @@ impl Grant {
     }
 }
 
-impl fmt::Debug for PartGrant {
+impl fmt::Debug for PartialGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PartGrant({})", self.key().hash())
+        write!(f, "PartialGrant({})", self.key().hash())
     }
 }

@@ -6,20 +6,20 @@ use tezos::PublicKey;
 /// Formats a duration, rounded down to the largest unit that fits at least twice.
 pub fn duration(seconds: u64) -> String {
     match seconds {
-        0..120 => count(seconds, "second"),
-        120..7200 => count(seconds / 60, "minute"),
-        7200..172_800 => count(seconds / 3600, "hour"),
-        _ => count(seconds / 86_400, "day"),
+        0..120 => count_noun(seconds, "second"),
+        120..7200 => count_noun(seconds / 60, "minute"),
+        7200..172_800 => count_noun(seconds / 3600, "hour"),
+        _ => count_noun(seconds / 86_400, "day"),
     }
 }
 
 /// Formats a list as "a, b and c".
-pub fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
+pub fn join_with_and(names: impl IntoIterator<Item = impl ToString>) -> String {
     list(names, "and")
 }
 
 /// Joins names as "a, b or c".
-pub fn or(names: impl IntoIterator<Item = impl ToString>) -> String {
+pub fn join_with_or(names: impl IntoIterator<Item = impl ToString>) -> String {
     list(names, "or")
 }
 
@@ -32,7 +32,7 @@ fn list(names: impl IntoIterator<Item = impl ToString>, conjunction: &str) -> St
 }
 
 /// Capitalizes the first letter. Don't use it on text that starts with a node name or a key.
-pub fn capital(text: &str) -> String {
+pub fn capitalize(text: &str) -> String {
     let mut text = text.to_owned();
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
@@ -41,13 +41,13 @@ pub fn capital(text: &str) -> String {
 }
 
 /// Formats a number with the singular or plural of a regular noun.
-pub(crate) fn count(number: impl Into<u64>, noun: &str) -> String {
+pub(crate) fn count_noun(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Returns a firewall rule that admits this peer, assuming that all nodes use the same port.
-pub fn allow_peer(address: &Address) -> String {
+pub fn peer_firewall_rule(address: &Address) -> String {
     format!(
         "ufw allow proto tcp from {} to any port {}",
         address.bare_host(),
@@ -56,13 +56,13 @@ pub fn allow_peer(address: &Address) -> String {
 }
 
 /// Advice for a node that lacks a key which other nodes keep in hardware signers.
-pub const NEEDS_DEVICE: &str = "\
+pub const NEEDS_DEVICE_ADVICE: &str = "\
     the key is in a device, so it cannot be sent. If that machine has its own device, run \
     `quorate setup --signer ADDRESS` there. To make it a voting-only node, run `quorate setup \
     --signer none` there";
 
 /// Returns the options of `quorate key edit` that authorize exactly these keys.
-pub fn authorizing<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String {
+pub fn authorized_key_options<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String {
     keys.into_iter()
         .map(|key| format!("--authorized-key {key}"))
         .collect::<Vec<_>>()
@@ -70,7 +70,7 @@ pub fn authorizing<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String 
 }
 
 /// Instructions for running redundant bakers.
-pub const TWO_BAKERS: &str = "\
+pub const REDUNDANT_BAKERS_ADVICE: &str = "\
     Two bakers on one key are experimental. Read two-bakers.md first: a second baker cannot \
     reveal the first one's seed nonces.\n\
     - Start both with `--record-state` and the same vote file.\n\

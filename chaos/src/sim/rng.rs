@@ -29,16 +29,16 @@ pub enum RngStream {
     /// What the node itself draws: election timeouts, nonces, keys.
     Product,
     /// The attacks of a Byzantine node.
-    Traitor,
+    Byzantine,
     /// Which nodes start on an old version, and when they are upgraded.
     Upgrade,
 }
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]
-pub struct Dice(ChaCha8Rng);
+pub struct SimRng(ChaCha8Rng);
 
-impl Dice {
+impl SimRng {
     /// Creates a stream. `index` distinguishes streams with the same use, such as those of two
     /// disks.
     pub fn new(seed: u64, stream: RngStream, index: u64) -> Self {
@@ -78,13 +78,13 @@ impl Dice {
     }
 
     /// Draws an item, or returns `None` if there are none.
-    pub fn one_of<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+    pub fn choose<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         let last = u64::try_from(items.len()).ok()?.checked_sub(1)?;
         items.get(usize::try_from(self.between(0, last)).ok()?)
     }
 
     /// Draws an item in proportion to its weight, or returns `None` if all weights are zero.
-    pub fn weighted<'a, T>(&mut self, items: &'a [(u64, T)]) -> Option<&'a T> {
+    pub fn choose_weighted<'a, T>(&mut self, items: &'a [(u64, T)]) -> Option<&'a T> {
         let total = items.iter().map(|(weight, _)| *weight).sum::<u64>();
         let mut remaining = self.between(0, total.checked_sub(1)?);
         for (weight, item) in items {
@@ -116,7 +116,7 @@ impl RngStream {
             Self::Operator => 6,
             Self::Signer => 7,
             Self::Product => 8,
-            Self::Traitor => 9,
+            Self::Byzantine => 9,
             Self::Upgrade => 10,
         }
     }
@@ -131,28 +131,28 @@ mod tests {
 
     #[test]
     fn streams_are_independent() {
-        let mut network = Dice::new(7, RngStream::Network, 12);
-        let mut baker = Dice::new(7, RngStream::Baker, 1);
+        let mut network = SimRng::new(7, RngStream::Network, 12);
+        let mut baker = SimRng::new(7, RngStream::Baker, 1);
         let undisturbed: Vec<u64> = (0..8).map(|_| baker.between(0, 1000)).collect();
 
-        let mut baker = Dice::new(7, RngStream::Baker, 1);
+        let mut baker = SimRng::new(7, RngStream::Baker, 1);
         let disturbed = (0..8).map(|_| {
             network.between(0, 9);
             baker.between(0, 1000)
         });
         assert_eq!(disturbed.collect::<Vec<_>>(), undisturbed);
 
-        let mut other = Dice::new(7, RngStream::Baker, 2);
+        let mut other = SimRng::new(7, RngStream::Baker, 2);
         let other: Vec<u64> = (0..8).map(|_| other.between(0, 1000)).collect();
         assert_ne!(other, undisturbed);
     }
 
     #[test]
     fn weighted_draws_follow_the_weights() {
-        let mut dice = Dice::new(1, RngStream::Plan, 0);
-        let drawn = (0..3000).filter(|_| dice.weighted(&[(1, 'a'), (2, 'b')]) == Some(&'b'));
+        let mut dice = SimRng::new(1, RngStream::Plan, 0);
+        let drawn = (0..3000).filter(|_| dice.choose_weighted(&[(1, 'a'), (2, 'b')]) == Some(&'b'));
         assert!((1800..2200).contains(&drawn.count()));
-        assert_eq!(dice.weighted(&[(0, 'a')]), None);
-        assert_eq!(dice.one_of::<u8>(&[]), None);
+        assert_eq!(dice.choose_weighted(&[(0, 'a')]), None);
+        assert_eq!(dice.choose::<u8>(&[]), None);
     }
 }

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tezos::{PublicKey, PublicKeyHash, Signature};
 
-pub use self::error::WireError;
+pub use self::error::UpstreamError;
 pub use self::socket::ask_public_key;
 use crate::config::SignerAddress;
 
@@ -23,19 +23,19 @@ const CHECK_MESSAGE: &[u8] = b"Quorate checks this signer.";
 /// The transport to an upstream signer, which the simulator replaces with a model.
 ///
 /// The caller is responsible for timeouts.
-pub trait Wire: std::fmt::Display + Send + Sync {
+pub trait UpstreamTransport: std::fmt::Display + Send + Sync {
     /// Fetches a public key. Most signers can do this without accessing their hardware.
-    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, WireError>>;
+    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, UpstreamError>>;
 
     /// Checks that the device can use a key, without a consensus message or a prompt.
-    fn check<'a>(&'a self, key: &'a PublicKey) -> BoxFuture<'a, Result<(), WireError>>;
+    fn check<'a>(&'a self, key: &'a PublicKey) -> BoxFuture<'a, Result<(), UpstreamError>>;
 
     /// Requests a signature, which the caller must verify.
     fn sign<'a>(
         &'a self,
         key: &'a PublicKey,
-        message: &'a Allowed,
-    ) -> BoxFuture<'a, Result<Signature, WireError>>;
+        message: &'a AuthorizedMessage,
+    ) -> BoxFuture<'a, Result<Signature, UpstreamError>>;
 }
 
 /// A message taken from a grant or a permit.
@@ -43,23 +43,23 @@ pub trait Wire: std::fmt::Display + Send + Sync {
 /// Only the device keystore can construct this type, so no other code can use a [`Wire`] to sign
 /// arbitrary bytes.
 #[derive(Debug)]
-pub struct Allowed(pub(super) Vec<u8>);
+pub struct AuthorizedMessage(pub(super) Vec<u8>);
 
-impl Allowed {
+impl AuthorizedMessage {
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Wire for SignerAddress {
-    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, WireError>> {
+impl UpstreamTransport for SignerAddress {
+    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, UpstreamError>> {
         match self {
             Self::Http(_) => http::public_key(self, key).boxed(),
             Self::Tcp(_) | Self::Unix(_) => socket::public_key(self, key).boxed(),
         }
     }
 
-    fn check<'a>(&'a self, key: &'a PublicKey) -> BoxFuture<'a, Result<(), WireError>> {
+    fn check<'a>(&'a self, key: &'a PublicKey) -> BoxFuture<'a, Result<(), UpstreamError>> {
         match self {
             Self::Http(_) => http::check(self, key).boxed(),
             Self::Tcp(_) | Self::Unix(_) => socket::check(self, key).boxed(),
@@ -69,8 +69,8 @@ impl Wire for SignerAddress {
     fn sign<'a>(
         &'a self,
         key: &'a PublicKey,
-        message: &'a Allowed,
-    ) -> BoxFuture<'a, Result<Signature, WireError>> {
+        message: &'a AuthorizedMessage,
+    ) -> BoxFuture<'a, Result<Signature, UpstreamError>> {
         match self {
             Self::Http(_) => http::sign(self, key, message).boxed(),
             Self::Tcp(_) | Self::Unix(_) => socket::sign(self, key, message).boxed(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{Client, ClientError, Options};
 use tezos::{PublicKey, PublicKeyHash, Signature};
 
-use super::{Allowed, CHECK_MESSAGE, WireError, length_prefixed};
+use super::{AuthorizedMessage, CHECK_MESSAGE, UpstreamError, length_prefixed};
 use crate::config::SignerAddress;
 
 const OPERATION_MAGIC_BYTE: u8 = 3;
@@ -14,20 +14,20 @@ const FAILING_NOOP_TAG: u8 = 17;
 pub(super) async fn public_key(
     signer: &SignerAddress,
     key: PublicKeyHash,
-) -> Result<PublicKey, WireError> {
+) -> Result<PublicKey, UpstreamError> {
     Ok(client(signer)?.public_key(&key).await?)
 }
 
 pub(super) async fn sign(
     signer: &SignerAddress,
     key: &PublicKey,
-    message: &Allowed,
-) -> Result<Signature, WireError> {
+    message: &AuthorizedMessage,
+) -> Result<Signature, UpstreamError> {
     Ok(client(signer)?.sign(key, message.bytes()).await?)
 }
 
 /// Checks a key by signing a `failing_noop`, an operation that no block can include.
-pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(), WireError> {
+pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(), UpstreamError> {
     let branch = [0; 32];
     let noop = [
         &[OPERATION_MAGIC_BYTE][..],
@@ -67,7 +67,7 @@ fn is_policy_refusal(message: &str) -> bool {
     REFUSALS.iter().any(|refusal| message.contains(refusal))
 }
 
-fn client(signer: &SignerAddress) -> Result<Client, WireError> {
+fn client(signer: &SignerAddress) -> Result<Client, UpstreamError> {
     // Effectively disable the client's timeout, because the keystore applies its own.
     let options = Options {
         response_timeout: Duration::from_secs(3600),
@@ -77,5 +77,5 @@ fn client(signer: &SignerAddress) -> Result<Client, WireError> {
         .to_string()
         .parse()
         .and_then(|url| Client::new(vec![url], options))
-        .map_err(WireError::Silent)
+        .map_err(UpstreamError::NoResponse)
 }

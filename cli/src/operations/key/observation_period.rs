@@ -213,6 +213,6 @@ pub(crate) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), Oc
 }
 
 async fn end_of_period(node: &OctezNode) -> Result<Level, String> {
-    let (_, level) = first_level(node).await.map_err(|error| error.what)?;
+    let (_, level) = first_level(node).await.map_err(|error| error.message)?;
     Ok(level)
 }

@@ -17,21 +17,21 @@ use std::sync::Arc;
 use checker::history::Event;
 use cli::dev::message::consensus;
 use node::request::reply::Reply;
-use node::request::{PartRequest, SignRequest, SignerRequest};
+use node::request::{PartialSignRequest, SignRequest, SignerRequest};
 use raft_store::replica::Replica;
 use rules::NodeId;
-use rules::command::{Action, Advance, BAKERS_FORMAT, Edit, OperatorCommand};
+use rules::command::{Action, Advance, Edit, OperatorCommand, REDUNDANT_BAKERS_FORMAT};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Curve, Kind, LevelRound, OperationName, PublicKeyHash, Signature};
 use tokio::time::{Instant, sleep};
 
 use self::forger::{Forger, Link, RESPONSE_TIMEOUT};
-use super::dice::{Dice, RngStream};
-use super::host::{Host, Running};
+use super::host::{Host, RunningNode};
 use super::keys::{KeyPair, pair};
 use super::network::Machine;
 use super::plan::{MAINNET, level_round};
 use super::recorder::key_text;
+use super::rng::{RngStream, SimRng};
 use super::shares;
 use super::world::World;
 
@@ -56,7 +56,7 @@ enum Forgery {
 struct Traitor {
     world: Arc<World>,
     host: Arc<Host>,
-    dice: Dice,
+    dice: SimRng,
     /// The key with which the attacker authenticates its own requests.
     attacker_key: Arc<KeyPair>,
     forger: Forger,
@@ -69,7 +69,7 @@ struct Traitor {
 
 /// Takes over a node, and attacks the others until healing starts.
 pub(super) async fn run(world: Arc<World>) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Traitor, 0);
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Byzantine, 0);
     sleep(dice.millis(0, 3_000)).await;
 
     let drawn = world.draw_machine(&mut dice);
@@ -107,7 +107,7 @@ pub(super) async fn run(world: Arc<World>) {
 
 impl Traitor {
     /// Tries to double sign, or to sign something that no baker requested.
-    async fn attack(&mut self, running: &Running, forges: bool) {
+    async fn attack(&mut self, running: &RunningNode, forges: bool) {
         let Some(overheard) = self.draw_overheard() else {
             return;
         };
@@ -130,13 +130,13 @@ impl Traitor {
 
     /// Draws a request that a baker has sent, usually one of the last three.
     fn draw_overheard(&mut self) -> Option<SignRequest> {
-        let requests = self.world.overheard.lock();
+        let requests = self.world.intercepted_requests.lock();
         let oldest = if self.dice.chance(700) {
             requests.len().saturating_sub(3)
         } else {
             0
         };
-        self.dice.one_of(requests.get(oldest..)?).cloned()
+        self.dice.choose(requests.get(oldest..)?).cloned()
     }
 
     /// Draws either a genuine request for the same slot as `overheard`, or a fabricated one.
@@ -144,9 +144,9 @@ impl Traitor {
         let key = overheard.key;
         let slot = slot_of(overheard);
         if self.dice.chance(500) {
-            let mut genuine = self.world.overheard.lock().clone();
+            let mut genuine = self.world.intercepted_requests.lock().clone();
             genuine.retain(|other| other.key == key && slot_of(other) == slot);
-            return self.dice.one_of(&genuine).unwrap_or(overheard).clone();
+            return self.dice.choose(&genuine).unwrap_or(overheard).clone();
         }
 
         let bytes = match slot {
@@ -208,10 +208,12 @@ impl Traitor {
             let advance = Advance::new(split.sharing.public_key(), &message);
             // The loosened policy has two authorized keys, so the entry must name one.
             actions.push(match shares::baker_key() {
-                Some(baker) if replica.state().format >= BAKERS_FORMAT => Action::AdvanceFor {
-                    baker: baker.public().hash(),
-                    advance,
-                },
+                Some(baker) if replica.state().format >= REDUNDANT_BAKERS_FORMAT => {
+                    Action::AdvanceFor {
+                        baker: baker.public().hash(),
+                        advance,
+                    }
+                }
                 _ => Action::Advance(advance),
             });
         }
@@ -231,7 +233,7 @@ impl Traitor {
     }
 
     /// Makes the victim apply entries that grant `request`, regardless of the third node's log.
-    async fn forge_grant(&mut self, running: &Running, victim: Machine, request: &SignRequest) {
+    async fn forge_grant(&mut self, running: &RunningNode, victim: Machine, request: &SignRequest) {
         let Some(victim_node) = self.world.running(victim) else {
             return;
         };
@@ -287,7 +289,7 @@ impl Traitor {
     }
 
     /// Forwards a request to an honest leader, which can count on the attacker's partial signature.
-    async fn forward(&mut self, running: &Running, request: &SignRequest) {
+    async fn forward(&mut self, running: &RunningNode, request: &SignRequest) {
         let leader = self
             .world
             .leader()
@@ -323,7 +325,7 @@ impl Traitor {
     /// Requests the victim's partial signature, and combines it with the attacker's own.
     async fn request_partial_signature(
         &mut self,
-        running: &Running,
+        running: &RunningNode,
         victim: Machine,
         request: SignRequest,
     ) {
@@ -341,7 +343,7 @@ impl Traitor {
             _ => applied.map_or(0, |id| id.index),
         };
 
-        let asked = PartRequest {
+        let asked = PartialSignRequest {
             request: request.clone(),
             entry,
             splits: [split.sharing.id()].into(),
@@ -349,7 +351,7 @@ impl Traitor {
         let cluster = running.cluster.clone();
         let parts = running.process.run(async move {
             cluster
-                .parts(NodeId(victim.0), asked, RESPONSE_TIMEOUT)
+                .request_partial_signatures(NodeId(victim.0), asked, RESPONSE_TIMEOUT)
                 .await
         });
         let Some(Ok(parts)) = parts.await else {

@@ -5,21 +5,21 @@
 
 use std::collections::BTreeSet;
 
-use status::{Note, OldNode};
+use status::{NodeDiagnostics, OldNode};
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
 use super::Observer;
 use crate::cluster::View;
 
 impl Observer {
-    fn notes_of_peers(&self, view: &View) -> impl Iterator<Item = Note> {
+    fn notes_of_peers(&self, view: &View) -> impl Iterator<Item = NodeDiagnostics> {
         view.members
             .keys()
-            .filter(|id| view.me != Some(**id))
-            .filter_map(|id| self.note_of(view, *id))
+            .filter(|id| view.own_id != Some(**id))
+            .filter_map(|id| self.diagnostics_of(view, *id))
     }
 
-    pub(super) fn shared_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
+    pub(super) fn threshold_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
         // Version 0.6.0 reports its shares, but doesn't list threshold keys in its diagnostics.
         let held = view
             .members
@@ -31,7 +31,7 @@ impl Observer {
             .flat_map(|note| note.shared.into_keys());
 
         self.keyring
-            .records()
+            .trust_state()
             .0
             .into_keys()
             .chain(held)
@@ -41,21 +41,21 @@ impl Observer {
     }
 
     /// Stores the newest splits that the other members know.
-    pub(super) fn follow_shared_keys(&self, view: &View) {
+    pub(super) fn sync_threshold_keys(&self, view: &View) {
         let splits: Vec<_> = self
             .notes_of_peers(view)
             .flat_map(|note| note.shared)
             .filter_map(|(key, split)| Some((key, split?)))
             .collect();
         if let Some(replica) = self.cluster.replica() {
-            self.keyring.follow(replica, &splits);
+            self.keyring.sync_trust_state(replica, &splits);
         }
     }
 
     /// Returns the keys whose share trusts a client that the key's policy doesn't authorize.
-    pub(super) fn extra_bakers(&self) -> Vec<(PublicKeyHash, PublicKey)> {
+    pub(super) fn extra_authorized_keys(&self) -> Vec<(PublicKeyHash, PublicKey)> {
         self.keyring
-            .holdings()
+            .all_held_shares()
             .into_keys()
             .filter_map(|key| Some((key, self.extra_baker(key)?)))
             .collect()
@@ -70,7 +70,7 @@ impl Observer {
             .policy
             .authorized_keys
             .clone();
-        let trusted = self.keyring.bakers(&key);
+        let trusted = self.keyring.share_authorized_keys(&key);
 
         // A share that trusts no authorized key can't sign at all, which is reported separately.
         if !trusted.iter().any(|client| authorized.contains(client)) {

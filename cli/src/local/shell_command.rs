@@ -3,36 +3,36 @@
 use std::process::Command;
 
 use nix::unistd::{Uid, User};
-use tezos::printed::shell;
+use tezos::sanitize::shell_quote;
 
 use super::machine::run;
 use crate::Result;
 
 /// A complete command line, including any prefix that switches to another user.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Line(Vec<String>);
+pub(crate) struct ShellCommand(Vec<String>);
 
-impl Line {
+impl ShellCommand {
     /// Creates a command that runs as `user`, so that root never executes another user's programs
     /// or writes to their files.
-    pub(crate) fn of<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
+    pub(crate) fn for_user<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
         let mut line = switch_user_prefix(user);
         line.extend(words.into_iter().map(str::to_owned));
         Self(line)
     }
 
     pub(crate) fn run(&self) -> Result<String> {
-        self.run_for("600")
+        self.run_with_timeout("600")
     }
 
     /// Runs a quick, read-only command. Its output is empty if it fails.
     pub(super) fn query(&self) -> String {
-        self.run_for("10").unwrap_or_default()
+        self.run_with_timeout("10").unwrap_or_default()
     }
 
     /// Runs the command with a time limit. It's detached from our terminal, because another user's
     /// program could otherwise read from the terminal or inject input.
-    pub(crate) fn run_for(&self, seconds: &str) -> Result<String> {
+    pub(crate) fn run_with_timeout(&self, seconds: &str) -> Result<String> {
         run(Command::new("setsid")
             .args(["--wait", "timeout", "--verbose", "-s", "KILL", seconds])
             .args(&self.0)
@@ -41,7 +41,7 @@ impl Line {
 
     /// Returns the command, quoted for a shell.
     pub(crate) fn text(&self) -> String {
-        Vec::from_iter(self.0.iter().map(shell)).join(" ")
+        Vec::from_iter(self.0.iter().map(shell_quote)).join(" ")
     }
 }
 

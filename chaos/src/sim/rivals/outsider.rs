@@ -6,20 +6,20 @@
 use std::sync::Arc;
 
 use cli::dev::message::consensus;
-use node::cluster::{Card, LastSigned};
+use node::cluster::{Announcement, LastSigned};
 use node::peers::transport::{PeerMessage, PeerRequest, RequestKind};
 use raft_store::codec;
 use raft_store::hello::Boot;
 use rules::ClusterId;
-use rules::lost_cluster::StopOrder;
+use rules::lost_cluster::FencingOrder;
 use rules::member::Fingerprint;
 use tezos::{Curve, Kind, Level};
 use tokio::time::sleep;
 
-use crate::sim::dice::{Dice, RngStream};
 use crate::sim::host::Host;
 use crate::sim::keys::pair;
 use crate::sim::plan::{MAINNET, level_round};
+use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::time::ms;
 use crate::sim::world::World;
 
@@ -30,8 +30,8 @@ pub(super) async fn send_forgeries(
     hosts: &[Arc<Host>],
     stolen: Option<Fingerprint>,
 ) {
-    let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 7);
-    let mut received = vec![Card::default()];
+    let mut dice = SimRng::new(world.plan.seed, RngStream::Nemesis, 7);
+    let mut received = vec![Announcement::default()];
     loop {
         for host in hosts {
             let key = stolen.unwrap_or_else(|| Fingerprint(dice.bytes()));
@@ -39,7 +39,7 @@ pub(super) async fn send_forgeries(
             let known = if dice.chance(700) {
                 received.last()
             } else {
-                dice.one_of(&received)
+                dice.choose(&received)
             };
             let announcement = forge(known.cloned().unwrap_or_default(), key, &mut dice);
             received.extend(exchange(world, host, key, &announcement).await);
@@ -49,7 +49,7 @@ pub(super) async fn send_forgeries(
 }
 
 /// Rewrites the cluster's own announcement into one from a competitor that had the key first.
-fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
+fn forge(mut announcement: Announcement, key: Fingerprint, dice: &mut SimRng) -> Announcement {
     let target = announcement.cluster.unwrap_or_default();
     announcement.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
     announcement.majority = [key].into();
@@ -78,7 +78,7 @@ fn forge(mut announcement: Card, key: Fingerprint, dice: &mut Dice) -> Card {
             (Some(last), Curve::Bls12_381) => last.signature.clone(),
             _ => wrong_key.sign(bytes),
         };
-        let order = sign(StopOrder::new(target).bytes());
+        let order = sign(FencingOrder::new(target).bytes());
         announcement.orders.insert(target, [(hash, order)].into());
 
         let bytes = consensus(curve, Kind::Attestation, MAINNET, at, 9);
@@ -98,8 +98,8 @@ async fn exchange(
     world: &World,
     host: &Host,
     key: Fingerprint,
-    announcement: &Card,
-) -> Option<Card> {
+    announcement: &Announcement,
+) -> Option<Announcement> {
     let listener = world.network.listener(&host.address())?;
     let message = PeerMessage {
         boot: Boot::default(),
@@ -110,7 +110,7 @@ async fn exchange(
         message,
     };
 
-    let handler = listener.service.meet((key, None), request);
+    let handler = listener.service.handle_discovery((key, None), request);
     let answer = listener.process.run(handler).await?.ok()?;
     codec::decode(&answer.body).ok()
 }

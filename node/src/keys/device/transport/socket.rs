@@ -8,7 +8,7 @@ use tezos::{Curve, PublicKey, PublicKeyHash, Signature};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::{Allowed, CHECK_MESSAGE, WireError, length_prefixed};
+use super::{AuthorizedMessage, CHECK_MESSAGE, UpstreamError, length_prefixed};
 use crate::config::SignerAddress;
 
 // Request tags.
@@ -27,7 +27,7 @@ const BLS_SIGNATURE_VERSION: u8 = 2;
 pub(super) async fn public_key(
     signer: &SignerAddress,
     key: PublicKeyHash,
-) -> Result<PublicKey, WireError> {
+) -> Result<PublicKey, UpstreamError> {
     let response = query_key(signer, &[&[PUBLIC_KEY], &key.to_bytes()]).await?;
 
     // The first byte is the curve's tag.
@@ -35,11 +35,11 @@ pub(super) async fn public_key(
         .get(1..)
         .and_then(|raw| PublicKey::from_raw(key.curve(), raw).ok())
         .filter(|public_key| public_key.hash() == key)
-        .ok_or_else(|| WireError::refused("it returned the wrong public key"))
+        .ok_or_else(|| UpstreamError::refused("it returned the wrong public key"))
 }
 
 /// Checks a key by requesting a deterministic nonce hash, which uses the key without signing.
-pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(), WireError> {
+pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(), UpstreamError> {
     if key.curve() == Curve::Bls12_381 {
         // Signers disagree about nonce requests for BLS keys, so settle for the public key.
         public_key(signer, key.hash()).await?;
@@ -53,8 +53,8 @@ pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(),
 pub(super) async fn sign(
     signer: &SignerAddress,
     key: &PublicKey,
-    message: &Allowed,
-) -> Result<Signature, WireError> {
+    message: &AuthorizedMessage,
+) -> Result<Signature, UpstreamError> {
     let hash = key.hash().to_bytes();
     let payload = length_prefixed(message.bytes());
     let request: &[&[u8]] = if key.curve() == Curve::Bls12_381 {
@@ -70,21 +70,21 @@ pub(super) async fn sign(
     };
 
     let response = exchange(connect(signer).await?, request).await?;
-    Signature::from_raw(key.curve(), &response).map_err(WireError::refused)
+    Signature::from_raw(key.curve(), &response).map_err(UpstreamError::refused)
 }
 
 /// Requests a public key over an open connection, and returns the undecoded response body.
 pub async fn ask_public_key(
     signer: impl AsyncRead + AsyncWrite + Unpin,
     key: PublicKeyHash,
-) -> Result<Vec<u8>, WireError> {
+) -> Result<Vec<u8>, UpstreamError> {
     exchange(signer, &[&[PUBLIC_KEY], &key.to_bytes()]).await
 }
 
 /// Sends a request about one key, and distinguishes a missing key from an unreachable signer.
-async fn query_key(signer: &SignerAddress, request: &[&[u8]]) -> Result<Vec<u8>, WireError> {
+async fn query_key(signer: &SignerAddress, request: &[&[u8]]) -> Result<Vec<u8>, UpstreamError> {
     let response = exchange(connect(signer).await?, request).await;
-    if !matches!(response, Err(WireError::Silent(_))) {
+    if !matches!(response, Err(UpstreamError::NoResponse(_))) {
         return response;
     }
 
@@ -92,8 +92,8 @@ async fn query_key(signer: &SignerAddress, request: &[&[u8]]) -> Result<Vec<u8>,
     // other keys. A proxy in front of a dead signer does the same, so a request that involves no
     // key tells the two apart.
     match exchange(connect(signer).await?, &[&[AUTHORIZED_KEYS]]).await {
-        Err(WireError::Silent(_)) => response,
-        Ok(_) | Err(WireError::Refused { .. }) => Err(WireError::refused(
+        Err(UpstreamError::NoResponse(_)) => response,
+        Ok(_) | Err(UpstreamError::Refused { .. }) => Err(UpstreamError::refused(
             "it closed the connection, so it may not have this key",
         )),
     }
@@ -103,10 +103,11 @@ async fn query_key(signer: &SignerAddress, request: &[&[u8]]) -> Result<Vec<u8>,
 async fn exchange(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     parts: &[&[u8]],
-) -> Result<Vec<u8>, WireError> {
+) -> Result<Vec<u8>, UpstreamError> {
     let request = parts.concat();
-    let length = u16::try_from(request.len())
-        .map_err(|_long| WireError::refused("the message is too long for the socket protocol"))?;
+    let length = u16::try_from(request.len()).map_err(|_long| {
+        UpstreamError::refused("the message is too long for the socket protocol")
+    })?;
     stream
         .write_all(&[&length.to_be_bytes(), &*request].concat())
         .await?;
@@ -114,7 +115,7 @@ async fn exchange(
     let length = stream.read_u16().await?;
     let tag = stream.read_u8().await?;
     if !matches!(tag, OK | ERROR) {
-        return Err(WireError::Silent(
+        return Err(UpstreamError::NoResponse(
             "it does not speak the Octez socket protocol".to_owned(),
         ));
     }
@@ -122,7 +123,7 @@ async fn exchange(
     let mut body = vec![0; length.saturating_sub(1).into()];
     stream.read_exact(&mut body).await?;
     if tag == ERROR {
-        return Err(WireError::refused(printable_strings(&body)));
+        return Err(UpstreamError::refused(printable_strings(&body)));
     }
     Ok(body)
 }

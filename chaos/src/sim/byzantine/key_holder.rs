@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use node::cluster::{Forwarded, KeyHolder, NodeShares};
+use node::cluster::{ForwardContext, KeyHolder, NodeShares};
 use node::keys::KeyStatus;
 use node::request::reply::Reply;
-use node::request::{PartRequest, Parts, SignerRequest};
+use node::request::{PartialSignRequest, PartialsBySplit, SignerRequest};
 use rules::NodeId;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
-use crate::sim::host::Running;
+use crate::sim::host::RunningNode;
 use crate::sim::shares;
 
 struct CompromisedKeyHolder {
@@ -23,7 +23,7 @@ struct CompromisedKeyHolder {
 }
 
 /// Wraps the node's key holder. If `lies` is set, its partial signatures are for the wrong message.
-pub(super) fn take_over(running: &Running, node: NodeId, lies: bool) {
+pub(super) fn take_over(running: &RunningNode, node: NodeId, lies: bool) {
     if let Some(real) = running.cluster.key_holder() {
         running
             .cluster
@@ -35,7 +35,7 @@ impl KeyHolder for CompromisedKeyHolder {
     fn sign(
         self: Arc<Self>,
         request: SignerRequest,
-        forwarded: Option<Forwarded>,
+        forwarded: Option<ForwardContext>,
     ) -> BoxFuture<'static, Reply> {
         Arc::clone(&self.real).sign(request, forwarded)
     }
@@ -44,12 +44,12 @@ impl KeyHolder for CompromisedKeyHolder {
         self.real.key_status(keys)
     }
 
-    fn parts(
+    fn sign_partial(
         self: Arc<Self>,
         _from: NodeId,
-        asked: PartRequest,
+        asked: PartialSignRequest,
         _deadline: Instant,
-    ) -> BoxFuture<'static, Result<Parts, String>> {
+    ) -> BoxFuture<'static, Result<PartialsBySplit, String>> {
         let message = if self.lies {
             b"another message".as_slice()
         } else {
@@ -61,7 +61,7 @@ impl KeyHolder for CompromisedKeyHolder {
                 split.secrets.get(&self.node.0)?.sign(message),
             ))
         });
-        std::future::ready(Ok(Parts::from_iter(part))).boxed()
+        std::future::ready(Ok(PartialsBySplit::from_iter(part))).boxed()
     }
 
     fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares> {

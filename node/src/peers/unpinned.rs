@@ -16,13 +16,13 @@ use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, R
 
 /// Wraps the node's service for the duration of one stranger's connection.
 #[derive(Debug)]
-pub(super) struct StrangerService {
+pub(super) struct UnpinnedService {
     inner: Arc<dyn PeerService>,
     remote_ip: IpAddr,
     is_used: AtomicBool,
 }
 
-impl StrangerService {
+impl UnpinnedService {
     pub(super) fn new(inner: Arc<dyn PeerService>, remote_ip: IpAddr) -> Self {
         Self {
             inner,
@@ -44,7 +44,7 @@ impl StrangerService {
     }
 }
 
-impl PeerService for StrangerService {
+impl PeerService for UnpinnedService {
     fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
         match kind {
             RequestKind::Stop | RequestKind::Card => Ok(()),
@@ -66,16 +66,16 @@ impl PeerService for StrangerService {
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         match self.admit(peer, &request) {
-            Ok(()) => self.meet((peer.key, Some(self.remote_ip)), request),
+            Ok(()) => self.handle_discovery((peer.key, Some(self.remote_ip)), request),
             Err(error) => Box::pin(async { Err(error) }),
         }
     }
 
-    fn meet(
+    fn handle_discovery(
         &self,
         stranger: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        self.inner.meet(stranger, request)
+        self.inner.handle_discovery(stranger, request)
     }
 }

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
 
 use crate::Reason;
-use crate::words::duration;
+use crate::phrasing::duration;
 
 /// A node's diagnostics. Versions up to 0.6.0 send only the first two fields.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
-pub struct Note {
+pub struct NodeDiagnostics {
     pub name: Option<NodeName>,
     /// The number of readiness checks from each recently active client.
     pub checks: BTreeMap<IpAddr, u32>,
@@ -35,8 +35,8 @@ pub struct Note {
     pub drill: DrillHistory,
     pub faults: Vec<Fault>,
     /// Refused and failed requests from the node's own clients, newest first.
-    pub unsigned: Vec<Unsigned>,
-    pub speed: Speed,
+    pub unsigned: Vec<RejectionStats>,
+    pub speed: SigningLatency,
     /// The duration of the last fsync.
     pub fsync_us: Option<u64>,
     /// The median round-trip time to each peer.
@@ -83,7 +83,7 @@ pub enum Fault {
 
 /// Signing latency over the last hour.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Speed {
+pub struct SigningLatency {
     /// The number of signatures.
     pub signed: u64,
     pub total_us: u64,
@@ -92,8 +92,8 @@ pub struct Speed {
 
 /// A group of unsigned requests with the same key, message kind and reason.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Unsigned {
-    pub last: UnsignedRequest,
+pub struct RejectionStats {
+    pub last: RejectedRequest,
     /// The requested key, which might not be enrolled.
     pub asked: PublicKeyHash,
     /// The key's generation at the time of the last request, if it was enrolled.
@@ -108,7 +108,7 @@ pub struct Unsigned {
 
 /// A request that was refused or that failed.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct UnsignedRequest {
+pub struct RejectedRequest {
     pub reason: Reason,
     /// The message kind, as it appears in metric labels.
     pub kind: String,
@@ -123,10 +123,10 @@ pub struct UnsignedRequest {
     pub age_s: u64,
 }
 
-impl Speed {
+impl SigningLatency {
     /// Combines two sets of measurements.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn merge(self, other: Self) -> Self {
         Self {
             signed: self.signed.saturating_add(other.signed),
             total_us: self.total_us.saturating_add(other.total_us),
@@ -162,7 +162,7 @@ impl fmt::Display for Fault {
     }
 }
 
-impl fmt::Display for UnsignedRequest {
+impl fmt::Display for RejectedRequest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ago = duration(self.age_s);
         let sender = &self.sender;

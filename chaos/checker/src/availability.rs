@@ -9,7 +9,7 @@ use crate::history::{Event, Line};
 
 /// Availability figures for one run. Times are in microseconds on the history's clock.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Figures {
+pub struct AvailabilityStats {
     /// The total number of requests.
     pub asked: u64,
     /// Requests with status 200.
@@ -57,7 +57,7 @@ pub struct FaultImpact {
     pub proof: String,
 }
 
-impl Figures {
+impl AvailabilityStats {
     pub fn from_history(lines: &[Line]) -> Self {
         let mut collector = Collector::default();
         for line in lines {
@@ -69,7 +69,7 @@ impl Figures {
 
 #[derive(Default)]
 struct Collector {
-    figures: Figures,
+    figures: AvailabilityStats,
     /// When each unanswered request was sent, by request ID.
     pending_requests: BTreeMap<u64, u64>,
     /// The start of the current gap.
@@ -203,7 +203,7 @@ impl Collector {
         }
     }
 
-    fn finish(mut self, end_us: u64) -> Figures {
+    fn finish(mut self, end_us: u64) -> AvailabilityStats {
         self.close_gap(end_us);
         self.figures.unanswered = u64::try_from(self.pending_requests.len()).unwrap_or(u64::MAX);
         self.figures
