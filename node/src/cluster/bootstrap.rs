@@ -169,7 +169,7 @@ pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding,
         .zip(&sorted)
         .map(|(id, spec)| (NodeId(id), spec.member()))
         .collect();
-    let (&me, _) = members
+    let (&own_id, _) = members
         .iter()
         .find(|(_, member)| member.fingerprint == own)
         .ok_or(BootstrapError::NotListed { own })?;
@@ -177,7 +177,7 @@ pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding,
     Ok(ClusterBinding {
         cluster_id: cluster_id(&sorted),
         members,
-        me,
+        me: own_id,
     })
 }
 

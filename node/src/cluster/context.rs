@@ -46,7 +46,7 @@ impl Context {
     /// Returns this node's capabilities with `reached_by` filled in, for comparison with its peers.
     pub(super) fn own_capabilities(&self) -> Capabilities {
         let view = self.view.borrow();
-        let reached_by = view.own_id.map(|me| view.reached_by(me));
+        let reached_by = view.own_id.map(|own_id| view.reached_by(own_id));
         Capabilities {
             reached_by: reached_by.unwrap_or_default(),
             ..self.capabilities.borrow().clone()

@@ -72,7 +72,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
 
     loop {
         // `changed()` can't fail here, because `context` owns both senders.
-        let has_news = tokio::select! {
+        let has_urgent_update = tokio::select! {
             _ = capabilities.changed() => true,
             () = gossip.rivals.urgent_update.notified() => true,
             _ = view.changed() => {
@@ -87,7 +87,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
             Some(_) = tasks.join_next() => false,
             _ = tick.tick() => false,
         };
-        if has_news {
+        if has_urgent_update {
             for exchange in exchanges.values_mut() {
                 exchange.is_outdated = true;
             }
@@ -130,7 +130,7 @@ impl Gossip {
         }
     }
 
-    pub(super) fn publish(&self, update: impl FnOnce(&mut Extensions)) {
+    pub(super) fn update_extensions(&self, update: impl FnOnce(&mut Extensions)) {
         update(&mut self.published.lock());
     }
 

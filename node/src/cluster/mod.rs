@@ -232,7 +232,7 @@ impl Cluster {
 
     /// Updates the extensions that all later hellos carry.
     pub(crate) fn update_hello_extensions(&self, update: impl FnOnce(&mut Extensions)) {
-        self.0.gossip.publish(update);
+        self.0.gossip.update_extensions(update);
     }
 
     /// Waits for a fatal error. The node signs nothing afterward.

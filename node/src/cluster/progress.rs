@@ -86,15 +86,15 @@ impl ProgressTracker {
 
         let mut positions = BTreeMap::new();
         let mut stuck = BTreeMap::new();
-        if let Some(me) = view.own_id {
+        if let Some(own_id) = view.own_id {
             let position = Position {
                 boot: None,
                 index: stored.min(view.applied),
                 reported_at: now,
             };
-            positions.insert(me, position);
+            positions.insert(own_id, position);
             if view.oldest_pending_age > limit {
-                stuck.insert(me, StuckReason::Disk);
+                stuck.insert(own_id, StuckReason::Disk);
             }
         }
 

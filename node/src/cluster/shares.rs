@@ -51,31 +51,29 @@ impl Cluster {
             holdings: keyring.all_held_shares(),
             ..NodeShares::default()
         };
-        let Some(me) = self.view().borrow().own_id else {
+        let Some(own_id) = self.view().borrow().own_id else {
             return report;
         };
         let has_old = report
             .holdings
             .values()
-            .any(|holding| !holding.old_split_ids().is_empty());
+            .any(|held| !held.old_split_ids().is_empty());
         if !delete_old || !has_old {
             return report;
         }
 
-        let mut holdings_by_node = BTreeMap::new();
+        let mut shares_by_node = BTreeMap::new();
         for (id, response) in self.shares_of_peers(false).await {
             if let Ok(shares) = response {
-                holdings_by_node.insert(id, shares.holdings);
+                shares_by_node.insert(id, shares.holdings);
             }
         }
-        holdings_by_node.insert(me, report.holdings.clone());
+        shares_by_node.insert(own_id, report.holdings.clone());
 
         let mut obsolete = BTreeSet::new();
-        for (key, holding) in &report.holdings {
-            if !holding.old_split_ids().is_empty()
-                && is_split_complete(key, holding, &holdings_by_node)
-            {
-                obsolete.extend(holding.old_split_ids());
+        for (key, held) in &report.holdings {
+            if !held.old_split_ids().is_empty() && is_split_complete(key, held, &shares_by_node) {
+                obsolete.extend(held.old_split_ids());
                 report.deleted.insert(*key);
             }
         }
@@ -99,7 +97,7 @@ impl Cluster {
             report
                 .holdings
                 .get(key)
-                .is_some_and(|holding| holding.old_split_ids().is_empty())
+                .is_some_and(|held| held.old_split_ids().is_empty())
         });
         for key in &report.deleted {
             tracing::info!(%key, "deleted the old shares");
@@ -113,16 +111,16 @@ impl Cluster {
 fn is_split_complete(
     key: &PublicKeyHash,
     own: &HeldShares,
-    holdings_by_node: &BTreeMap<NodeId, HeldSharesByKey>,
+    shares_by_node: &BTreeMap<NodeId, HeldSharesByKey>,
 ) -> bool {
     let Some(newest) = own.shares.last() else {
         return false;
     };
 
     newest.holders.iter().all(|holder| {
-        holdings_by_node
+        shares_by_node
             .get(holder)
-            .and_then(|holdings| holdings.get(key)?.shares.last())
+            .and_then(|by_key| by_key.get(key)?.shares.last())
             .is_some_and(|share| share.id == newest.id && share.holder == *holder)
     })
 }
@@ -145,27 +143,27 @@ mod tests {
         PublicKeyHash::from_bytes(&[3; 21]).unwrap()
     }
 
-    fn holdings(holder: u64, splits: &[Split]) -> HeldSharesByKey {
+    fn held_shares(holder: u64, splits: &[Split]) -> HeldSharesByKey {
         let shares = splits.iter().map(|(id, holders)| ShareReport {
             id: Digest([*id; 32]),
             threshold: 2,
             holders: holders.map(NodeId).into(),
             holder: NodeId(holder),
         });
-        let holding = HeldShares {
+        let held = HeldShares {
             shares: shares.collect(),
             has_whole_key: false,
         };
-        [(key(), holding)].into()
+        [(key(), held)].into()
     }
 
     #[test]
     fn only_shares_of_one_split_count_together() {
-        let spare = |nodes: &[(u64, &[Split])]| {
+        let tolerance_of = |nodes: &[(u64, &[Split])]| {
             let nodes = nodes.iter().map(|(id, splits)| {
                 let node = Capabilities {
                     can_sign: [(key(), true)].into(),
-                    shares: holdings(*id, splits),
+                    shares: held_shares(*id, splits),
                     ..Capabilities::default()
                 };
                 (NodeId(*id), node)
@@ -173,18 +171,21 @@ mod tests {
             key_fault_tolerance(&key(), &nodes.collect())
         };
 
-        assert_eq!(spare(&[(1, &[OLD]), (2, &[OLD]), (3, &[OLD])]), Some(1));
-        assert_eq!(spare(&[(1, &[OLD]), (2, &[OLD]), (4, &[])]), Some(0));
         assert_eq!(
-            spare(&[(1, &[OLD, NEW]), (2, &[OLD]), (4, &[NEW])]),
+            tolerance_of(&[(1, &[OLD]), (2, &[OLD]), (3, &[OLD])]),
+            Some(1)
+        );
+        assert_eq!(tolerance_of(&[(1, &[OLD]), (2, &[OLD]), (4, &[])]), Some(0));
+        assert_eq!(
+            tolerance_of(&[(1, &[OLD, NEW]), (2, &[OLD]), (4, &[NEW])]),
             Some(0)
         );
-        assert_eq!(spare(&[(2, &[OLD]), (4, &[NEW])]), None);
+        assert_eq!(tolerance_of(&[(2, &[OLD]), (4, &[NEW])]), None);
     }
 
     #[test]
     fn a_split_is_complete_when_it_is_the_newest_of_all_holders() {
-        let own = holdings(1, &[OLD, NEW]);
+        let own = held_shares(1, &[OLD, NEW]);
         let is_split_complete = |second: HeldSharesByKey, fourth: Option<HeldSharesByKey>| {
             let mut by_node = BTreeMap::from([(NodeId(1), own.clone()), (NodeId(2), second)]);
             if let Some(fourth) = fourth {
@@ -192,12 +193,15 @@ mod tests {
             }
             is_split_complete(&key(), &own[&key()], &by_node)
         };
-        let new = |holder| holdings(holder, &[OLD, NEW]);
+        let new = |holder| held_shares(holder, &[OLD, NEW]);
 
         assert!(is_split_complete(new(2), Some(new(4))));
         assert!(!is_split_complete(new(2), None), "node 4 does not respond");
-        assert!(!is_split_complete(holdings(2, &[OLD]), Some(new(4))));
-        assert!(!is_split_complete(holdings(2, &[NEW, OLD]), Some(new(4))));
+        assert!(!is_split_complete(held_shares(2, &[OLD]), Some(new(4))));
+        assert!(!is_split_complete(
+            held_shares(2, &[NEW, OLD]),
+            Some(new(4))
+        ));
         assert!(
             !is_split_complete(new(2), Some(new(2))),
             "the share of another node"

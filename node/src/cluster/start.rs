@@ -308,14 +308,14 @@ impl Cluster {
     /// Checks that this node's ID hasn't been given to another node since it was bound.
     fn check_own_key(&self, raft_node: &RaftNode) -> Result<(), ExitError> {
         let data_dir = &self.0.context.data_dir;
-        let me = raft_node.binding.me;
+        let own_id = raft_node.binding.me;
         let own = data_dir.fingerprint();
 
-        if let Some(member) = raft_node.members().get(&me)
+        if let Some(member) = raft_node.members().get(&own_id)
             && member.fingerprint != own
         {
             let message = format!(
-                "the cluster expects node {me} to have the node key {}, but {} contains {own}; \
+                "the cluster expects node {own_id} to have the node key {}, but {} contains {own}; \
                  check that this is the right data directory",
                 member.fingerprint,
                 data_dir.path().display()

@@ -99,24 +99,24 @@ mod tests {
         assert_eq!(compare(&[(2, 9, 1), (3, 7, 1)], 3), StateCheck::Consistent);
         assert_eq!(compare(&[(2, 9, 1), (3, 9, 2)], 3), StateCheck::Consistent);
 
-        let wrong = StateCheck::Diverged {
+        let diverged = StateCheck::Diverged {
             nodes: vec![NodeId(2), NodeId(3)],
             entry: 9,
         };
-        assert_eq!(compare(&[(2, 9, 2), (3, 9, 2)], 3), wrong);
+        assert_eq!(compare(&[(2, 9, 2), (3, 9, 2)], 3), diverged);
     }
 
     #[test]
     fn without_a_majority_it_is_unclear_which_state_is_right_r37() {
-        let unclear = StateCheck::Inconclusive {
+        let inconclusive = StateCheck::Inconclusive {
             node: NodeId(2),
             entry: 9,
         };
-        assert_eq!(compare(&[(2, 9, 2)], 3), unclear);
-        assert_eq!(compare(&[(2, 9, 2), (3, 9, 3)], 3), unclear);
+        assert_eq!(compare(&[(2, 9, 2)], 3), inconclusive);
+        assert_eq!(compare(&[(2, 9, 2), (3, 9, 3)], 3), inconclusive);
         assert_eq!(
             compare(&[(2, 9, 2), (3, 20, 2)], 3),
-            unclear,
+            inconclusive,
             "not comparable"
         );
     }

@@ -72,7 +72,7 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
 /// [`ProgressTracker`] to fill in.
 pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
     let metrics = raft_node.raft.metrics().borrow_watched().clone();
-    let me = raft_node.binding.me;
+    let own_id = raft_node.binding.me;
     let members = raft_node.members();
     let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
     let committed_membership = metrics.committed_membership_config.membership();
@@ -80,7 +80,7 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
     let mut peer_states = context.peers.all();
     let peers: BTreeMap<_, _> = members
         .keys()
-        .filter(|id| **id != me)
+        .filter(|id| **id != own_id)
         .map(|id| (*id, peer_states.remove(id).unwrap_or_default()))
         .collect();
     let silent = peers
@@ -108,11 +108,11 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         .filter_map(|(id, sent_at)| Some((*id, ago(sent_at.as_ref()?.elapsed())?)));
 
     View {
-        own_id: Some(me),
+        own_id: Some(own_id),
         cluster_id: Some(raft_node.binding.cluster_id),
         leader: metrics.current_leader,
         term: metrics.current_term,
-        is_leader: metrics.current_leader == Some(me),
+        is_leader: metrics.current_leader == Some(own_id),
         quorum_ack_at: metrics.last_quorum_acked.and_then(|at| ago(at.elapsed())),
         last_log_index: metrics.last_log_index,
         applied: metrics.last_applied.map(|id| id.index),

@@ -40,6 +40,7 @@ const BATCH_SIZE: usize = 32;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub(crate) enum Tag {
+    /// The node's diagnostics.
     Note = 0,
     Witness = 1,
     TrustedBoots = 2,
@@ -106,8 +107,8 @@ impl Extensions {
             }
         };
 
-        if let Some(note) = &self.diagnostics {
-            put(Tag::Note, serde_json::to_vec(note).ok());
+        if let Some(diagnostics) = &self.diagnostics {
+            put(Tag::Note, serde_json::to_vec(diagnostics).ok());
         }
         if let Some(report) = &self.witness {
             put(Tag::Witness, serde_json::to_vec(report).ok());

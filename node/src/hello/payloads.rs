@@ -53,7 +53,7 @@ impl WitnessRecords {
             .map_or(0, |tally| tally.denunciations)
     }
 
-    /// Returns the finding that caused a key to be disabled. It expires with the operator's next
+    /// Returns the proof that caused a key to be disabled. It expires with the operator's next
     /// change to the key, which starts a new generation.
     pub(crate) fn other_signer_proof(
         &self,
@@ -62,7 +62,7 @@ impl WitnessRecords {
     ) -> Option<&OtherSignerProof> {
         self.findings
             .get(&hash)
-            .filter(|finding| !key.enabled && finding.generation == key.generation)
+            .filter(|proof| !key.enabled && proof.generation == key.generation)
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Tally {
     pub(crate) version: u64,
     pub(crate) chain: ChainId,
     pub(crate) day: TallyPeriod,
-    /// Whether earlier counts of this day were lost, because all nodes were off.
+    /// Whether earlier counts of this period were lost, because all nodes were off.
     pub(crate) is_partial: bool,
     pub(crate) attestations: LevelCounter,
     /// The key's blocks that made it into the chain or, without an octez-node, those it signed.

@@ -15,7 +15,7 @@ use crate::keys::share::{HeldShares, ShareReport};
 use crate::peers::candidate_filter::tests::hello;
 
 fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
-    let note = concat!(
+    let diagnostics = concat!(
         r#"{"name":"paris","checks":{},"settings":{},"is_scraped":false,"ports":null,"#,
         r#""drill":{"passed_at_s":null,"failed":false},"faults":[],"unsigned":[],"#,
         r#""speed":{"signed":0,"total_us":0,"slowest_us":0},"fsync_us":null,"#,
@@ -65,7 +65,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         ),
     ];
 
-    let mut encoded = BTreeMap::from([(0, note.into()), (1, witness.into())]);
+    let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, witness.into())]);
     encoded.extend(binary.map(|(tag, digits)| (tag, hex::decode(digits).unwrap())));
     encoded
 }

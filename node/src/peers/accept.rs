@@ -40,11 +40,11 @@ const PER_MEMBER_MAX: usize = 36;
 const MEMBERS_MAX: usize = 2 * PER_MEMBER_MAX;
 
 /// The limit on handshakes from all other addresses together.
-const STRANGERS_MAX: usize = 32;
-const PER_STRANGER_MAX: usize = STRANGERS_MAX / 4;
+const OUTSIDERS_MAX: usize = 32;
+const PER_OUTSIDER_MAX: usize = OUTSIDERS_MAX / 4;
 
 /// The number of file descriptors that incoming peer connections can occupy.
-pub const OPEN_FILES_MAX: usize = 2 * MEMBERS_MAX + STRANGERS_MAX;
+pub const OPEN_FILES_MAX: usize = 2 * MEMBERS_MAX + OUTSIDERS_MAX;
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -84,13 +84,16 @@ impl ServerConfigs {
             return (&self.discovery, Protocol::Discovery);
         }
 
-        if let Some(host) = self.operator.get().and_then(Weak::upgrade) {
+        if let Some(operator) = self.operator.get().and_then(Weak::upgrade) {
             // The join protocol is available only while an invitation is valid.
-            if offers(ALPN_JOIN) && host.invitation_code().is_some() {
-                return (&self.join, Protocol::Join(host));
+            if offers(ALPN_JOIN) && operator.invitation_code().is_some() {
+                return (&self.join, Protocol::Join(operator));
             }
             if offers(ALPN_DRILL) {
-                return (&self.drill, Protocol::Member(MemberProtocol::Drill(host)));
+                return (
+                    &self.drill,
+                    Protocol::Member(MemberProtocol::Drill(operator)),
+                );
             }
         }
 
@@ -126,7 +129,7 @@ pub async fn serve(
         member_connections: Admission::new(MEMBERS_MAX, PER_MEMBER_MAX),
     };
     let member_handshakes = Admission::new(MEMBERS_MAX, PER_MEMBER_MAX);
-    let stranger_handshakes = Admission::new(STRANGERS_MAX, PER_STRANGER_MAX);
+    let outsider_handshakes = Admission::new(OUTSIDERS_MAX, PER_OUTSIDER_MAX);
     let overload_log = LogLimiter::per_minute(1);
     let failure_log = Arc::new(LogLimiter::per_minute(10));
     let mut tasks = JoinSet::new();
@@ -149,7 +152,7 @@ pub async fn serve(
         let handshakes = if is_member_address {
             &member_handshakes
         } else {
-            &stranger_handshakes
+            &outsider_handshakes
         };
         let Ok(handshake_slot) = handshakes.admit(address.ip()) else {
             if overload_log.try_acquire() {
@@ -196,7 +199,7 @@ impl Acceptor {
         let key = tls::peer_fingerprint(stream.get_ref().1).ok_or("the client presented no key")?;
 
         match protocol {
-            Protocol::Join(host) => join_protocol::serve(stream, host).await?,
+            Protocol::Join(operator) => join_protocol::serve(stream, operator).await?,
             Protocol::Discovery => {
                 let service = UnpinnedService::new(Arc::clone(&self.service), remote_ip);
                 let serving = connection::serve(stream, Peer::unpinned(key), &service);
@@ -248,8 +251,8 @@ impl Acceptor {
                 MemberProtocol::Cluster => {
                     connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?;
                 }
-                MemberProtocol::Drill(host) => {
-                    let replies = host
+                MemberProtocol::Drill(operator) => {
+                    let replies = operator
                         .subscribe_to_outcomes()
                         .ok_or("another drill is already running")?;
                     drill::serve(stream, replies).await?;

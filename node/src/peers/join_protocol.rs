@@ -40,7 +40,7 @@ pub(crate) trait OperatorService: Send + Sync {
     ) -> BoxFuture<'static, Result<JoinResponse, Refusal>>;
 }
 
-/// A slot for the [`Host`], which is created after the peer port.
+/// A slot for the [`OperatorService`], which is created after the peer port.
 pub(crate) type SharedOperatorService = Arc<OnceLock<Weak<dyn OperatorService>>>;
 
 /// Sends a join request to the inviting node, and returns its response or refusal.
@@ -66,9 +66,9 @@ pub async fn send_join_request(
 /// Serves one join request on the inviting node.
 pub(super) async fn serve(
     mut stream: server::TlsStream<TcpStream>,
-    host: Arc<dyn OperatorService>,
+    operator: Arc<dyn OperatorService>,
 ) -> io::Result<()> {
-    let code = host
+    let code = operator
         .invitation_code()
         .ok_or_else(|| io::Error::other("the invitation is no longer valid"))?;
     let challenges = Challenges::export(stream.get_ref().1)?;
@@ -81,7 +81,7 @@ pub(super) async fn serve(
     })
     .await??;
 
-    let response = host.handle_join(code, request).await;
+    let response = operator.handle_join(code, request).await;
     timeout(HANDSHAKE_TIMEOUT, json_frame::write(&mut stream, &response)).await?
 }
 
@@ -185,22 +185,26 @@ mod tests {
             address: Default::default(),
             name: None,
         };
-        let host = || {
-            let host = Arc::new(code.clone());
-            server(|stream| serve(stream, host))
+        let inviter = || {
+            let operator = Arc::new(code.clone());
+            server(|stream| serve(stream, operator))
         };
 
         // Only the correct code reaches the handler.
         assert!(matches!(
-            send_join_request(host().await, &code, &request).await,
+            send_join_request(inviter().await, &code, &request).await,
             Ok(Err(Refusal::Text(_)))
         ));
-        send_join_request(host().await, &InvitationCode::random().unwrap(), &request)
-            .await
-            .unwrap_err();
+        send_join_request(
+            inviter().await,
+            &InvitationCode::random().unwrap(),
+            &request,
+        )
+        .await
+        .unwrap_err();
 
         // A man in the middle terminates TLS on both sides and relays every byte.
-        let mut upstream = connect(host().await).await.unwrap();
+        let mut upstream = connect(inviter().await).await.unwrap();
         let relay = server(async move |mut stream| {
             tokio::io::copy_bidirectional(&mut stream, &mut upstream)
                 .await
@@ -223,11 +227,11 @@ mod tests {
             .unwrap_err();
 
         // A valid proof is replayed on a second connection.
-        let mut first = connect(host().await).await.unwrap();
+        let mut first = connect(inviter().await).await.unwrap();
         let challenge = Challenges::export(first.get_ref().1).unwrap().joiner;
         send_proof(&mut first, &code, challenge).await.unwrap();
         first.read_u8().await.unwrap();
-        let mut replay = connect(host().await).await.unwrap();
+        let mut replay = connect(inviter().await).await.unwrap();
         send_proof(&mut replay, &code, challenge).await.unwrap();
         replay.read_u8().await.unwrap_err();
     }

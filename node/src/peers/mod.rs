@@ -9,8 +9,8 @@
 //!   [`candidate_filter`] covers the rollbacks that are too small for those checks.
 //! - [`link`] carries Raft's messages, only to and from trusted peers.
 //!
-//! The same port serves `quorate join` ([`guests`]), `quorate drill` ([`drill`]) and the discovery
-//! of competing clusters.
+//! The same port serves `quorate join` ([`join_protocol`]), `quorate drill` ([`drill`]) and the
+//! discovery of competing clusters.
 
 pub mod accept;
 pub mod addresses;

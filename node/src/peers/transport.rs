@@ -75,11 +75,11 @@ pub trait PeerService: Debug + Send + Sync + 'static {
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
 
-    /// Handles a discovery request from a *stranger*: a node that may belong to another cluster,
+    /// Handles a discovery request from an unpinned client, which may belong to another cluster
     /// and is known only by its key and source address.
     fn handle_discovery(
         &self,
-        stranger: (Fingerprint, Option<IpAddr>),
+        sender: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
 }
@@ -87,7 +87,7 @@ pub trait PeerService: Debug + Send + Sync + 'static {
 /// The node that sent a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Peer {
-    /// The node that the key is pinned for, or 0 for a stranger.
+    /// The node that the key is pinned for, or 0 for an unpinned client.
     pub id: NodeId,
     /// The key that signed the handshake.
     pub key: Fingerprint,

@@ -1,4 +1,4 @@
-//! Restricts what a *stranger* can do: a client whose key hasn't been checked against the
+//! Restricts what an *unpinned* client can do: one whose key hasn't been checked against the
 //! membership.
 //!
 //! Competing clusters must be able to discover each other, so anyone can connect with the discovery
@@ -14,7 +14,7 @@ use rules::member::Fingerprint;
 
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 
-/// Wraps the node's service for the duration of one stranger's connection.
+/// Wraps the node's service for the duration of one unpinned connection.
 #[derive(Debug)]
 pub(super) struct UnpinnedService {
     inner: Arc<dyn PeerService>,
@@ -73,9 +73,9 @@ impl PeerService for UnpinnedService {
 
     fn handle_discovery(
         &self,
-        stranger: (Fingerprint, Option<IpAddr>),
+        sender: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        self.inner.handle_discovery(stranger, request)
+        self.inner.handle_discovery(sender, request)
     }
 }

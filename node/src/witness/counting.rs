@@ -162,7 +162,7 @@ impl<'a> Counter<'a> {
             .detect_stall(node, tally, polled_head, self.config.times.witness_interval)
             .await;
 
-        let day = tally.day;
+        let period = tally.day;
         let now_s = self.cluster.now().as_secs();
         let missed = tracker.check(node, tally, key, now_s).await;
         self.witness.0.missed.count(key.hash, missed);
@@ -170,7 +170,7 @@ impl<'a> Counter<'a> {
         if poll.is_some() {
             tracker.finish_minute(tally);
         }
-        if tally.day != day {
+        if tally.day != period {
             // The delegate's active key can change with the cycle, so refresh it right away.
             self.polled_at = None;
         }
@@ -187,7 +187,7 @@ impl<'a> Counter<'a> {
         let chain = chain_of(key, self.config.octez_node.as_ref())?;
         let activity = KeyActivity {
             hash,
-            bakes: key.enabled && key.policy.role != KeyRole::Companion,
+            is_expected_to_bake: key.enabled && key.policy.role != KeyRole::Companion,
             first_level: key.policy.chains.first_level(chain),
             highest_level: highest_level(key, chain),
             attestations: state.granted_levels(hash, chain, Kind::Attestation),

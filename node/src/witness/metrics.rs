@@ -20,9 +20,9 @@ type ByKey<M> = Family<[(&'static str, String); 1], M>;
 
 /// The missed attestations that this node has learned of as the leader.
 #[derive(Debug, Default)]
-pub(super) struct Missed(ByKey<Counter>);
+pub(super) struct MissCounter(ByKey<Counter>);
 
-impl Missed {
+impl MissCounter {
     pub(super) fn count(&self, key: PublicKeyHash, missed: u32) {
         self.0.get_or_create(&label(key)).inc_by(missed.into());
     }
@@ -56,8 +56,8 @@ impl Collector for WitnessMetrics {
         for (hash, key) in &replica.state().keys {
             witness.0.missed.count(*hash, 0);
 
-            let finding = records.other_signer_proof(*hash, key);
-            let level = finding.map_or(0, |finding| finding.level.get());
+            let proof = records.other_signer_proof(*hash, key);
+            let level = proof.map_or(0, |proof| proof.level.get());
             levels.get_or_create(&label(*hash)).set(level.into());
 
             let count = records.denunciations(*hash);
@@ -78,8 +78,8 @@ impl Collector for WitnessMetrics {
         encode("missed_attestations", help, &witness.0.missed.0)?;
 
         let help = "1 if this node is the leader and cannot detect other signers";
-        let blind = ConstGauge::new(i64::from(witness.unmonitored_reason().is_some()));
-        encode("witness_blind", help, &blind)
+        let unmonitored = ConstGauge::new(i64::from(witness.unmonitored_reason().is_some()));
+        encode("witness_blind", help, &unmonitored)
     }
 }
 

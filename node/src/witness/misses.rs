@@ -3,7 +3,7 @@
 //! Octez's default access list hides attestation rights, so we watch the delegate's count of missed
 //! levels instead. Block `n + 1` increments it if the delegate had rights at level `n` and its
 //! attestation is absent. A delegate without rights therefore never raises a false alarm, and a
-//! lagging octez-node only delays the news.
+//! lagging octez-node only delays the report.
 //!
 //! The count is read once a minute while the key is attesting, and every ten seconds while it is
 //! quiet. Every second check also reads the head, because a stalled octez-node counts no misses.
@@ -50,7 +50,7 @@ impl MissTracker {
         }
     }
 
-    /// Notes the key's progress. Call this before anything advances the tally's head.
+    /// Records the key's progress. Call this before anything advances the tally's head.
     pub(super) fn observe(&mut self, tally: &Tally, key: &KeyActivity) {
         if key.highest_level != self.highest_level {
             self.highest_level = key.highest_level;
@@ -119,11 +119,11 @@ impl MissTracker {
         self.quiet_since = Instant::now();
 
         // The chain counts misses per delegate, so they only apply to its active consensus key.
-        let is_active = key.bakes
+        let is_active = key.is_expected_to_bake
             && tally
                 .baker
                 .as_ref()
-                .is_none_or(|baker| baker.signs_with(key.hash));
+                .is_none_or(|delegate| delegate.signs_with(key.hash));
         let Some(delegate) = tally.delegate.filter(|_| is_active) else {
             tally.missed = None;
             tally.recent_misses = RecentMisses::default();
@@ -254,7 +254,7 @@ mod tests {
         let node: OctezNode = chain.head().parse().unwrap();
         let key = KeyActivity {
             hash,
-            bakes: true,
+            is_expected_to_bake: true,
             first_level: None,
             highest_level: None,
             attestations: Vec::new(),

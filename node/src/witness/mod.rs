@@ -30,8 +30,8 @@ pub struct Witness(Arc<Inner>);
 struct Inner {
     records: Mutex<WitnessRecords>,
     /// Why this node can't detect other signers, if it is the leader.
-    blind: Mutex<Option<String>>,
-    missed: metrics::Missed,
+    unmonitored_reason: Mutex<Option<String>>,
+    missed: metrics::MissCounter,
 }
 
 impl Witness {
@@ -40,13 +40,13 @@ impl Witness {
         self.0.records.lock().clone()
     }
 
-    /// Adopts any newer records, and drops findings for keys that an operator has since changed.
+    /// Adopts any newer records, and drops proofs for keys that an operator has since changed.
     pub(crate) fn merge(&self, other: WitnessRecords, state: &State) {
         let mut own = self.0.records.lock();
-        for (key, finding) in other.findings {
+        for (key, proof) in other.findings {
             let known = own.findings.get(&key);
-            if known.is_none_or(|known| known.generation < finding.generation) {
-                own.findings.insert(key, finding);
+            if known.is_none_or(|known| known.generation < proof.generation) {
+                own.findings.insert(key, proof);
             }
         }
 
@@ -58,14 +58,14 @@ impl Witness {
         }
 
         // A node that is behind may not know the key yet.
-        own.findings.retain(|hash, finding| {
+        own.findings.retain(|hash, proof| {
             let key = state.keys.get(hash);
-            key.is_none_or(|key| key.generation <= finding.generation)
+            key.is_none_or(|key| key.generation <= proof.generation)
         });
     }
 
     /// Returns why this node can't detect other signers, if it is the leader.
     pub(crate) fn unmonitored_reason(&self) -> Option<String> {
-        self.0.blind.lock().clone()
+        self.0.unmonitored_reason.lock().clone()
     }
 }

@@ -28,7 +28,7 @@ const REFRESH_MINUTES: u32 = 5;
 pub(super) struct KeyActivity {
     pub(super) hash: PublicKeyHash,
     /// Whether the key is enabled and isn't a companion key.
-    pub(super) bakes: bool,
+    pub(super) is_expected_to_bake: bool,
     pub(super) first_level: Option<Level>,
     /// The last attested level, or the highest watermark of a key that has never attested.
     pub(super) highest_level: Option<Level>,
@@ -79,7 +79,7 @@ impl Poll<'_> {
         {
             tally.denunciations = count;
         }
-        if !key.bakes {
+        if !key.is_expected_to_bake {
             return true;
         }
 
@@ -139,7 +139,7 @@ impl Poll<'_> {
             Err(_) => tally
                 .baker
                 .take()
-                .map(|baker| baker.keys)
+                .map(|delegate| delegate.keys)
                 .unwrap_or_default(),
         };
         let is_deactivated = self.node.is_deactivated(address).await.unwrap_or(false);
@@ -228,7 +228,7 @@ impl Poll<'_> {
 /// A deactivated delegate is refreshed on every poll, so the operator soon sees that a fix worked.
 fn needs_early_refresh(tally: &Tally) -> bool {
     match &tally.baker {
-        Some(baker) => baker.is_deactivated || Some(baker.address) != tally.delegate,
+        Some(delegate) => delegate.is_deactivated || Some(delegate.address) != tally.delegate,
         None => tally.delegate.is_some(),
     }
 }

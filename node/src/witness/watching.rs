@@ -86,7 +86,7 @@ impl Witness {
             ticks.tick().await;
             let is_leader = cluster.view().borrow().is_leader;
             let Some(replica) = cluster.replica().filter(|_| is_leader) else {
-                *self.0.blind.lock() = None;
+                *self.0.unmonitored_reason.lock() = None;
                 continue;
             };
 
@@ -104,7 +104,7 @@ impl Witness {
                     .await;
             }
 
-            self.update_blind_reason(&watches, &mempool);
+            self.update_unmonitored_reason(&watches, &mempool);
         }
     }
 
@@ -130,19 +130,19 @@ impl Witness {
         }
     }
 
-    fn update_blind_reason(
+    fn update_unmonitored_reason(
         &self,
         watches: &BTreeMap<PublicKeyHash, KeyWatch>,
         mempool: &impl Mempool,
     ) {
         let mut reason = watches
             .iter()
-            .find_map(|(hash, watch)| watch.blind_reason(*hash));
+            .find_map(|(hash, watch)| watch.unmonitored_reason(*hash));
         if !watches.is_empty() && mempool.level().is_none() {
             reason.get_or_insert_with(|| "the octez-node is not synced".to_owned());
         }
 
-        let previous = std::mem::replace(&mut *self.0.blind.lock(), reason.clone());
+        let previous = std::mem::replace(&mut *self.0.unmonitored_reason.lock(), reason.clone());
         if previous.is_none()
             && let Some(reason) = reason
         {
@@ -178,7 +178,7 @@ impl Witness {
         let (MempoolPreattestation { message, signature }, generation) = evaluate()?;
 
         let LevelRound { level, round } = message.level_round();
-        let finding = OtherSignerProof {
+        let proof = OtherSignerProof {
             chain: message.chain(),
             level,
             round,
@@ -197,15 +197,15 @@ impl Witness {
             key = %hash,
             %level,
             %round,
-            bytes = finding.bytes,
+            bytes = proof.bytes,
             %signature,
-            shown_by = finding.shown_by.as_deref(),
+            shown_by = proof.shown_by.as_deref(),
             "disabling this key because another signer is using it; run `quorate status` for \
              next steps"
         );
 
-        // Record the finding first, because the command can commit even if we never get a reply.
-        self.0.records.lock().findings.insert(hash, finding);
+        // Record the proof first, because the command can commit even if we never get a reply.
+        self.0.records.lock().findings.insert(hash, proof);
         let disable = OperatorCommand::Disable {
             key: hash,
             generation,
@@ -368,7 +368,7 @@ impl KeyWatch {
     }
 
     /// Returns why another signer of this key would go unnoticed.
-    fn blind_reason(&self, hash: PublicKeyHash) -> Option<String> {
+    fn unmonitored_reason(&self, hash: PublicKeyHash) -> Option<String> {
         if self.error.is_none() && self.unseen_polls >= UNSEEN_POLLS_MAX {
             return Some(format!(
                 "the octez-node does not show the preattestations of {hash}; check that it runs \

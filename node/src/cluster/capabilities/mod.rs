@@ -95,10 +95,7 @@ impl Capabilities {
     /// Returns whether the node can sign with `key` on its own, without other nodes' shares.
     #[must_use]
     pub fn has_full_key(&self, key: &PublicKeyHash) -> bool {
-        let has_full_key = self
-            .shares
-            .get(key)
-            .is_none_or(|holding| holding.has_whole_key);
+        let has_full_key = self.shares.get(key).is_none_or(|held| held.has_whole_key);
         has_full_key && self.can_sign.get(key) == Some(&true)
     }
 
@@ -197,15 +194,15 @@ pub(super) fn key_fault_tolerance(
     let shares = nodes
         .values()
         .filter_map(|node| node.shares.get(key))
-        .flat_map(|holding| &holding.shares);
+        .flat_map(|held| &held.shares);
     for share in shares {
-        let spare_holders = share.fault_tolerance(|id| {
+        let split_tolerance = share.fault_tolerance(|id| {
             nodes
                 .get(&id)
                 .and_then(|node| node.shares.get(key))
-                .is_some_and(|holding| holding.contains_share(id, share.id))
+                .is_some_and(|held| held.contains_share(id, share.id))
         });
-        tolerance = tolerance.max(spare_holders);
+        tolerance = tolerance.max(split_tolerance);
     }
     tolerance
 }

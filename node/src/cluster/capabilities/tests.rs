@@ -154,15 +154,16 @@ fn a_late_answer_counts_only_for_its_message() {
             ..can_sign(&[(1, answer != Pending)])
         }
     };
-    let leaves = |own, peer| should_withdraw_failed_keys(&node(own), &peers(&[(2, &node(peer))]));
+    let should_withdraw =
+        |own, peer| should_withdraw_failed_keys(&node(own), &peers(&[(2, &node(peer))]));
 
     // Both devices received message 1, so the one closer to a signature keeps its keys.
-    assert!(leaves((2, 1, Failed), (1, 1, Pending)));
-    assert!(leaves((2, 1, Failed), (1, 1, Kept)));
-    assert!(!leaves((1, 1, Kept), (2, 1, Pending)));
-    assert!(!leaves((1, 1, Kept), (2, 1, Failed)));
+    assert!(should_withdraw((2, 1, Failed), (1, 1, Pending)));
+    assert!(should_withdraw((2, 1, Failed), (1, 1, Kept)));
+    assert!(!should_withdraw((1, 1, Kept), (2, 1, Pending)));
+    assert!(!should_withdraw((1, 1, Kept), (2, 1, Failed)));
 
     // A device that hangs on a different message isn't worth waiting for.
-    assert!(!leaves((2, 2, Failed), (1, 1, Pending)));
-    assert!(!leaves((1, 1, Failed), (2, 2, Pending)));
+    assert!(!should_withdraw((2, 2, Failed), (1, 1, Pending)));
+    assert!(!should_withdraw((1, 1, Failed), (2, 2, Pending)));
 }

@@ -41,7 +41,7 @@ pub(super) enum ForwardedAction {
     Confirm,
     /// Handle one step of a key transfer. Returns `Result<Receipt, String>`.
     Receive(PublicKeyHash, Delivery),
-    /// Create partial signatures. Returns `Result<Parts, String>`.
+    /// Create partial signatures. Returns `Result<PartialsBySplit, String>`.
     Parts(PartialSignRequest),
     /// Report key shares. Returns `NodeShares`.
     Shares { delete_old: bool },

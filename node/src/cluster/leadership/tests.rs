@@ -60,7 +60,7 @@ fn healthy() -> Situation {
 /// Two nodes with devices, and a voting-only node.
 fn devices() -> Situation {
     healthy()
-        .votes_only(3)
+        .voting_only(3)
         .node(1, |node| node.device_keys = [(key(ACTIVE), None)].into())
 }
 
@@ -82,7 +82,7 @@ impl Situation {
         })
     }
 
-    fn votes_only(self, id: u64) -> Self {
+    fn voting_only(self, id: u64) -> Self {
         self.holds(id, &[])
             .node(id, |node| node.is_voting_only = true)
     }
@@ -496,7 +496,7 @@ fn a_requested_transfer_picks_the_best_node_that_stays() {
     );
     assert_eq!(
         healthy()
-            .votes_only(2)
+            .voting_only(2)
             .battery(3)
             .uplink(3, 1_000)
             .ranked_successors(),
@@ -518,7 +518,7 @@ fn leadership_settles_under_any_three_faults_even_without_backoff() {
         |situation, id| situation.keystore(id, 2_500),
         |situation, id| situation.via(&[id]),
         Situation::battery,
-        Situation::votes_only,
+        Situation::voting_only,
     ];
     let mut situations = vec![healthy().keystore(1, 5).keystore(2, 5).keystore(3, 5)];
     for _ in 0..3 {

@@ -99,7 +99,7 @@ impl Rivals {
         sender: Fingerprint,
         mut announcement: Announcement,
     ) {
-        let order = self.verify_for_stranger(|local| local.fencing_order(&announcement).cloned());
+        let order = self.verify_off_worker(|local| local.fencing_order(&announcement).cloned());
         if let Some(order) = order {
             self.begin_fencing(order);
         }
@@ -112,7 +112,7 @@ impl Rivals {
             return;
         }
 
-        self.verify_for_stranger(|local| local.verify(sender, &mut announcement));
+        self.verify_off_worker(|local| local.verify(sender, &mut announcement));
         let verified = VerifiedAnnouncement {
             sender,
             content: announcement,
@@ -225,9 +225,9 @@ impl Rivals {
 
     /// Calls `read` with a description of this cluster, while holding the state's read lock.
     fn with_local_cluster<T>(&self, read: impl FnOnce(&LocalCluster<'_>) -> T) -> T {
-        let me = self.context.data_dir.fingerprint();
+        let own_fingerprint = self.context.data_dir.fingerprint();
         let mut members = BTreeSet::new();
-        let mut trusted = BTreeSet::from([me]);
+        let mut trusted = BTreeSet::from([own_fingerprint]);
 
         let view = self.context.view.borrow();
         let cluster = view.cluster_id;
@@ -246,7 +246,7 @@ impl Rivals {
             read(&LocalCluster {
                 cluster,
                 state,
-                me,
+                own_fingerprint,
                 members,
                 trusted,
             })
@@ -268,13 +268,13 @@ impl Rivals {
 
     /// Runs `verify` off the worker and on a copy of the state. Anyone can send us signatures to
     /// verify, which must neither delay heartbeats nor hold the lock that applying an entry needs.
-    fn verify_for_stranger<T>(&self, verify: impl FnOnce(&LocalCluster<'_>) -> T) -> T {
+    fn verify_off_worker<T>(&self, verify: impl FnOnce(&LocalCluster<'_>) -> T) -> T {
         run_blocking(|| {
             let state = self.with_local_cluster(|local| local.state.clone());
             let copy = self.with_local_cluster(|local| LocalCluster {
                 cluster: local.cluster,
                 state: &state,
-                me: local.me,
+                own_fingerprint: local.own_fingerprint,
                 members: local.members.clone(),
                 trusted: local.trusted.clone(),
             });

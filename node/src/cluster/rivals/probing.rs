@@ -81,7 +81,7 @@ impl Rivals {
 
         self.with_local_cluster(|local| {
             for (id, member) in &members {
-                if member.fingerprint == local.me {
+                if member.fingerprint == local.own_fingerprint {
                     continue;
                 }
                 if let Some(address) = peer_addresses.get(id)

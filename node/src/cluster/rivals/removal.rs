@@ -75,7 +75,7 @@ fn omits_this_node(local: &LocalCluster<'_>, announcement: &Announcement) -> boo
         && announcement
             .members
             .values()
-            .all(|member| member.fingerprint != local.me)
+            .all(|member| member.fingerprint != local.own_fingerprint)
 }
 
 /// Returns whether an announcement describes a later membership of this cluster that works without
@@ -85,7 +85,7 @@ pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Announceme
         .state
         .nodes
         .iter()
-        .find(|(_, node)| node.member.fingerprint == local.me)
+        .find(|(_, node)| node.member.fingerprint == local.own_fingerprint)
     else {
         return false;
     };
@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn claims_removal_of_node_4(status: NodeStatus, announcement: &Announcement) -> bool {
-        let me = member(4).fingerprint;
+        let own_fingerprint = member(4).fingerprint;
         let state = State {
             nodes: [(
                 NodeId(4),
@@ -140,9 +140,9 @@ mod tests {
             &LocalCluster {
                 cluster: CLUSTER,
                 state: &state,
-                me,
-                members: [me].into(),
-                trusted: [me].into(),
+                own_fingerprint,
+                members: [own_fingerprint].into(),
+                trusted: [own_fingerprint].into(),
             },
             announcement,
         )

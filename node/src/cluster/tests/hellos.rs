@@ -109,10 +109,10 @@ impl PeerService for Tap {
 
     fn handle_discovery(
         &self,
-        stranger: (Fingerprint, Option<IpAddr>),
+        sender: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> Response {
-        self.service.handle_discovery(stranger, request)
+        self.service.handle_discovery(sender, request)
     }
 }
 
@@ -133,7 +133,7 @@ async fn tapped_cluster() -> (BTreeMap<NodeId, Node>, Tap) {
 
 /// Publishes a report on nodes 1 and 2, and checks that each receives the other's with the next
 /// hello.
-async fn assert_news_arrives(nodes: &BTreeMap<NodeId, Node>, text: &str) {
+async fn assert_update_arrives(nodes: &BTreeMap<NodeId, Node>, text: &str) {
     for id in [1, 2].map(NodeId) {
         let report = WitnessReport {
             blind: Some(text.to_owned()),
@@ -172,7 +172,7 @@ fn is_healthy(view: &View) -> bool {
 #[tokio::test(start_paused = true)]
 async fn unchanged_parts_of_a_hello_are_not_sent_again() {
     let (nodes, tap) = tapped_cluster().await;
-    assert_news_arrives(&nodes, &"long".repeat(100)).await;
+    assert_update_arrives(&nodes, &"long".repeat(100)).await;
 
     tap.reset(None);
     sleep(10 * SECOND).await;
@@ -180,7 +180,7 @@ async fn unchanged_parts_of_a_hello_are_not_sent_again() {
     let exchanges = tap.count(RequestKind::HelloDelta);
     let average = tap.state.lock().bytes / exchanges;
     assert!(average < 450, "an exchange takes {average} bytes");
-    assert_news_arrives(&nodes, "short").await;
+    assert_update_arrives(&nodes, "short").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,7 +215,7 @@ async fn duplicated_and_delayed_hellos_cause_no_failure() {
     let (nodes, tap) = tapped_cluster().await;
     tap.reset(Some(Fault::Duplicates));
     assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
-    assert_news_arrives(&nodes, "duplicated").await;
+    assert_update_arrives(&nodes, "duplicated").await;
 
     let delayed = tap.state.lock().requests.clone();
     tap.reset(None);

@@ -127,17 +127,17 @@ fn an_invitation_cannot_inject_text_into_a_file() {
     for seed in 0..SEEDS {
         assert!(!format!("{:?}", inventor.generate::<JoinRequest>(seed).unwrap()).contains(MARK));
 
-        let mut welcome: JoinResponse = inventor.generate(seed).unwrap();
+        let mut response: JoinResponse = inventor.generate(seed).unwrap();
         // The joining node takes only the settings whose names it knows.
-        welcome.times = Default::default();
-        welcome.settings = Default::default();
-        welcome.heartbeat_url = Default::default();
+        response.times = Default::default();
+        response.settings = Default::default();
+        response.heartbeat_url = Default::default();
         assert!(
-            !serde_json::to_string(&welcome)
+            !serde_json::to_string(&response)
                 .unwrap()
                 .to_uppercase()
                 .contains(MARK),
-            "{welcome:?}"
+            "{response:?}"
         );
     }
 }

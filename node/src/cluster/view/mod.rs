@@ -168,18 +168,22 @@ impl View {
     }
 
     pub(crate) fn is_stuck(&self) -> bool {
-        self.own_id.is_some_and(|me| self.stuck.contains_key(&me))
+        self.own_id
+            .is_some_and(|own_id| self.stuck.contains_key(&own_id))
     }
 
     pub(super) fn is_only_voter(&self) -> bool {
-        self.voters.len() == 1 && self.own_id.is_some_and(|me| self.voters.contains(&me))
+        self.voters.len() == 1
+            && self
+                .own_id
+                .is_some_and(|own_id| self.voters.contains(&own_id))
     }
 
     /// Returns whether this node will be removed, or was removed.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.own_id
-            .and_then(|me| self.nodes.get(&me))
+            .and_then(|own_id| self.nodes.get(&own_id))
             .is_some_and(|node| node.status >= NodeStatus::Leaving)
     }
 
@@ -328,8 +332,8 @@ impl View {
                 return false;
             }
 
-            let holding = peer.extensions.shares.get(key);
-            holding.is_some_and(|holding| holding.contains_share(id, share.id))
+            let held = peer.extensions.shares.get(key);
+            held.is_some_and(|held| held.contains_share(id, share.id))
         };
 
         own.shares
@@ -347,14 +351,14 @@ impl View {
     /// **Invariant:** a node leaves only when neither the committed membership nor a newer one in
     /// its log contains it. The newer one may need its vote, or may never be committed.
     pub(super) fn has_left(&self) -> bool {
-        let Some(me) = self.own_id else {
+        let Some(own_id) = self.own_id else {
             return false;
         };
         if self.committed_voters.is_empty() {
             return false;
         }
 
-        let is_voter = self.committed_voters.contains(&me) || self.voters.contains(&me);
+        let is_voter = self.committed_voters.contains(&own_id) || self.voters.contains(&own_id);
         self.is_leaving() && !is_voter && !self.is_leader
     }
 

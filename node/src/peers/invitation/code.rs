@@ -47,7 +47,7 @@ impl fmt::Display for InvitationCode {
 
 impl fmt::Debug for InvitationCode {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("Code(..)")
+        out.write_str("InvitationCode(..)")
     }
 }
 

@@ -118,7 +118,7 @@ pub enum JoinRequest {
     Arrive(JoiningNode),
 }
 
-/// The response to a [`Visit`]. The only secret that it contains is `heartbeat_url`.
+/// The response to a [`JoinRequest`]. The only secret that it contains is `heartbeat_url`.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct JoinResponse {
     /// The inviting node's name.
@@ -163,7 +163,7 @@ pub struct JoinResponse {
     pub device_keys: BTreeSet<PublicKeyHash>,
 }
 
-/// Why the inviting node rejected a [`Visit`].
+/// Why the inviting node rejected a [`JoinRequest`].
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum Refusal {

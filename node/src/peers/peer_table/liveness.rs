@@ -6,7 +6,7 @@ use crate::config::{Times, plus_round_trips};
 
 /// How recently a peer was heard from, ordered from best to worst.
 ///
-/// This is independent of whether its process has exited (`PeerState::has_ended`), because some of
+/// This is independent of whether its process has exited (`PeerState::has_exited`), because some of
 /// what a peer has reported, such as a competing cluster, must remain in effect for a while after
 /// it exits.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

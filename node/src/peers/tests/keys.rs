@@ -7,11 +7,11 @@ use super::*;
 #[tokio::test]
 async fn an_unpinned_key_is_refused_and_logged_r22() {
     let port = start_port().await;
-    let stranger = NodeKey::generate().unwrap();
-    let client = port.client(&stranger, 1, port.nodes[&1].fingerprint());
+    let outsider = NodeKey::generate().unwrap();
+    let client = port.client(&outsider, 1, port.nodes[&1].fingerprint());
     let expected = format!(
         "the client's key {} is not pinned for any node",
-        stranger.fingerprint()
+        outsider.fingerprint()
     );
     port.assert_refused(&client, "CertificateUnknown", &expected)
         .await;

@@ -209,14 +209,14 @@ impl PeerPort {
 
     /// Opens 200 connections without a handshake, from 127.0.0.x for each x in `hosts`.
     async fn open_idle_connections(&self, hosts: Range<u8>) -> Vec<TcpStream> {
-        let mut strangers = Vec::new();
+        let mut connections = Vec::new();
         for host in hosts.cycle().take(200) {
             let socket = TcpSocket::new_v4().unwrap();
             let from = Ipv4Addr::new(127, 0, 0, host);
             socket.bind(SocketAddr::from((from, 0))).unwrap();
-            strangers.push(socket.connect(self.address).await.unwrap());
+            connections.push(socket.connect(self.address).await.unwrap());
         }
-        strangers
+        connections
     }
 
     async fn assert_refused(&self, client: &PeerClient, client_error: &str, server_log: &str) {
@@ -301,7 +301,7 @@ async fn a_peer_with_another_protocol_gets_a_clear_error_r34() {
 #[tokio::test]
 async fn a_connection_flood_from_one_address_does_not_block_peers() {
     let port = start_port().await;
-    let _strangers = port.open_idle_connections(2..3).await;
+    let _connections = port.open_idle_connections(2..3).await;
     assert_eq!(send(&port.client_for(2), WHO_AM_I).await.unwrap(), "2");
 }
 
@@ -320,7 +320,7 @@ async fn a_connection_flood_from_many_addresses_does_not_block_members() {
     let call = PeerClient::new(&key, NodeId(2), &member, &port.members).unwrap();
     send(&call, WHO_AM_I).await.unwrap_err();
 
-    let _strangers = port.open_idle_connections(2..20).await;
+    let _connections = port.open_idle_connections(2..20).await;
     assert_eq!(send(&port.client_for(2), WHO_AM_I).await.unwrap(), "2");
 }
 

@@ -143,7 +143,7 @@ fn only_what_the_cluster_cannot_have_granted_is_a_proof_r24() {
 fn an_invented_preattestation_proves_nothing_r24() {
     for curve in CURVES {
         let baker = Baker::new(curve);
-        let stranger = Baker::new(curve);
+        let other_baker = Baker::new(curve);
         let later = baker.signs(201, 0, 0);
         let with_signature_of = |other: MempoolPreattestation| MempoolPreattestation {
             message: later.message.clone(),
@@ -152,7 +152,7 @@ fn an_invented_preattestation_proves_nothing_r24() {
 
         let other_chain = baker.signs_on(ChainId(*b"test"), 201, 0, 0);
         for forged in [
-            stranger.signs(201, 0, 0),
+            other_baker.signs(201, 0, 0),
             with_signature_of(baker.signs(100, 0, 0)),
             with_signature_of(other_chain.clone()),
             other_chain,

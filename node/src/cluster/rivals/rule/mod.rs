@@ -1,8 +1,8 @@
 //! Decides how this cluster responds to another node's announcement. These functions are pure.
 //!
 //! Each key and chain is evaluated separately, and the first matching row applies. A *lost node*
-//! belongs to a cluster that this one has replaced through recovery. A removed node is treated as a
-//! stranger, because its disk may have been stolen.
+//! belongs to a cluster that this one has replaced through recovery. A removed node is treated as
+//! an outsider, because its disk may have been stolen.
 //!
 //! | Row | The other node | Evidence | Response |
 //! |---|---|---|---|
@@ -48,7 +48,7 @@ const LOST_NODES_MAX: usize = 64;
 pub(super) struct LocalCluster<'a> {
     pub(super) cluster: Option<ClusterId>,
     pub(super) state: &'a State,
-    pub(super) me: Fingerprint,
+    pub(super) own_fingerprint: Fingerprint,
     pub(super) members: BTreeSet<Fingerprint>,
     /// This node, and the members that it currently trusts and hears from.
     pub(super) trusted: BTreeSet<Fingerprint>,
@@ -137,11 +137,11 @@ impl LocalCluster<'_> {
         // Members that still list each other are covered by the rollback checks in their hellos.
         let is_same_cluster = announcement.cluster == self.cluster;
         let is_member = self.members.contains(&sender);
-        let lists_me = announcement
+        let lists_this_node = announcement
             .members
             .values()
-            .any(|member| member.fingerprint == self.me);
-        if self.trusted.contains(&sender) || (is_same_cluster && is_member && lists_me) {
+            .any(|member| member.fingerprint == self.own_fingerprint);
+        if self.trusted.contains(&sender) || (is_same_cluster && is_member && lists_this_node) {
             return None;
         }
 

@@ -109,13 +109,13 @@ impl<'a> TestCluster<'a> {
     }
 
     fn local(&self) -> LocalCluster<'_> {
-        let me = member(self.number).fingerprint;
+        let own_fingerprint = member(self.number).fingerprint;
         LocalCluster {
             cluster: Some(ClusterId([self.number; 16])),
             state: &self.state,
-            me,
-            members: [me].into(),
-            trusted: [me].into(),
+            own_fingerprint,
+            members: [own_fingerprint].into(),
+            trusted: [own_fingerprint].into(),
         }
     }
 
