@@ -63,7 +63,7 @@ impl InvitationState {
         self.invitation
             .iter()
             .flat_map(|invitation| &invitation.guests)
-            .map(|guest| (&guest.member.address, &guest.name))
+            .map(|node| (&node.member.address, &node.name))
             .chain(&self.reserved_names)
             .all(|(owner, taken)| owner == address || taken != name)
     }
@@ -222,15 +222,15 @@ impl Admin {
         let join: Vec<_> = invitation
             .guests
             .iter()
-            .map(|guest| guest.member.clone())
+            .map(|node| node.member.clone())
             .collect();
-        let guests: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
+        let fingerprints: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
 
         let mut added = self.cluster.replica()?.state().nodes.clone();
         added.retain(|_, node| {
-            guests.contains(&node.member.fingerprint) && node.status.is_in_target_membership()
+            fingerprints.contains(&node.member.fingerprint) && node.status.is_in_target_membership()
         });
-        if added.len() < guests.len() {
+        if added.len() < fingerprints.len() {
             let command = OperatorCommand::ChangeNodes {
                 join,
                 leave: invitation.replaces.clone(),
@@ -246,16 +246,16 @@ impl Admin {
         if added.values().any(|node| node.status != NodeStatus::Voter) {
             return None;
         }
-        self.send_keys(&guests, keys).await.ok()
+        self.send_keys(&fingerprints, keys).await.ok()
     }
 }
 
 impl OperatorService for Admin {
     fn subscribe_to_outcomes(&self) -> Option<Receiver<RequestOutcome>> {
-        let answers = &self.observer.metrics.outcomes;
-        let receiver = answers.subscribe();
+        let outcomes = &self.observer.metrics.outcomes;
+        let receiver = outcomes.subscribe();
         // Only one drill can observe this node at a time.
-        if answers.receiver_count() != 1 {
+        if outcomes.receiver_count() != 1 {
             return None;
         }
         Some(receiver)
@@ -270,10 +270,10 @@ impl OperatorService for Admin {
     fn handle_join(
         self: Arc<Self>,
         code: InvitationCode,
-        visit: JoinRequest,
+        request: JoinRequest,
     ) -> BoxFuture<'static, Result<JoinResponse, Refusal>> {
         Box::pin(async move {
-            let (address, name, fingerprint) = match visit {
+            let (address, name, fingerprint) = match request {
                 JoinRequest::Ask { address, name } => (address, name, None),
                 JoinRequest::Arrive(JoiningNode { name, member }) => {
                     (member.address, Some(name), Some(member.fingerprint))

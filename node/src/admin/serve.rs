@@ -64,7 +64,7 @@ pub(crate) async fn serve(
         .route("/status", get(status))
         .route("/overview", get(overview))
         .route("/nodes", get(nodes))
-        .route("/drill", post(note_drill))
+        .route("/drill", post(record_drill))
         .route("/cluster/bootstrap", post(bootstrap))
         .route("/cluster/address", post(set_address))
         .route("/keys", get(keys))
@@ -107,7 +107,7 @@ async fn nodes(State(admin): State<Arc<Admin>>) -> Json<Roster> {
     Json(admin.observer.roster())
 }
 
-async fn note_drill(
+async fn record_drill(
     State(admin): State<Arc<Admin>>,
     Json(has_failed): Json<bool>,
 ) -> Result<Json<()>, ApiError> {

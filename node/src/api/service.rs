@@ -180,7 +180,7 @@ impl SignerService {
 
     async fn reply(&self, client: ClientAddress, request: SignerRequest) -> HttpResponse {
         let key = request.key();
-        let proves = matches!(request, SignerRequest::Prove(_));
+        let is_proof_of_possession = matches!(request, SignerRequest::Prove(_));
         let reply = self.path.handle_client_request(client, request).await;
 
         let state = self.path.replica().state();
@@ -188,7 +188,7 @@ impl SignerService {
         reply.to_http_with(RefusalContext {
             enrolled,
             client,
-            is_proof_of_possession: proves,
+            is_proof_of_possession,
             is_threshold_key: self.path.is_threshold_key(&key),
         })
     }

@@ -39,7 +39,9 @@ fn estimate_clocks(view: &View, now: Duration) -> BTreeMap<NodeId, Duration> {
         let clock = sent_at.checked_add(transit)?.checked_add(peer.age()?)?;
         Some((*id, clock))
     });
-    peers.chain(view.own_id.map(|me| (me, now))).collect()
+    peers
+        .chain(view.own_id.map(|own_id| (own_id, now)))
+        .collect()
 }
 
 /// Returns the clocks that disagree with all others, each with its distance from the nearest. If

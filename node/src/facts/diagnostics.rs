@@ -1,4 +1,4 @@
-//! Publishes this node's diagnostics ([`Note`]) in its status messages, and reads its peers'.
+//! Publishes this node's [`NodeDiagnostics`] in its status messages, and reads its peers'.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -117,37 +117,38 @@ impl Observer {
         self.faults
             .set("address", is_address_gone.then_some(Fault::AddressGone));
 
-        let note = self.own_note(view);
+        let diagnostics = self.own_diagnostics(view);
         self.cluster
-            .update_hello_extensions(|extensions| extensions.diagnostics = Some(note));
+            .update_hello_extensions(|extensions| extensions.diagnostics = Some(diagnostics));
 
         self.store_names(view);
     }
 
     pub(super) fn diagnostics_of(&self, view: &View, id: NodeId) -> Option<NodeDiagnostics> {
         if view.own_id == Some(id) {
-            // Sanitize our own note the way that peers do, so that every node shows the same text.
-            return parse_untrusted_json(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();
+            // Sanitize our own diagnostics as peers do, so that every node shows the same text.
+            return parse_untrusted_json(&serde_json::to_vec(&self.own_diagnostics(view)).ok()?)
+                .ok();
         }
 
         let peer = view.peers.get(&id)?;
-        let mut note = peer.extensions.diagnostics.clone()?;
-        for unsigned in &mut note.unsigned {
-            unsigned.last.age_s = unsigned.last.age_s.saturating_add(peer.age()?.as_secs());
+        let mut diagnostics = peer.extensions.diagnostics.clone()?;
+        for rejection in &mut diagnostics.unsigned {
+            rejection.last.age_s = rejection.last.age_s.saturating_add(peer.age()?.as_secs());
         }
-        Some(note)
+        Some(diagnostics)
     }
 
     /// Returns a node's name, using the stored one until its first status message arrives.
     pub(super) fn name_of(
         &self,
-        note: &NodeDiagnostics,
+        diagnostics: &NodeDiagnostics,
         fingerprint: Fingerprint,
     ) -> Option<NodeName> {
-        if *note == NodeDiagnostics::default() {
+        if *diagnostics == NodeDiagnostics::default() {
             return self.diagnostics.lock().names.get(&fingerprint).cloned();
         }
-        note.name.clone()
+        diagnostics.name.clone()
     }
 
     pub(super) fn own_faults(&self) -> Vec<Fault> {
@@ -160,7 +161,7 @@ impl Observer {
         self.faults.all().into_iter().chain(keystores).collect()
     }
 
-    fn own_note(&self, view: &View) -> NodeDiagnostics {
+    fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
         let extra_bakers = self.extra_authorized_keys();
         let whole_keys = if self.threshold_keys(view).is_empty() {
@@ -177,9 +178,9 @@ impl Observer {
             .map(|(key, record)| (key, record.splits.newest))
             .collect();
 
-        let mut notes = self.diagnostics.lock();
+        let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
-        notes
+        state
             .checks
             .retain(|_, checks| checks.last_at.elapsed() < CLIENT_EXPIRY);
 
@@ -189,22 +190,22 @@ impl Observer {
             .filter(|(_, peer)| peer.last_rtt().is_some());
         NodeDiagnostics {
             name: self.config.name.clone(),
-            checks: notes
+            checks: state
                 .checks
                 .iter()
                 .map(|(client, checks)| (*client, checks.count))
                 .collect(),
-            host_names: notes
+            host_names: state
                 .checks
                 .iter()
                 .filter_map(|(client, checks)| Some((*client, checks.host_name.clone()?)))
                 .collect(),
             settings: self.config.common_settings(),
-            is_scraped: notes
+            is_scraped: state
                 .scraped_at
                 .is_some_and(|at| at.elapsed() < SCRAPE_EXPIRY),
             ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
-            drill: notes.drill,
+            drill: state.drill,
             faults,
             shared,
             whole_keys,
@@ -232,8 +233,8 @@ impl Observer {
 
         let mut names = BTreeMap::new();
         for (id, member) in &view.members {
-            let note = self.diagnostics_of(view, *id).unwrap_or_default();
-            if let Some(name) = self.name_of(&note, member.fingerprint) {
+            let diagnostics = self.diagnostics_of(view, *id).unwrap_or_default();
+            if let Some(name) = self.name_of(&diagnostics, member.fingerprint) {
                 names.insert(member.fingerprint, name);
             }
         }

@@ -73,11 +73,11 @@ impl Sources<'_> {
             Some(chain) => self.state.granted_levels(hash, chain, kind),
             None => Vec::new(),
         };
-        let bakers = [chain, last_signed_chain]
+        let last_level_by_baker = [chain, last_signed_chain]
             .into_iter()
             .flatten()
             .map(|chain| baker_levels(key, chain))
-            .find(|bakers| !bakers.is_empty())
+            .find(|levels| !levels.is_empty())
             .unwrap_or_default();
 
         let blocks = tally.map_or(0, |tally| tally.blocks.count);
@@ -85,10 +85,10 @@ impl Sources<'_> {
             .and_then(|tally| tally.missed)
             .filter(|missed| self.is_current(missed.at_s));
         let is_stalled = tally.is_some_and(|tally| tally.is_stalled);
-        let baker = tally.and_then(|tally| {
-            let mut baker = tally.baker.clone()?;
-            baker.is_deactivated &= self.is_current(tally.head_at_s);
-            Some(baker)
+        let delegate = tally.and_then(|tally| {
+            let mut delegate = tally.baker.clone()?;
+            delegate.is_deactivated &= self.is_current(tally.head_at_s);
+            Some(delegate)
         });
 
         KeyFacts {
@@ -107,7 +107,7 @@ impl Sources<'_> {
             signed_on_chain: (signs_elsewhere && is_used_on_chain).then_some(signed_on_chain),
             attested_levels: granted_levels(Kind::Attestation),
             baked_levels: granted_levels(Kind::Block),
-            last_level_by_baker: bakers,
+            last_level_by_baker,
             attestations: tally.map_or(0, |tally| tally.attestations.count),
             blocks,
             blocks_due: tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks)),
@@ -125,8 +125,8 @@ impl Sources<'_> {
             other_signer: self
                 .records
                 .other_signer_proof(hash, key)
-                .map(|finding| (finding.clone(), self.age_s(finding.at_s))),
-            delegate: baker,
+                .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
+            delegate,
             upcoming_protocol: tally.and_then(|tally| tally.adoption.clone()),
         }
     }

@@ -55,7 +55,7 @@ impl Observer {
         keyring: Arc<Keyring>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
-        let notes =
+        let diagnostics =
             diagnostics::DiagnosticsState::load(&config.data_dir, cluster.data_dir().fingerprint());
         Arc::new(Self {
             config: config.clone(),
@@ -64,7 +64,7 @@ impl Observer {
             metrics,
             faults: Faults::default(),
             witness: Witness::default(),
-            diagnostics: Mutex::new(notes),
+            diagnostics: Mutex::new(diagnostics),
         })
     }
 
@@ -126,7 +126,7 @@ impl Observer {
             .replica()
             .and_then(|replica| replica.state().backup);
         let log_format = self.cluster.replica().map(|replica| replica.state().format);
-        let shared_keys = self.threshold_keys(&view);
+        let threshold_keys = self.threshold_keys(&view);
         let nodes: Vec<_> = members
             .iter()
             .map(|(id, member)| self.node_report(&view, *id, member))
@@ -134,12 +134,12 @@ impl Observer {
 
         // Neither a threshold key nor a hardware signer can sign a fencing order.
         let cannot_fence = |key| {
-            shared_keys.contains(key) || nodes.iter().any(|node| node.device_keys.contains(key))
+            threshold_keys.contains(key) || nodes.iter().any(|node| node.device_keys.contains(key))
         };
         let old_nodes =
             self.old_nodes(enrolled.keys().any(cannot_fence) && enabled.iter().all(cannot_fence));
 
-        let as_joined = view.own_id.and_then(|me| view.members.get(&me));
+        let as_joined = view.own_id.and_then(|own_id| view.members.get(&own_id));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: view.cluster_id.map(|id| id.to_string()),
@@ -167,7 +167,7 @@ impl Observer {
             bootstrap_on: self.bootstrap_on(&view),
             not_watched: self.unmonitored_reason(&view),
             is_connecting,
-            shared_keys,
+            shared_keys: threshold_keys,
             faults: self.own_faults(),
             enrolled,
             minute_ms: milliseconds(times.minute()),

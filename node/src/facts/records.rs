@@ -19,13 +19,13 @@ impl Observer {
             return view.peers.get(&id)?.trusted_extensions()?.witness.clone();
         }
 
-        let blind = match self.config.octez_node {
+        let unmonitored_reason = match self.config.octez_node {
             Some(_) => self.witness.unmonitored_reason(),
             None => Some("the leader has no `octez_node` in node.toml".to_owned()),
         };
         Some(WitnessReport {
             records: WitnessRecords::default(),
-            blind,
+            blind: unmonitored_reason,
             has_heartbeat: self.config.heartbeat_url.is_some(),
         })
     }
@@ -46,7 +46,7 @@ impl Observer {
         stored: &mut BTreeMap<PublicKeyHash, OtherSignerProof>,
         round: usize,
     ) {
-        let Some((replica, me)) = self.cluster.replica().zip(view.own_id) else {
+        let Some((replica, own_id)) = self.cluster.replica().zip(view.own_id) else {
             return;
         };
 
@@ -62,7 +62,7 @@ impl Observer {
         let WitnessRecords { findings, tallies } = self.witness.records();
         let records = WitnessRecords {
             findings: rotating_batch(findings.iter(), round)
-                .map(|(key, finding)| (*key, finding.clone()))
+                .map(|(key, proof)| (*key, proof.clone()))
                 .collect(),
             tallies: rotating_batch(tallies.iter(), round)
                 .map(|(key, tally)| (*key, tally.clone()))
@@ -70,7 +70,7 @@ impl Observer {
         };
         let report = WitnessReport {
             records,
-            ..self.report_of(view, me).unwrap_or_default()
+            ..self.report_of(view, own_id).unwrap_or_default()
         };
         self.cluster
             .update_hello_extensions(|extensions| extensions.witness = Some(report));

@@ -170,7 +170,7 @@ impl Observer {
         voters.sort_by_key(|(node, _)| facts.me != Some(node.id));
         let nodes = voters
             .into_iter()
-            .filter_map(|(node, (name, host))| self.server(node, &name, host))
+            .filter_map(|(node, (name, host))| self.roster_node(node, &name, host))
             .collect();
 
         let active_log_format = self
@@ -196,7 +196,7 @@ impl Observer {
         }
     }
 
-    fn server(&self, node: &NodeReport, name: &str, host: &str) -> Option<RosterNode> {
+    fn roster_node(&self, node: &NodeReport, name: &str, host: &str) -> Option<RosterNode> {
         let (signer, ops_port) = match &node.facts.diagnostics.ports {
             Some(reported) => reported.clone(),
             // A node that is down or runs version 0.6.0 reports no ports, but probably uses ours.

@@ -12,7 +12,7 @@ use super::Observer;
 use crate::cluster::View;
 
 impl Observer {
-    fn notes_of_peers(&self, view: &View) -> impl Iterator<Item = NodeDiagnostics> {
+    fn peer_diagnostics(&self, view: &View) -> impl Iterator<Item = NodeDiagnostics> {
         view.members
             .keys()
             .filter(|id| view.own_id != Some(**id))
@@ -27,8 +27,8 @@ impl Observer {
             .filter_map(|id| view.peers.get(id))
             .flat_map(|peer| peer.extensions.shares.keys().copied());
         let reported = self
-            .notes_of_peers(view)
-            .flat_map(|note| note.shared.into_keys());
+            .peer_diagnostics(view)
+            .flat_map(|diagnostics| diagnostics.shared.into_keys());
 
         self.keyring
             .trust_state()
@@ -43,8 +43,8 @@ impl Observer {
     /// Stores the newest splits that the other members know.
     pub(super) fn sync_threshold_keys(&self, view: &View) {
         let splits: Vec<_> = self
-            .notes_of_peers(view)
-            .flat_map(|note| note.shared)
+            .peer_diagnostics(view)
+            .flat_map(|diagnostics| diagnostics.shared)
             .filter_map(|(key, split)| Some((key, split?)))
             .collect();
         if let Some(replica) = self.cluster.replica() {

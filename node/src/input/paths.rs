@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use tezos::user_input::trim;
 
 /// Trims a path and expands a leading `~` or `~user`. Rejects unexpanded variables such as `$HOME`.
-pub fn expand_path(typed: &str) -> Result<PathBuf, String> {
-    let text = trim(typed);
+pub fn expand_path(input: &str) -> Result<PathBuf, String> {
+    let text = trim(input);
     if let Some(name) = find_shell_variable(text) {
         return Err(format!(
             "{name} looks like an unexpanded shell variable; use its value instead"
@@ -37,14 +37,14 @@ fn home(user: &str) -> Option<PathBuf> {
     entry.split(':').nth(5).map(PathBuf::from)
 }
 
-/// Like [`path`], but for a command-line argument. It accepts an existing file with `$` in its
-/// name.
-pub fn expand_path_argument(typed: &str) -> Result<PathBuf, String> {
-    match expand_path(typed) {
-        Ok(_) if typed.is_empty() => {
+/// Like [`expand_path`], but for a command-line argument. It accepts an existing file with `$` in
+/// its name.
+pub fn expand_path_argument(input: &str) -> Result<PathBuf, String> {
+    match expand_path(input) {
+        Ok(_) if input.is_empty() => {
             Err("the path is empty; check for an unset shell variable".to_owned())
         }
-        Err(_) if Path::new(typed).exists() => Ok(typed.into()),
+        Err(_) if Path::new(input).exists() => Ok(input.into()),
         result => result,
     }
 }

@@ -23,8 +23,8 @@ pub fn starts_secret_key(word: &str) -> bool {
 
 /// Rejects a value that contains a secret key. If it were used as a host name, for example, the key
 /// would be sent to a DNS server.
-pub fn check_not_secret(typed: &str) -> Result<(), String> {
-    if without_secrets(typed).contains(KEY_PLACEHOLDER) {
+pub fn check_not_secret(input: &str) -> Result<(), String> {
+    if without_secrets(input).contains(KEY_PLACEHOLDER) {
         return Err(
             "this is a secret key, which does not belong here; it has not been sent anywhere"
                 .to_owned(),

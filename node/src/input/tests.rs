@@ -98,22 +98,22 @@ fn json_is_extracted_from_terminal_output() {
 #[test]
 fn paths_expand_a_tilde_and_reject_variables() {
     let home = env::var("HOME").unwrap();
-    for (typed, expected) in [
+    for (input, expected) in [
         ("~/a b/c", format!("{home}/a b/c")),
         (" /a\r", "/a".to_owned()),
         ("a~", "a~".to_owned()),
         ("/$5/$", "/$5/$".to_owned()),
     ] {
-        assert_eq!(expand_path(typed), Ok(expected.into()));
+        assert_eq!(expand_path(input), Ok(expected.into()));
     }
 
-    for (typed, name) in [
+    for (input, name) in [
         ("$HOME/a", "$HOME"),
         ("/a/${X}/b", "${X}"),
         ("$HOST:7101", "$HOST"),
         ("hun$ter2", "a name after `$`"),
     ] {
-        let error = expand_path(typed).unwrap_err();
+        let error = expand_path(input).unwrap_err();
         assert!(error.starts_with(name), "{error}");
     }
 }
@@ -122,10 +122,10 @@ fn paths_expand_a_tilde_and_reject_variables() {
 fn a_secret_key_with_an_invisible_character_is_fully_redacted_r32() {
     let key = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
     for (at, hidden) in [(5, "\u{200b}"), (20, "\u{a0}"), (30, "\\u{200b}"), (30, "")] {
-        let typed = [&key[..at], hidden, &key[at..]].concat();
-        let shown = without_secrets(&format!("'unencrypted:{typed}' is wrong"));
+        let input = [&key[..at], hidden, &key[at..]].concat();
+        let shown = without_secrets(&format!("'unencrypted:{input}' is wrong"));
         assert_eq!(shown, "'unencrypted:(a secret key)' is wrong");
-        check_not_secret(&typed).unwrap_err();
+        check_not_secret(&input).unwrap_err();
     }
     check_not_secret("http://spsk.example:8732").unwrap();
 }

@@ -72,7 +72,7 @@ pub(super) fn decrypt(
     password.decrypt_key(encrypted).map_err(|error| match error {
         DecryptError::Password(curve) => {
             let hint = match password.hidden_character_hint() {
-                Some(oddity) => format!(". Note that the password has {oddity}"),
+                Some(character) => format!(". Note that the password has {character}"),
                 None => String::new(),
             };
             let message = format!(

@@ -215,7 +215,8 @@ impl Unsealer {
     }
 
     /// Drops the keys and shares whose files are gone, which must not depend on the token being
-    /// available. `share_files` is `None` if they are unreadable, in which case all shares are kept.
+    /// available. `share_files` is `None` if they are unreadable, in which case all shares are
+    /// kept.
     fn drop_deleted(&self, key_files: &[PathBuf], share_files: Option<&[(PathBuf, ShareFile)]>) {
         let mut keys = self.keys.borrow().clone();
         let count_before = keys.count();

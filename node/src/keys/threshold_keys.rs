@@ -129,13 +129,13 @@ impl ThresholdKeys {
     pub(super) fn apply_revocations(&mut self, state: &State, configured: &[PublicKey]) {
         let hashes: Vec<_> = self.0.keys().copied().collect();
         for hash in hashes {
-            let bakers = self.authorized_keys(&hash, configured);
+            let authorized_keys = self.authorized_keys(&hash, configured);
             let snapshot = self.clone();
             let (Some(record), Some(key)) = (self.0.get_mut(&hash), state.keys.get(&hash)) else {
                 continue;
             };
 
-            let (listed, unlisted): (Vec<_>, Vec<_>) = bakers
+            let (listed, unlisted): (Vec<_>, Vec<_>) = authorized_keys
                 .iter()
                 .partition(|baker| key.policy.authorized_keys.contains(baker));
             // A policy without any trusted key may be a mistyped `key edit`. Ignore it, so that the

@@ -148,10 +148,10 @@ impl Metrics {
         &self,
         kind: &'static str,
         reply: &Reply,
-        via: RequestRoute,
+        route: RequestRoute,
         took: Duration,
     ) {
-        let path = match via {
+        let path = match route {
             RequestRoute::Here => "local",
             RequestRoute::Peer => "for_peer",
             RequestRoute::Leader => "forwarded",
@@ -166,7 +166,7 @@ impl Metrics {
             .observe(took.as_secs_f64());
 
         // The leader counts the reason for a forwarded request, so don't count it twice.
-        if via != RequestRoute::Leader
+        if route != RequestRoute::Leader
             && let Some(reason) = reply.reason()
         {
             let reasons = if matches!(reply, Reply::Refused(_)) {

@@ -169,7 +169,7 @@ impl RecentActivity {
         self.minutes
             .iter()
             .filter(|(since, _)| since.elapsed() < HOUR)
-            .map(|(_, speed)| *speed)
+            .map(|(_, latency)| *latency)
             .fold(SigningLatency::default(), SigningLatency::merge)
     }
 

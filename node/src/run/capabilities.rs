@@ -124,10 +124,10 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
         keyring.sync_trust_state(replica, &[]);
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
-            let holding = keyring.usable_held_shares(hash, &key.policy);
-            let can_sign = match &holding {
+            let held = keyring.usable_held_shares(hash, &key.policy);
+            let can_sign = match &held {
                 // A share of a threshold key is only useful if enough peers hold the others.
-                Some(holding) if !holding.has_whole_key => view.has_enough_cosigners(hash, holding),
+                Some(held) if !held.has_whole_key => view.has_enough_cosigners(hash, held),
                 _ => keyring.signer(hash, key.policy.signatures).is_ok(),
             };
             capabilities.can_sign.insert(*hash, can_sign);
@@ -135,8 +135,8 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
             if key.policy.signatures == SignatureMode::Auto && keyring.is_deterministic(hash) {
                 capabilities.deterministic_keys.insert(*hash);
             }
-            if let Some(holding) = holding {
-                capabilities.shares.insert(*hash, holding);
+            if let Some(held) = held {
+                capabilities.shares.insert(*hash, held);
             }
         }
     }

@@ -14,7 +14,7 @@ pub struct Drain {
     started: watch::Sender<bool>,
     stop_signing: watch::Sender<bool>,
     in_progress: watch::Sender<bool>,
-    ended: watch::Sender<bool>,
+    finished: watch::Sender<bool>,
 }
 
 impl Drain {
@@ -24,7 +24,7 @@ impl Drain {
             started: watch::Sender::new(false),
             stop_signing: watch::Sender::new(false),
             in_progress: watch::Sender::new(false),
-            ended: watch::Sender::new(false),
+            finished: watch::Sender::new(false),
         }
     }
 
@@ -47,7 +47,7 @@ impl Drain {
     /// Becomes true once the last request has finished, so that the health and admin servers can
     /// stop.
     pub fn finished(&self) -> watch::Receiver<bool> {
-        self.ended.subscribe()
+        self.finished.subscribe()
     }
 
     /// Drains the node and stops its cluster tasks. Every step has a timeout.
@@ -60,12 +60,12 @@ impl Drain {
         // No request outlives its deadline, so there is no point in waiting longer than that.
         self.stop_signing.send_replace(true);
         let mut in_progress = self.in_progress.subscribe();
-        let finished = in_progress.wait_for(|in_progress| !*in_progress);
-        if timeout(cluster.request_timeout(), finished).await.is_err() {
+        let idle = in_progress.wait_for(|in_progress| !*in_progress);
+        if timeout(cluster.request_timeout(), idle).await.is_err() {
             tracing::warn!("requests were still in progress at their deadline");
         }
 
-        self.ended.send_replace(true);
+        self.finished.send_replace(true);
         cluster.shutdown().await;
     }
 }

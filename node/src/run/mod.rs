@@ -168,7 +168,8 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let reopening = reopen_audit(hangup, audit.clone());
 
     let keyring = Arc::clone(&keys.keyring);
-    let (cluster, host) = join(&config, data_dir, listeners.peers, audit.clone()).await?;
+    let (cluster, operator_service) =
+        join(&config, data_dir, listeners.peers, audit.clone()).await?;
     keyring.start(&config.data_dir, config.times.sign_timeout);
     let drain = Drain::new(config.times.clone());
     let socket = config.admin_socket();
@@ -194,7 +195,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         cluster.ticker(),
     );
     let admin = Admin::new(Arc::clone(&observer));
-    host.set(Arc::<Admin>::downgrade(&admin)).ok();
+    operator_service.set(Arc::<Admin>::downgrade(&admin)).ok();
     let ops = Ops::new(
         monitor.clone(),
         Arc::clone(&metrics),
@@ -246,9 +247,9 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
     let head = watch_chain(&observer, &mut tasks);
 
-    let ended = drain.finished();
+    let finished = drain.finished();
     tasks.spawn(async move {
-        if let Err(error) = admin::serve(listeners.admin, admin, ended).await {
+        if let Err(error) = admin::serve(listeners.admin, admin, finished).await {
             tracing::error!(%error, "the admin socket failed");
         }
     });
@@ -373,7 +374,7 @@ async fn join(
         let text = format!("this node's key cannot be used for TLS: {error}");
         ExitError::new(Exit::Damaged, text)
     })?;
-    let host = Arc::clone(&transport.operator_service);
+    let operator_service = Arc::clone(&transport.operator_service);
 
     let setup = Setup {
         data_dir,
@@ -384,7 +385,7 @@ async fn join(
         audit: audit.map(|audit| -> Arc<dyn AuditSink> { audit }),
         address: config.peers_address.clone(),
     };
-    Ok((Cluster::start(setup).await?, host))
+    Ok((Cluster::start(setup).await?, operator_service))
 }
 
 fn io_error(text: &str, error: &io::Error) -> ExitError {

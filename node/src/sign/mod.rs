@@ -482,14 +482,14 @@ impl SignPath {
     /// Records `reply` as this node's final answer in the metrics and, if it is a refusal, in the
     /// audit log. The log line is left to [`Self::run`], which keeps it off the critical path.
     fn finish(&self, context: &mut RequestContext<'_>, reply: Reply) -> Reply {
-        self.count(context, &reply, context.origin.via());
+        self.count(context, &reply, context.origin.route());
         context.audit_refusal(&reply, self.replica.auditor());
         context.is_finished = true;
         reply
     }
 
-    fn count(&self, context: &RequestContext<'_>, reply: &Reply, via: RequestRoute) {
-        statistics::record(context, reply, via, &self.replica.state(), &self.metrics);
+    fn count(&self, context: &RequestContext<'_>, reply: &Reply, route: RequestRoute) {
+        statistics::record(context, reply, route, &self.replica.state(), &self.metrics);
     }
 }
 

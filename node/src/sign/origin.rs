@@ -21,7 +21,7 @@ impl Default for Origin {
 
 impl Origin {
     /// Returns the metrics label to use if this node decides the request.
-    pub(super) const fn via(self) -> RequestRoute {
+    pub(super) const fn route(self) -> RequestRoute {
         match self {
             Self::Client(_) => RequestRoute::Here,
             Self::Node(_) => RequestRoute::Peer,

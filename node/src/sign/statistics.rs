@@ -18,13 +18,13 @@ use crate::request::{ClientAddress, SignerRequest};
 pub(super) fn record(
     context: &RequestContext<'_>,
     reply: &Reply,
-    via: RequestRoute,
+    route: RequestRoute,
     state: &State,
     metrics: &Metrics,
 ) {
     let request = context.request;
     let elapsed = context.started.elapsed();
-    metrics.count_reply(request.label(), reply, via, elapsed);
+    metrics.count_reply(request.label(), reply, route, elapsed);
 
     let key = request.key();
     let enrolled = state.keys.get(&key);
@@ -35,7 +35,7 @@ pub(super) fn record(
     let reason = error.as_ref().map(|error| error.reason);
 
     // Count each conflict once, on the node that decided it.
-    if reason == Some(Reason::Conflict) && via != RequestRoute::Leader {
+    if reason == Some(Reason::Conflict) && route != RequestRoute::Leader {
         metrics.count_conflict(&key);
     }
 
@@ -51,13 +51,13 @@ pub(super) fn record(
 
     let is_drill_running = metrics.outcomes.receiver_count() > 0;
     if is_drill_running {
-        let answer = RequestOutcome {
+        let outcome = RequestOutcome {
             key,
             place: decode_kind_and_level(request),
             took: elapsed,
             error: error.as_ref().map(|error| error.text.clone()),
         };
-        metrics.outcomes.send(answer).ok();
+        metrics.outcomes.send(outcome).ok();
     }
 
     match error {
@@ -102,7 +102,7 @@ fn record_error(
         decode_kind_and_level(request).map(|(_, level)| level)
     };
 
-    let unsigned = RejectionStats {
+    let rejection = RejectionStats {
         last: RejectedRequest {
             reason: error.reason,
             kind: request.label().to_owned(),
@@ -121,7 +121,7 @@ fn record_error(
     metrics
         .recent
         .lock()
-        .record_rejection(request.label(), unsigned);
+        .record_rejection(request.label(), rejection);
 }
 
 /// Returns the message type that the magic byte indicates, even if the rest is malformed.

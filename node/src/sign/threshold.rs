@@ -273,10 +273,10 @@ impl ThresholdSigner {
         request: &SignRequest,
     ) -> Result<AuthenticatedRequest, Refusal> {
         let share = shares.first().ok_or(Refusal::UnknownKey)?;
-        let trusted_bakers = self.keyring.share_authorized_keys(&request.key);
+        let trusted_keys = self.keyring.share_authorized_keys(&request.key);
 
         self.replica.authenticate_request(
-            &trusted_bakers,
+            &trusted_keys,
             share.sharing().public_key(),
             &request.bytes,
             request.authentication.as_deref(),

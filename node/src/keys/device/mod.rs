@@ -53,12 +53,12 @@ pub(super) struct DeviceKeystore {
 impl DeviceKeystore {
     /// Starts the health checks, and notifies `changes` when a key's availability may have changed.
     pub(super) fn start(
-        wire: Box<dyn UpstreamTransport>,
+        transport: Box<dyn UpstreamTransport>,
         keys: impl IntoIterator<Item = PublicKeyHash>,
         timeout: Duration,
         changes: watch::Sender<()>,
     ) -> Self {
-        let device = Arc::new(Device::new(wire, keys, timeout, changes));
+        let device = Arc::new(Device::new(transport, keys, timeout, changes));
         let mut health_checks = JoinSet::new();
         health_checks.spawn(runtime::in_current_process(
             Arc::clone(&device).run_health_checks(),

@@ -35,7 +35,7 @@ pub struct FailedAttempt {
     pub answer: AttemptOutcome,
 }
 
-/// The outcome of an [`Attempt`], ordered from worst to best.
+/// The outcome of a [`FailedAttempt`], ordered from worst to best.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum AttemptOutcome {
     /// The device returned an error or never responded.
@@ -223,7 +223,7 @@ impl KeyState {
 }
 
 pub(super) struct CachedSignature {
-    /// The same digest as [`Attempt::message`].
+    /// The same digest as [`FailedAttempt::message`].
     pub(super) message: Digest,
     pub(super) signature: Signature,
 }

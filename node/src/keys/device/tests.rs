@@ -31,12 +31,12 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
         (Model::SignatoryDynamodb, "http", Curve::P256),
         (Model::Tacoinfra, "http", Curve::P256),
     ] {
-        let (device, wire, key) = start_mock(model, scheme, curve);
-        assert_eq!(wire.public_key(key.hash()).await.as_ref(), Ok(&key));
-        assert_eq!(wire.check(&key).await, Ok(()), "{model:?}");
+        let (device, transport, key) = start_mock(model, scheme, curve);
+        assert_eq!(transport.public_key(key.hash()).await.as_ref(), Ok(&key));
+        assert_eq!(transport.check(&key).await, Ok(()), "{model:?}");
 
         use DeviceFault::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
-        for trouble in [
+        for fault in [
             Off,
             Unplugged,
             Locked,
@@ -44,14 +44,14 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
             CutAnswer,
             EndlessAnswer,
         ] {
-            device.state().fault = Some(trouble);
-            let error = timeout(RESPONSE_TIME_MAX * 3, wire.check(&key))
+            device.state().fault = Some(fault);
+            let error = timeout(RESPONSE_TIME_MAX * 3, transport.check(&key))
                 .await
                 .unwrap()
                 .unwrap_err()
                 .to_string();
             assert!(
-                trouble != Unplugged || error.contains("no device"),
+                fault != Unplugged || error.contains("no device"),
                 "{model:?}: {error}"
             );
             assert!(
@@ -85,10 +85,10 @@ async fn passes_check(
 #[tokio::test]
 async fn an_unfamiliar_403_passes_the_check_only_if_the_signer_has_always_answered_that_way() {
     const UNFAMILIAR: Option<&str> = Some("only consensus messages, please");
-    let (signer, wire, key) = start_mock(Model::Signatory, "http", Curve::P256);
+    let (signer, transport, key) = start_mock(Model::Signatory, "http", Curve::P256);
     signer.state().forbidden = UNFAMILIAR;
     let keys = DeviceKeystore::start(
-        Box::new(wire),
+        Box::new(transport),
         [key.hash()],
         RESPONSE_TIME_MAX,
         watch::Sender::default(),

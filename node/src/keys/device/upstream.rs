@@ -28,7 +28,7 @@ pub(super) struct Device {
 
 impl Device {
     pub(super) fn new(
-        wire: Box<dyn UpstreamTransport>,
+        transport: Box<dyn UpstreamTransport>,
         keys: impl IntoIterator<Item = PublicKeyHash>,
         timeout: Duration,
         changes: watch::Sender<()>,
@@ -42,7 +42,7 @@ impl Device {
             ..DeviceState::default()
         });
         Self {
-            transport: wire,
+            transport,
             timeout,
             queue: Arc::default(),
             state,

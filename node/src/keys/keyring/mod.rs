@@ -80,20 +80,24 @@ impl Keyring {
 
     /// Creates a keyring with a single device. Must be called within a tokio runtime.
     pub fn from_device(
-        wire: Box<dyn UpstreamTransport>,
+        transport: Box<dyn UpstreamTransport>,
         keys: impl IntoIterator<Item = PublicKeyHash>,
     ) -> Self {
         let keyring = Self::default();
-        let device =
-            DeviceKeystore::start(wire, keys, Times::DEVICE_TIMEOUT, keyring.changes.clone());
+        let device = DeviceKeystore::start(
+            transport,
+            keys,
+            Times::DEVICE_TIMEOUT,
+            keyring.changes.clone(),
+        );
         keyring.devices.set(vec![device]).ok();
         keyring
     }
 
     /// Sets the authorized keys that shares trust by default, like the `bakers` setting.
     #[must_use]
-    pub fn with_default_authorized_keys(mut self, bakers: Vec<PublicKey>) -> Self {
-        self.trust.set_default_authorized_keys(bakers);
+    pub fn with_default_authorized_keys(mut self, keys: Vec<PublicKey>) -> Self {
+        self.trust.set_default_authorized_keys(keys);
         self
     }
 
@@ -340,7 +344,7 @@ impl Keyring {
         // share works before deleting the full key.
         if self.held_shares(key).is_some() {
             deterministic = deterministic.or(Some(true));
-            error = self.check_shared(key, policy).err();
+            error = self.check_threshold_key(key, policy).err();
         }
 
         KeyStatus {
@@ -504,8 +508,8 @@ impl Keyring {
             .collect()
     }
 
-    /// Like [`Self::holding`], but only if some request could satisfy both `policy` and the local
-    /// trust state.
+    /// Like [`Self::held_shares`], but only if some request could satisfy both `policy` and the
+    /// local trust state.
     pub fn usable_held_shares(&self, key: &PublicKeyHash, policy: &Policy) -> Option<HeldShares> {
         let authorized = &policy.authorized_keys;
         let accepts_requests = authorized.is_empty()
@@ -513,19 +517,19 @@ impl Keyring {
                 .iter()
                 .any(|baker| self.share_authorized_keys(key).contains(baker));
 
-        let holding = self.held_shares(key)?;
+        let held = self.held_shares(key)?;
         if !accepts_requests || self.shares(key).is_err() {
             return None;
         }
-        Some(holding)
+        Some(held)
     }
 
     /// Returns the keys for which this node holds shares, but none from the newest known split.
     pub(crate) fn keys_with_retired_shares(&self) -> Vec<PublicKeyHash> {
         let mut retired = Vec::new();
-        for (key, holding) in self.all_held_shares() {
+        for (key, held) in self.all_held_shares() {
             if let Some(newest) = self.trust.newest_split(&key)
-                && holding.shares.iter().all(|share| share.id != newest)
+                && held.shares.iter().all(|share| share.id != newest)
             {
                 retired.push(key);
             }
@@ -540,8 +544,8 @@ impl Keyring {
         timeout: Duration,
     ) -> Result<(), ExitError> {
         // Record the deletion first, so that even after a crash the shares can't be imported again.
-        for (key, holding) in self.all_held_shares() {
-            let old = holding.old_split_ids();
+        for (key, held) in self.all_held_shares() {
+            let old = held.old_split_ids();
             self.trust.update(|records| {
                 let splits = &mut records.0.entry(key).or_default().splits;
                 splits.deleted.extend(old.intersection(ids));
@@ -556,11 +560,18 @@ impl Keyring {
     }
 
     /// Checks that this node's share of `key` would sign the baker's requests, and only those.
-    fn check_shared(&self, key: &PublicKeyHash, policy: Option<&Policy>) -> Result<(), SignError> {
+    fn check_threshold_key(
+        &self,
+        key: &PublicKeyHash,
+        policy: Option<&Policy>,
+    ) -> Result<(), SignError> {
         self.shares(key)?;
 
-        let bakers = self.share_authorized_keys(key);
-        if let Some(baker) = bakers.iter().find(|baker| self.has_full_key(&baker.hash())) {
+        let trusted = self.share_authorized_keys(key);
+        if let Some(baker) = trusted
+            .iter()
+            .find(|baker| self.has_full_key(&baker.hash()))
+        {
             return Err(SignError::new(format!(
                 "this node has the secret key of the authorized key {baker}, so it could \
                  impersonate your baker; create a new authorized key on the baker host"
@@ -568,17 +579,17 @@ impl Keyring {
         }
 
         match policy {
-            Some(policy) => check_authorized_keys(key, &policy.authorized_keys, &bakers),
+            Some(policy) => check_authorized_keys(key, &policy.authorized_keys, &trusted),
             None => Ok(()),
         }
     }
 
     fn share_problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for (key, holding) in self.all_held_shares() {
+        for (key, held) in self.all_held_shares() {
             if self.share_authorized_keys(&key).is_empty() {
                 problems.push(no_authorized_key_message(&key));
-            } else if !holding.old_split_ids().is_empty() {
+            } else if !held.old_split_ids().is_empty() {
                 problems.push(format!(
                     "this node has an old share of {key}; when every node has the new one, run \
                      `quorate key check`"

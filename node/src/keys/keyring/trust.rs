@@ -1,7 +1,7 @@
 //! The running node's copy of its trust state for threshold keys.
 //!
 //! Every partial signature consults this state, so it is cached in memory and written through to
-//! disk. [`SharedKeys`] defines the file and the rules for changing it.
+//! disk. [`ThresholdKeys`] defines the file and the rules for changing it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,7 +18,7 @@ use crate::keys::threshold_keys::ThresholdKeys;
 #[derive(Default)]
 pub(super) struct TrustStore {
     /// The `bakers` setting, which applies to keys that have no trusted keys of their own.
-    default_bakers: Vec<PublicKey>,
+    default_authorized_keys: Vec<PublicKey>,
     /// Locates the file. Without a configuration, the records exist only in memory.
     config: Option<Config>,
     records: RwLock<ThresholdKeys>,
@@ -35,7 +35,7 @@ impl TrustStore {
     pub(super) fn load(config: &Config) -> Result<Self, ExitError> {
         let records = ThresholdKeys::load(config)?;
         Ok(Self {
-            default_bakers: config.signer.bakers.clone(),
+            default_authorized_keys: config.signer.bakers.clone(),
             config: Some(config.clone()),
             records: RwLock::new(records.clone()),
             saved: Mutex::new(records),
@@ -43,8 +43,8 @@ impl TrustStore {
         })
     }
 
-    pub(super) fn set_default_authorized_keys(&mut self, bakers: Vec<PublicKey>) {
-        self.default_bakers = bakers;
+    pub(super) fn set_default_authorized_keys(&mut self, keys: Vec<PublicKey>) {
+        self.default_authorized_keys = keys;
     }
 
     /// Picks up the changes that commands have made to the file.
@@ -77,7 +77,7 @@ impl TrustStore {
     pub(super) fn authorized_keys(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
         self.records
             .read()
-            .authorized_keys(key, &self.default_bakers)
+            .authorized_keys(key, &self.default_authorized_keys)
     }
 
     pub(super) fn newest_split(&self, key: &PublicKeyHash) -> Option<Digest> {
@@ -104,7 +104,7 @@ impl TrustStore {
                     record.splits.add(Some(split.clone()));
                 }
             }
-            records.apply_revocations(&state, &self.default_bakers);
+            records.apply_revocations(&state, &self.default_authorized_keys);
         });
 
         let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
@@ -243,7 +243,7 @@ mod tests {
             }
         }
 
-        fn bakers_after_restart(&self) -> Vec<PublicKey> {
+        fn authorized_keys_after_restart(&self) -> Vec<PublicKey> {
             TrustStore::load(&self.config)
                 .unwrap()
                 .authorized_keys(&self.key)
@@ -254,7 +254,7 @@ mod tests {
     fn an_unsaved_revocation_is_saved_by_the_next_update() {
         let failed = FailedSave::new();
         failed.store.update(|_| {}).unwrap();
-        assert_eq!(failed.bakers_after_restart().len(), 1);
+        assert_eq!(failed.authorized_keys_after_restart().len(), 1);
     }
 
     #[test]
@@ -264,20 +264,20 @@ mod tests {
         assert_eq!(failed.store.authorized_keys(&failed.key).len(), 1);
 
         failed.store.update(|_| {}).unwrap();
-        assert_eq!(failed.bakers_after_restart().len(), 1);
+        assert_eq!(failed.authorized_keys_after_restart().len(), 1);
     }
 
     #[test]
     fn an_unsaved_revocation_does_not_undo_a_later_key_trust() {
         let failed = FailedSave::new();
-        let both = failed.bakers_after_restart();
+        let both = failed.authorized_keys_after_restart();
         ThresholdKeys::update(&failed.config, |records| {
             records.0.get_mut(&failed.key).unwrap().trust(both.clone());
         })
         .unwrap();
 
         failed.store.update(|_| {}).unwrap();
-        assert_eq!(failed.bakers_after_restart(), both);
+        assert_eq!(failed.authorized_keys_after_restart(), both);
     }
 
     #[test]

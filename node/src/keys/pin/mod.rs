@@ -161,9 +161,9 @@ impl PinStore for PinSource {
             before.filter(|before| file_version(source).as_ref() == Some(before));
 
         // Don't spend one of the token's few attempts on a PIN that was probably saved incorrectly.
-        if let Some(oddity) = pin.hidden_character_hint() {
+        if let Some(character) = pin.hidden_character_hint() {
             return Err(format!(
-                "the PIN in {source} has {oddity}, so it was not tried; correct the PIN"
+                "the PIN in {source} has {character}, so it was not tried; correct the PIN"
             ));
         }
         Ok(Pin::new(pin.as_bytes()))
@@ -188,12 +188,12 @@ impl PinStore for PinSource {
             .is_some_and(|file| file.exists())
     }
 
-    fn set_accepted(&self, token: &Token, worked: bool) -> Result<(), String> {
+    fn set_accepted(&self, token: &Token, accepted: bool) -> Result<(), String> {
         let Some(marker) = self.accepted_marker(token) else {
             return Ok(());
         };
 
-        let result = if worked {
+        let result = if accepted {
             disk::create_dir(&self.dir).and_then(|()| disk::write_atomically(&marker, &[]))
         } else {
             disk::remove(&marker)

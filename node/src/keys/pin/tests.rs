@@ -163,9 +163,9 @@ fn a_pin_counts_as_accepted_until_its_file_changes_r28() {
     disk::write_atomically(&file, &[b"1234"]).unwrap();
     let first = restarted();
     assert!(!first.was_accepted(&hsm));
-    for worked in [true, false, true] {
-        first.set_accepted(&hsm, worked).unwrap();
-        assert_eq!(restarted().was_accepted(&hsm), worked);
+    for accepted in [true, false, true] {
+        first.set_accepted(&hsm, accepted).unwrap();
+        assert_eq!(restarted().was_accepted(&hsm), accepted);
     }
     assert!(!restarted().was_accepted(&token("2")));
 

@@ -297,7 +297,7 @@ fn a_pin_with_stray_characters_is_not_tried_r28() {
     let keys = TestKeys::new();
     let source = pin::PinSource::new(Some(PasswordSource::File(keys.password())), keys.dir.path());
 
-    for (saved, unseen) in [
+    for (saved, hint) in [
         ("12345678\n", None),
         ("\u{feff}12345678\r\n", None),
         ("user:pass word\n", None),
@@ -308,10 +308,10 @@ fn a_pin_with_stray_characters_is_not_tried_r28() {
         ("\"12345678\"\n", Some("quotes around it")),
     ] {
         keys.write(&keys.password(), saved, 0o600);
-        match (source.read(), unseen) {
+        match (source.read(), hint) {
             (Ok(_), None) => {}
-            (Err(error), Some(unseen)) => {
-                assert!(error.contains(unseen) && !error.contains("1234"), "{error}");
+            (Err(error), Some(hint)) => {
+                assert!(error.contains(hint) && !error.contains("1234"), "{error}");
             }
             (read, _) => panic!("{saved:?}: {read:?}"),
         }

@@ -14,13 +14,15 @@ use crate::keys::threshold_keys::{self, ThresholdKeys};
 /// A format 1 share that version 0.6.0 wrote, encrypted with [`PASSWORD`].
 const GOLDEN: &str = include_str!("format-1.share");
 
-fn split(whole: &SecretKey) -> BTreeMap<NodeId, ShareFile> {
-    let (sharing, secrets) = Sharing::split(whole, 2, &[1, 2, 3].into()).unwrap();
+fn split(full_key: &SecretKey) -> BTreeMap<NodeId, ShareFile> {
+    let (sharing, secrets) = Sharing::split(full_key, 2, &[1, 2, 3].into()).unwrap();
     let file = |holder, secret: SecretKey| ShareFile {
         sharing: sharing.clone(),
         holder,
         split: None,
-        possession: whole.prove_possession(whole.public_key().as_raw()).unwrap(),
+        possession: full_key
+            .prove_possession(full_key.public_key().as_raw())
+            .unwrap(),
         secret: Locked::Encrypted(secret.encrypt(PASSWORD.as_bytes()).unwrap()),
     };
     secrets
@@ -37,9 +39,9 @@ fn a_format_1_share_round_trips() {
     assert_eq!(path, keys.key_dir().join(format!("{}.share", share.key())));
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
 
-    let holding = keys.load().unwrap().held_shares(&share.key()).unwrap();
+    let held = keys.load().unwrap().held_shares(&share.key()).unwrap();
     assert_eq!(
-        holding.shares[0].to_string(),
+        held.shares[0].to_string(),
         "any 2 of nodes 1, 2 and 3 can sign"
     );
 }
@@ -71,9 +73,9 @@ fn format_1_records_load_unless_damaged() {
     let records = ThresholdKeys::load_from_data_dir(&keys.key_dir()).unwrap();
     let share = ShareFile::parse(include_str!("format-2.share")).unwrap();
     assert_eq!(records.0[&share.key()].splits.newest, share.split);
-    let bakers = records.authorized_keys(&share.key(), &[]);
+    let authorized_keys = records.authorized_keys(&share.key(), &[]);
     assert!(
-        bakers.len() == 1 && golden.matches("edpk").count() == 2,
+        authorized_keys.len() == 1 && golden.matches("edpk").count() == 2,
         "one of two is revoked"
     );
 
@@ -150,7 +152,7 @@ fn a_share_with_any_changed_field_is_refused() {
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     let encrypted = other.encrypt(PASSWORD.as_bytes()).unwrap();
 
-    for (field, value, why) in [
+    for (field, value, reason) in [
         ("/format", 3.into(), "format 3"),
         ("/format", 2.into(), "has not signed its `split`"),
         ("/holder", 3.into(), "not the share of its `holder`"),
@@ -178,7 +180,7 @@ fn a_share_with_any_changed_field_is_refused() {
         keys.write(&path, &changed.to_string(), 0o600);
         let (exit, text) = keys.load_error();
         assert!(
-            exit == Exit::Damaged && text.contains(why) && !text.contains("BLsk"),
+            exit == Exit::Damaged && text.contains(reason) && !text.contains("BLsk"),
             "{field}: {text}"
         );
     }
@@ -194,11 +196,11 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
     let share = ShareFile::parse(GOLDEN).unwrap();
     share.store(&keys.key_dir(), None).unwrap();
     let baker = SecretKey::generate(Curve::Ed25519).unwrap();
-    let shares = |node, bakers: &[PublicKey]| {
+    let shares = |node, authorized_keys: &[PublicKey]| {
         let keyring = keys
             .load()
             .unwrap()
-            .with_default_authorized_keys(bakers.to_vec());
+            .with_default_authorized_keys(authorized_keys.to_vec());
         keyring.set_node(node);
         assert!(
             keyring
@@ -211,14 +213,14 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
             .map_err(|error| error.message)
     };
 
-    let bakers = [baker.public_key().clone()];
-    assert_eq!(shares(NodeId(1), &bakers), Ok(1));
+    let authorized_keys = [baker.public_key().clone()];
+    assert_eq!(shares(NodeId(1), &authorized_keys), Ok(1));
     assert_eq!(
         shares(NodeId(1), &[]),
         Err(no_authorized_key_message(&share.key()))
     );
     assert_eq!(
-        shares(NodeId(2), &bakers),
+        shares(NodeId(2), &authorized_keys),
         Err("this node's share belongs to node 1".to_owned())
     );
 }

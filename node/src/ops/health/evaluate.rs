@@ -115,7 +115,9 @@ impl HealthEvaluator {
         }
 
         let passes = |check: &Check| match check {
-            Check::Voter => view.own_id.is_some_and(|me| view.voters.contains(&me)),
+            Check::Voter => view
+                .own_id
+                .is_some_and(|own_id| view.voters.contains(&own_id)),
             Check::Serving => !facts.capabilities.draining && !facts.has_retired,
             Check::Store => facts.capabilities.disk != DiskHealth::Full && !view.is_stuck(),
             Check::Leader => self
@@ -129,12 +131,12 @@ impl HealthEvaluator {
             .collect();
 
         // The grace period only extends readiness. A deposed leader fails `/leader` immediately.
-        let leads = role == NodeRole::Leader && failed.is_empty();
+        let is_ready_leader = role == NodeRole::Leader && failed.is_empty();
         Health {
             role,
             leader,
             failed,
-            is_ready_leader: leads,
+            is_ready_leader,
             fault_tolerance: view.fault_tolerance(&facts.capabilities, &self.times),
         }
     }
@@ -150,11 +152,11 @@ fn passes_key_check(facts: &HealthFacts, role: NodeRole) -> bool {
     role != NodeRole::Leader || !facts.capabilities.keys_as_leader().is_empty()
 }
 
-fn role(me: Option<NodeId>, leader: Option<NodeId>) -> NodeRole {
-    match (me, leader) {
+fn role(own_id: Option<NodeId>, leader: Option<NodeId>) -> NodeRole {
+    match (own_id, leader) {
         (None, _) => NodeRole::Unformed,
         (Some(_), None) => NodeRole::Leaderless,
-        (Some(me), Some(leader)) if me == leader => NodeRole::Leader,
+        (Some(own_id), Some(leader)) if own_id == leader => NodeRole::Leader,
         (Some(_), Some(_)) => NodeRole::Follower,
     }
 }

@@ -369,8 +369,10 @@ async fn every_series_exists_before_its_first_count() {
     }
 
     for (kind, reply) in replies {
-        for via in [RequestRoute::Here, RequestRoute::Peer, RequestRoute::Leader] {
-            probe.metrics.count_reply(kind, &reply, via, Duration::ZERO);
+        for route in [RequestRoute::Here, RequestRoute::Peer, RequestRoute::Leader] {
+            probe
+                .metrics
+                .count_reply(kind, &reply, route, Duration::ZERO);
         }
     }
     for stage in [Stage::Commit, Stage::Sign, Stage::Release] {

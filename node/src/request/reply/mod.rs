@@ -49,12 +49,12 @@ impl Reply {
         self.to_http_with(RefusalContext::default())
     }
 
-    /// Returns the HTTP response, using `known` to tailor the advice in a refusal.
-    pub fn to_http_with(&self, known: RefusalContext<'_>) -> Response<Full<Bytes>> {
+    /// Returns the HTTP response, using `context` to tailor the advice in a refusal.
+    pub fn to_http_with(&self, context: RefusalContext<'_>) -> Response<Full<Bytes>> {
         let error = match self {
             Self::Signed { signature, .. } => return signature_response("signature", signature),
             Self::Proven { proof } => return signature_response("bls_prove_possession", proof),
-            Self::Refused(refused) => refused.describe(known),
+            Self::Refused(refused) => refused.describe(context),
             Self::Failed(failed) => failed.describe(),
         };
 
@@ -88,10 +88,10 @@ impl Reply {
     }
 
     /// Describes a refusal or failure, or returns `None` if the request succeeded.
-    pub(crate) fn describe_error(&self, known: RefusalContext<'_>) -> Option<ErrorDescription> {
+    pub(crate) fn describe_error(&self, context: RefusalContext<'_>) -> Option<ErrorDescription> {
         match self {
             Self::Signed { .. } | Self::Proven { .. } => None,
-            Self::Refused(refused) => Some(refused.describe(known)),
+            Self::Refused(refused) => Some(refused.describe(context)),
             Self::Failed(failed) => Some(failed.describe()),
         }
     }

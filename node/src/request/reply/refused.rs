@@ -23,7 +23,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    pub(super) fn describe(&self, known: RefusalContext<'_>) -> ErrorDescription {
+    pub(super) fn describe(&self, context: RefusalContext<'_>) -> ErrorDescription {
         // A refusal is final, and Octez retries none of these statuses.
         let (status, reason) = match &self.refusal {
             Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, Reason::Malformed),
@@ -76,7 +76,7 @@ impl Refused {
         ErrorDescription {
             status,
             reason,
-            text: self.text(known),
+            text: self.text(context),
         }
     }
 
@@ -88,11 +88,11 @@ impl Refused {
         clippy::wildcard_enum_match_arm,
         reason = "the remaining refusals need nothing beyond their `Display` text"
     )]
-    pub fn text(&self, known: RefusalContext<'_>) -> String {
+    pub fn text(&self, context: RefusalContext<'_>) -> String {
         let key = self.key;
         let edit = EditCommand {
             key,
-            policy: known.enrolled.map(|enrolled| &enrolled.policy),
+            policy: context.enrolled.map(|enrolled| &enrolled.policy),
         };
         let (chain, kind) = match self.consensus {
             Some((chain, kind, _)) => (chain.to_string(), kind.name()),
@@ -115,7 +115,7 @@ impl Refused {
                      or 3; {advice}"
                 )
             }
-            Refusal::NotAuthenticated if known.is_proof_of_possession => format!(
+            Refusal::NotAuthenticated if context.is_proof_of_possession => format!(
                 "missing authentication signature field: octez-client sends none for a proof of \
                  possession. Run `quorate key prove-possession {key}` on a node, and pass its \
                  output to octez-client with --consensus-key-pop or --companion-key-pop"
@@ -221,7 +221,7 @@ impl Refused {
             } => format!(
                 "{kind} level {level} and round {round} already signed with different data for key \
                  {key} on {chain}; {}",
-                explain_conflict(known)
+                explain_conflict(context)
             ),
             Refusal::OtherBaker {
                 level_round: LevelRound { level, round },
@@ -273,8 +273,8 @@ impl Refused {
 }
 
 /// Lists the likely causes of two different messages for the same level and round.
-fn explain_conflict(known: RefusalContext<'_>) -> String {
-    let causes = if known.is_threshold_key {
+fn explain_conflict(context: RefusalContext<'_>) -> String {
+    let causes = if context.is_threshold_key {
         "either another baker is using this key, or this baker has lost its state files. Because \
          this is a threshold key, a single compromised node could now double sign; run `quorate \
          check`"
@@ -282,8 +282,8 @@ fn explain_conflict(known: RefusalContext<'_>) -> String {
         "either another baker is using this key, or this baker restarted and built a new message"
     };
 
-    if known.client.is_known() {
-        format!("{causes}. This request came from {}", known.client)
+    if context.client.is_known() {
+        format!("{causes}. This request came from {}", context.client)
     } else {
         causes.to_owned()
     }

@@ -29,11 +29,11 @@ async fn an_undecodable_message_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn unknown_keys_and_plain_http_are_refused() {
     let (world, signer) = start_cluster(3, Curve::Ed25519).await;
-    let stranger = TestSigner::deterministic(Curve::Ed25519).key();
+    let unknown_key = TestSigner::deterministic(Curve::Ed25519).key();
 
     for node in (1..=3).map(NodeId) {
         let reply = world
-            .send(node, sign_request(&stranger, attestation(10, 1)))
+            .send(node, sign_request(&unknown_key, attestation(10, 1)))
             .await;
         assert_eq!(refusal(&reply), Refusal::UnknownKey);
         assert_eq!(reply.to_http().status(), 404);
@@ -74,10 +74,10 @@ async fn only_authorized_clients_get_a_signature() {
         SignerRequest::Sign(sign)
     };
 
-    let stranger = tezos::SecretKey::generate(Curve::Secp256k1).unwrap();
+    let unauthorized_key = tezos::SecretKey::generate(Curve::Secp256k1).unwrap();
     for (node, request, status) in [
         (1, sign_request(&signer.key(), message.clone()), 401),
-        (2, authenticated(&stranger, &message), 403),
+        (2, authenticated(&unauthorized_key, &message), 403),
         (3, authenticated(&client, &attestation(11, 1)), 403),
     ] {
         assert_eq!(

@@ -98,9 +98,9 @@ impl TestSigner {
 
     /// Like [`Self::set_failing`], but with the transient error of an HSM that is restarting.
     pub(crate) fn set_restarting(&self, restarting: bool) {
-        let what = "the token is gone".to_owned();
+        let message = "the token is gone".to_owned();
         self.fail_with(restarting.then_some(SignError {
-            message: what,
+            message,
             restarting,
         }));
     }

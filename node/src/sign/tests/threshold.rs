@@ -43,14 +43,15 @@ impl ThresholdCluster {
         Self::with_splits([&[0]; 3]).await
     }
 
-    /// Starts a cluster in which `holdings[i]` lists the splits that node `i + 1` has shares from.
-    async fn with_splits(holdings: [&[usize]; 3]) -> Self {
+    /// Starts a cluster in which `held_splits[i]` lists the splits that node `i + 1` has shares
+    /// from.
+    async fn with_splits(held_splits: [&[usize]; 3]) -> Self {
         let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
         let baker = SecretKey::generate(Curve::Ed25519).unwrap();
         let splits = [split(&full_key), split(&full_key)];
-        let holdings: BTreeMap<NodeId, _> = (1..).map(NodeId).zip(holdings).collect();
+        let held_splits: BTreeMap<NodeId, _> = (1..).map(NodeId).zip(held_splits).collect();
         let keyring = |node: NodeId| {
-            let shares = holdings[&node]
+            let shares = held_splits[&node]
                 .iter()
                 .map(|split| Arc::clone(&splits[*split][&node]));
             let keyring = Keyring::default().with_shares(shares);
@@ -180,10 +181,10 @@ async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() 
     let granted = bls_attestation(10, 1);
 
     assert_signed(&cluster.send(NodeId(1), granted.clone()).await);
-    let unsigned = cluster.request(None, granted.clone());
+    let unauthenticated = cluster.request(None, granted.clone());
     assert!(
         cluster
-            .request_partial(unsigned.clone())
+            .request_partial(unauthenticated.clone())
             .await
             .unwrap_err()
             .contains("no authentication")
@@ -191,7 +192,7 @@ async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() 
 
     let reply = cluster
         .world
-        .send(NodeId(1), SignerRequest::Sign(unsigned))
+        .send(NodeId(1), SignerRequest::Sign(unauthenticated))
         .await;
     assert_eq!(refusal(&reply), Refusal::NotAuthenticated);
 
@@ -265,8 +266,8 @@ async fn a_threshold_key_proves_possession_but_refuses_operations() {
 #[tokio::test(start_paused = true)]
 async fn signing_requires_two_shares_from_the_same_split() {
     let message = bls_attestation(10, 1);
-    for holdings in [[&[0, 1][..], &[0], &[1]], [&[1], &[0, 1], &[0, 1]]] {
-        let cluster = ThresholdCluster::with_splits(holdings).await;
+    for held_splits in [[&[0, 1][..], &[0], &[1]], [&[1], &[0, 1], &[0, 1]]] {
+        let cluster = ThresholdCluster::with_splits(held_splits).await;
         let combined = signature(&cluster.send(NodeId(1), message.clone()).await);
         assert_eq!(combined, cluster.full_key.sign(&message));
     }
@@ -325,9 +326,9 @@ async fn an_invalid_partial_signature_is_discarded() {
         cluster.baker.sign(b""),
     ];
 
-    for (level, part) in (10..).zip(wrong) {
+    for (level, partial) in (10..).zip(wrong) {
         let compromised = &cluster.world.nodes[&byzantine].node.cluster;
-        compromised.set_key_holder(Arc::new(ByzantineNode([(id, part)].into())));
+        compromised.set_key_holder(Arc::new(ByzantineNode([(id, partial)].into())));
         let message = bls_attestation(level, 1);
         assert_eq!(
             signature(&cluster.send(leader, message.clone()).await),

@@ -40,8 +40,8 @@ pub trait UpstreamTransport: std::fmt::Display + Send + Sync {
 
 /// A message taken from a grant or a permit.
 ///
-/// Only the device keystore can construct this type, so no other code can use a [`Wire`] to sign
-/// arbitrary bytes.
+/// Only the device keystore can construct this type, so no other code can use an
+/// [`UpstreamTransport`] to sign arbitrary bytes.
 #[derive(Debug)]
 pub struct AuthorizedMessage(pub(super) Vec<u8>);
 

@@ -42,15 +42,15 @@ async fn a_key_removed_from_octez_signer_does_not_make_the_signer_unreachable() 
 #[tokio::test]
 async fn a_signer_that_closes_every_connection_is_unreachable() {
     let (device, signer, key) = start_signer(Model::OctezSigner, "tcp", Curve::Ed25519);
-    for trouble in [DeviceFault::Off, DeviceFault::CutAnswer] {
-        device.state().fault = Some(trouble);
+    for fault in [DeviceFault::Off, DeviceFault::CutAnswer] {
+        device.state().fault = Some(fault);
         for result in [
             signer.check(&key).await,
             signer.public_key(key.hash()).await.map(drop),
         ] {
             assert!(
                 matches!(result, Err(UpstreamError::NoResponse(_))),
-                "{trouble:?}: {result:?}"
+                "{fault:?}: {result:?}"
             );
         }
     }
