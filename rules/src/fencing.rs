@@ -38,10 +38,10 @@ impl FencingOrder {
         self.digest
     }
 
-    /// Returns whether `orders` contains a valid signature of this order by an enrolled key.
-    pub fn has_valid_signature(&self, state: &State, orders: &FencingSignatures) -> bool {
+    /// Returns whether `signatures` contains a valid signature of this order by an enrolled key.
+    pub fn has_valid_signature(&self, state: &State, signatures: &FencingSignatures) -> bool {
         // The sender isn't trusted yet, so limit how many signatures it can make us verify.
-        orders
+        signatures
             .iter()
             .take(FENCING_SIGNATURES_MAX)
             .any(|(hash, signature)| {

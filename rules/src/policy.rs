@@ -308,22 +308,22 @@ fn check_authentication(
     }
 
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
-    let client = find_authenticating_key(&key.policy.authorized_keys, signed, text)
+    let authorized = find_authenticating_key(&key.policy.authorized_keys, signed, text)
         .ok_or(Refusal::BadAuthentication)?;
-    Ok(Some(client.hash()))
+    Ok(Some(authorized.hash()))
 }
 
-/// Finds the client whose key verifies `signature`, a Base58Check signature of `signed`.
+/// Finds the authorized key that verifies `signature`, a Base58Check signature of `signed`.
 pub fn find_authenticating_key<'a>(
-    clients: &'a [PublicKey],
+    authorized_keys: &'a [PublicKey],
     signed: &[u8],
     signature: &str,
 ) -> Option<&'a PublicKey> {
-    clients.iter().find(|client| {
+    authorized_keys.iter().find(|authorized| {
         // Octez can produce P-256 signatures with a high s. Accepting both forms is harmless here,
         // because an authentication signature is never published.
-        Signature::parse(client.curve(), signature)
-            .is_ok_and(|signature| client.verify(signed, &signature.normalized()).is_ok())
+        Signature::parse(authorized.curve(), signature)
+            .is_ok_and(|signature| authorized.verify(signed, &signature.normalized()).is_ok())
     })
 }
 

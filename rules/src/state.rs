@@ -236,11 +236,11 @@ impl Policy {
 
     /// Returns the hash of the authorized key, if there is exactly one.
     pub fn sole_authorized_key(&self) -> Option<PublicKeyHash> {
-        let clients = self.authorized_key_hashes();
-        if clients.len() != 1 {
+        let hashes = self.authorized_key_hashes();
+        if hashes.len() != 1 {
             return None;
         }
-        clients.first().copied()
+        hashes.first().copied()
     }
 }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::{Code, Severity, Status};
 
-/// How long a [`Cost::Soon`] problem must last to trigger an alert. A reboot takes less.
+/// How long a [`Severity::Soon`] problem must last to trigger an alert. A reboot takes less.
 const GRACE_MINUTES: u64 = 15;
 /// How long the pings then pause. This exceeds the grace time that the manual recommends.
 const PAUSE_MINUTES: u64 = 10;
 /// How often the pause repeats. Pings resume in between, so that an outage raises a new alert.
 const REPEAT_MINUTES: u64 = 24 * 60;
 
-/// Tracks how long each [`Cost::Soon`] problem has lasted.
+/// Tracks how long each [`Severity::Soon`] problem has lasted.
 ///
 /// Followers track this too, so a change of leader doesn't restart the grace period.
 #[derive(Debug, Default)]

@@ -43,8 +43,8 @@ pub enum Severity {
 }
 
 labels! {
-    /// Identifies a kind of problem. Problems of equal cost are listed in this order, which puts
-    /// likely causes before their effects.
+    /// Identifies a kind of problem. Problems of equal severity are listed in this order, which
+    /// puts likely causes before their effects.
     Code {
         OtherSigner = "other_signer",
         Rival = "rival",

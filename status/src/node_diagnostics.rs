@@ -90,7 +90,7 @@ pub struct SigningLatency {
     pub slowest_us: u64,
 }
 
-/// A group of unsigned requests with the same key, message kind and reason.
+/// A group of rejected requests with the same key, message kind and reason.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RejectionStats {
     pub last: RejectedRequest,

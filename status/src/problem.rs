@@ -24,10 +24,10 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem without advice.
-    pub fn new(code: Code, cost: Severity, diagnosis: impl Into<String>) -> Self {
+    pub fn new(code: Code, severity: Severity, diagnosis: impl Into<String>) -> Self {
         Self {
             code,
-            cost,
+            cost: severity,
             what: diagnosis.into(),
             next: String::new(),
             commands: Vec::new(),
@@ -37,19 +37,19 @@ impl Problem {
 
     /// Adds a fix.
     #[must_use]
-    pub fn with_fix(self, next: impl Into<String>) -> Self {
+    pub fn with_fix(self, fix: impl Into<String>) -> Self {
         Self {
-            next: next.into(),
+            next: fix.into(),
             ..self
         }
     }
 
-    /// Adds a fix that leads up to a command. A colon is appended to `next`.
+    /// Adds a fix that leads up to a command. A colon is appended to `fix`.
     #[must_use]
-    pub fn with_command(self, next: impl fmt::Display, command: impl Into<String>) -> Self {
+    pub fn with_command(self, fix: impl fmt::Display, command: impl Into<String>) -> Self {
         Self {
             commands: vec![command.into()],
-            ..self.with_fix(format!("{next}:"))
+            ..self.with_fix(format!("{fix}:"))
         }
     }
 
@@ -69,7 +69,7 @@ impl Problem {
         self.cost <= Severity::Now
     }
 
-    /// Returns the cost by which to rank and label this problem on a screen.
+    /// Returns the severity by which to rank and label this problem on a screen.
     pub fn display_severity(&self) -> Severity {
         // No alert fires during the first minutes, but whoever is looking should act now.
         if self.code == Code::BakerSilent && self.cost == Severity::Later {

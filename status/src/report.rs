@@ -18,7 +18,7 @@ use crate::{
 
 /// Limits problems of one kind, which would otherwise bury the rest in a cluster with many keys.
 const SIMILAR_PROBLEMS_MAX: usize = 4;
-const UNSIGNED_REQUESTS_MAX: usize = 10;
+const REJECTED_REQUESTS_MAX: usize = 10;
 
 /// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -62,7 +62,7 @@ impl Status {
             .map(|requests| requests.last.clone())
             .collect();
         unsigned.sort_by_key(|request| request.age_s);
-        unsigned.truncate(UNSIGNED_REQUESTS_MAX);
+        unsigned.truncate(REJECTED_REQUESTS_MAX);
 
         let problems = collapse_similar(&diagnosed);
         Self {
@@ -104,7 +104,7 @@ impl Status {
 
     /// Returns whether this cluster has no enabled key because it deferred to another signer.
     pub fn has_deferred_to_other_signer(&self) -> bool {
-        let is_ours = |key| self.keys.is_empty() || self.keys.iter().any(|today| today.key == key);
+        let is_ours = |key| self.keys.is_empty() || self.keys.iter().any(|stats| stats.key == key);
         let has_rival = self.rivals.iter().any(|rival| is_ours(rival.key));
         let has_other_signer = self.keys.iter().any(|key| key.other_signer.is_some());
 
@@ -128,9 +128,9 @@ impl Status {
         let unusable = self
             .keys
             .iter()
-            .filter(|today| {
+            .filter(|stats| {
                 self.reachable_voters()
-                    .all(|node| node.can_sign.get(&today.key) == Some(&false))
+                    .all(|node| node.can_sign.get(&stats.key) == Some(&false))
             })
             .count();
         if unusable > 0 {
@@ -148,7 +148,7 @@ impl Status {
         format!("Fault tolerance: {may_fail} {noun}.")
     }
 
-    /// Returns the unsigned requests, apart from those that an observation period is meant to
+    /// Returns the rejected requests, apart from those that an observation period is meant to
     /// refuse. The key's own summary explains that period for as long as it lasts.
     pub(crate) fn unexpected_rejections(&self) -> impl Iterator<Item = RejectedRequest> {
         self.unsigned
@@ -221,22 +221,22 @@ impl KeyCycleStats {
             blocks_due: key.blocks_due,
             bakers: key.last_level_by_baker.clone(),
             denunciations: key.denunciations,
-            other_signer: key.other_signer.clone().map(|(finding, _)| finding),
+            other_signer: key.other_signer.clone().map(|(proof, _)| proof),
             problem: problem.map(Problem::to_string),
         }
     }
 }
 
 fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
-    if let Some((finding, _)) = &key.other_signer {
-        let evidence = if finding.shown_by.is_some() {
+    if let Some((proof, _)) = &key.other_signer {
+        let evidence = if proof.shown_by.is_some() {
             "signature"
         } else {
             "preattestation"
         };
         return format!(
             "disabled: another signer made this {evidence} for level {} round {}: {}",
-            finding.level, finding.round, finding.signature
+            proof.level, proof.round, proof.signature
         );
     }
 

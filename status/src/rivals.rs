@@ -25,7 +25,7 @@ pub struct OtherSignerProof {
     pub signature: Signature,
     /// The Unix time of the discovery.
     pub at_s: u64,
-    /// The key's generation once this finding has disabled it.
+    /// The key's generation once this proof has disabled it.
     pub generation: u64,
     /// The competing node that presented the signature, or `None` if it came from the mempool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -161,7 +161,7 @@ impl OldNode {
         Self::unfenced_or_running(state, &BTreeSet::new())
     }
 
-    /// Like [`Self::all`], but includes `running` nodes even if the operator declared them gone.
+    /// Like [`Self::unfenced`], but includes `running` nodes that the operator declared gone.
     pub fn unfenced_or_running(state: &State, running: &BTreeSet<Fingerprint>) -> Vec<Self> {
         let mut nodes = Vec::new();
         for (mut node, has_stopped) in Self::lost(state) {

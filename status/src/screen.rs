@@ -34,13 +34,13 @@ impl Status {
                 .collect(),
         );
 
-        let mut unsigned: Vec<_> = self
+        let mut rejected: Vec<_> = self
             .unexpected_rejections()
             .map(|request| format!("  {request}"))
             .collect();
-        if !unsigned.is_empty() {
-            unsigned.insert(0, "requests that were not signed:".to_owned());
-            sections.push(unsigned);
+        if !rejected.is_empty() {
+            rejected.insert(0, "requests that were not signed:".to_owned());
+            sections.push(rejected);
         }
         sections.push(self.own_lines());
 

@@ -33,7 +33,7 @@ pub fn single_line(text: &str) -> String {
     escape_invisible(&truncated.replace('\n', " "))
 }
 
-/// Deserializes a string and sanitizes it with [`line()`], for `#[serde(deserialize_with)]`.
+/// Deserializes a string and sanitizes it with [`single_line`], for `#[serde(deserialize_with)]`.
 ///
 /// # Errors
 /// Returns an error if the value isn't a string.
@@ -42,7 +42,7 @@ pub fn deserialize_line<'de, D: Deserializer<'de>>(deserializer: D) -> Result<St
     Ok(single_line(&text))
 }
 
-/// Like [`read_line`], for an optional field.
+/// Like [`deserialize_line`], for an optional field.
 ///
 /// # Errors
 /// Returns an error if the value is present but isn't a string.

@@ -53,7 +53,7 @@ pub(super) fn reset_login_attempts(token_ids: &BTreeSet<String>) {
 pub(super) struct LoginAttempts {
     pub(super) pin: Pin,
     /// Whether the token has accepted this PIN before.
-    worked: bool,
+    was_accepted: bool,
     last_failure: Option<FailedLogin>,
     /// Whether the token started flagging a wrong PIN after one of our failures.
     suspect: bool,
@@ -68,10 +68,10 @@ struct FailedLogin {
 }
 
 impl LoginAttempts {
-    pub(super) const fn new(pin: Pin, worked: bool) -> Self {
+    pub(super) const fn new(pin: Pin, was_accepted: bool) -> Self {
         Self {
             pin,
-            worked,
+            was_accepted,
             last_failure: None,
             suspect: false,
             strikes: 0,
@@ -82,14 +82,18 @@ impl LoginAttempts {
     /// Clears the failures, but remembers whether the PIN has worked. Operators often reload during
     /// an outage, which must not make a good PIN look untested.
     pub(super) fn reset(&mut self) {
-        *self = Self::new(self.pin.clone(), self.worked);
+        *self = Self::new(self.pin.clone(), self.was_accepted);
     }
 
     /// Takes the token's current flags into account, and fails if the PIN must not be tried now.
     ///
-    /// `worked` is the PIN store's record, which another process may have updated.
-    pub(super) fn begin_login(&mut self, token: &Token, worked: bool) -> Result<(), HsmError> {
-        if worked && !self.worked {
+    /// `was_accepted` is the PIN store's record, which another process may have updated.
+    pub(super) fn begin_login(
+        &mut self,
+        token: &Token,
+        was_accepted: bool,
+    ) -> Result<(), HsmError> {
+        if was_accepted && !self.was_accepted {
             *self = Self::new(self.pin.clone(), true);
         }
         let Some(FailedLogin {
@@ -126,8 +130,8 @@ impl LoginAttempts {
     pub(super) fn record_failure(&mut self, token: &Token, error: &HsmError) {
         // Hangs and crashes are ambiguous too, because the token may already have seen the PIN.
         let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
-        let may_be_wrong = !self.worked || token.pin == PinState::WrongTried;
-        let looks_wrong = !self.worked && token.pin == PinState::WrongTried;
+        let may_be_wrong = !self.was_accepted || token.pin == PinState::WrongTried;
+        let looks_wrong = !self.was_accepted && token.pin == PinState::WrongTried;
         if self.suspect || looks_wrong || (is_ambiguous && may_be_wrong) {
             self.strikes = self.strikes.saturating_add(1);
             self.retry_at = Instant::now().checked_add(BACKOFF_STEP.saturating_mul(self.strikes));
@@ -171,7 +175,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_logins_that_may_have_a_wrong_pin_count_r28() {
         let always: Vec<u32> = (0..100).collect();
-        for (worked, kind, states, expected) in [
+        for (was_accepted, kind, states, expected) in [
             (false, Device, [Fine; 2], &always[..]),
             (true, Device, [WrongTried; 2], &always),
             (false, Device, [WrongTried; 2], &[0, 10, 30]),
@@ -184,10 +188,10 @@ mod tests {
             (true, Device, [Fine, WrongTried], &[0, 1, 21]),
             (true, LoginUnclear, [WrongTried; 2], &[0, 10, 30]),
         ] {
-            let mut attempts = LoginAttempts::new(Pin::new(b"1234"), worked);
+            let mut attempts = LoginAttempts::new(Pin::new(b"1234"), was_accepted);
             for _ in 0..2 {
                 let tried = tries(&mut attempts, kind, states).await;
-                assert_eq!(tried, expected, "{worked} {kind:?} {states:?}");
+                assert_eq!(tried, expected, "{was_accepted} {kind:?} {states:?}");
                 attempts.reset();
             }
         }

@@ -111,7 +111,7 @@ impl Ceremony {
     }
 
     /// Generates a key pair, with a random ID unless `name` has one. A `copyable` key can be sent
-    /// to other tokens until [`Self::lock`] is called.
+    /// to other tokens until [`Self::make_unextractable`] is called.
     pub async fn generate(
         &mut self,
         curve: Curve,

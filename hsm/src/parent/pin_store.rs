@@ -24,7 +24,8 @@ pub trait PinStore: Debug + Send + Sync {
 
     /// Tries to lock the login of a token, so that no other process of this node tries a PIN.
     ///
-    /// The lock is taken before [`Self::was_rejected`] and held until after [`Self::reject`].
+    /// The lock is taken before [`Self::was_rejected`] and held until after
+    /// [`Self::record_rejection`].
     /// Otherwise, several processes with the same wrong PIN would each use up a try.
     ///
     /// # Errors
@@ -46,8 +47,9 @@ pub trait PinStore: Debug + Send + Sync {
         false
     }
 
-    /// Records the answer for [`Self::has_worked`], without storing anything derived from the PIN.
-    fn set_accepted(&self, _token: &Token, _worked: bool) -> Result<(), String> {
+    /// Records the answer for [`Self::was_accepted`], without storing anything derived from the
+    /// PIN.
+    fn set_accepted(&self, _token: &Token, _accepted: bool) -> Result<(), String> {
         Ok(())
     }
 
@@ -137,8 +139,8 @@ impl PinStore for CachedPinStore {
         self.store.was_accepted(token)
     }
 
-    fn set_accepted(&self, token: &Token, worked: bool) -> Result<(), String> {
-        self.store.set_accepted(token, worked)
+    fn set_accepted(&self, token: &Token, accepted: bool) -> Result<(), String> {
+        self.store.set_accepted(token, accepted)
     }
 
     fn clear_rejected(&self) -> Result<(), String> {

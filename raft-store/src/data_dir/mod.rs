@@ -64,7 +64,7 @@ use crate::rollback_guard::RollbackGuard;
 pub struct DataDir {
     // Declared first, so that the final guard is written before anything else is dropped.
     periodic_writer: Mutex<Option<Box<dyn Debug + Send>>>,
-    /// The result of [`DataDir::read_ahead`], until [`DataDir::open_store`] takes it.
+    /// The result of [`DataDir::preopen_store_during`], until [`DataDir::open_store`] takes it.
     preopened_log: Mutex<Option<Result<Log, StoreError>>>,
     identity: Mutex<Arc<Identity>>,
     boot: Boot,

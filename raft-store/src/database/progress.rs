@@ -112,7 +112,8 @@ impl Progress {
     pub(crate) fn complete(&self, completions: impl IntoIterator<Item = Completion>) {
         for Completion { effect, waiter } in completions {
             // Notify the waiter last, so that nothing is acknowledged before it has been audited.
-            // Until then the write counts as pending, so a hung audit sink shows up in `delay`.
+            // Until then the write counts as pending, so a hung audit sink shows up in
+            // `pending_write_age`.
             self.apply(effect);
             self.pending_since.lock().pop_front();
 

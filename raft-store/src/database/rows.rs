@@ -33,12 +33,12 @@ impl ColumnFamilyId {
     }
 }
 
-// The keys in `Family::Meta`.
+// The keys in `ColumnFamilyId::Meta`.
 pub(crate) const VOTE: &[u8] = b"vote";
 pub(crate) const PURGED: &[u8] = b"purged";
 pub(super) const COMMITTED: &[u8] = b"committed";
 
-// The keys in `Family::State`.
+// The keys in `ColumnFamilyId::State`.
 pub(super) const APPLIED: &[u8] = b"applied";
 pub(super) const MEMBERSHIP: &[u8] = b"membership";
 pub(super) const STATE_ROW_PREFIX: &[u8] = b"row/";
@@ -119,7 +119,7 @@ fn entry_error(database: &Path, key: &[u8], value: &[u8], error: &CodecError) ->
     StoreError::undecodable(database, &describe_log_key(key), error)
 }
 
-/// Describes a key in [`Family::Log`] for an error message.
+/// Describes a key in [`ColumnFamilyId::Log`] for an error message.
 pub(super) fn describe_log_key(key: &[u8]) -> String {
     match <[u8; 8]>::try_from(key) {
         Ok(index) => format!("log entry {}", u64::from_be_bytes(index)),

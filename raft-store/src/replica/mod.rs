@@ -205,7 +205,8 @@ impl Replica {
     }
 
     /// Commits an operator's command. Earlier requests can still be signed until every node has
-    /// applied the entry and has nothing [outstanding](Self::outstanding) from before it.
+    /// applied the entry and has nothing [outstanding](Self::lowest_outstanding_index) from before
+    /// it.
     ///
     /// # Errors
     /// Fails if the entry isn't known to be committed. It is safe to retry the command.

@@ -17,14 +17,15 @@ thread_local! {
 /// The tasks of one run of a simulated node. Clones refer to the same process.
 ///
 /// A process owns the futures passed to [`Self::run`], and everything that they start through
-/// [`spawn`](super::spawn) or [`within`]. They're polled only while the process is running.
+/// [`spawn`](super::spawn) or [`in_current_process`]. They're polled only while the process is
+/// running.
 #[derive(Clone, Debug, Default)]
 pub struct Process(Arc<Mutex<Shared>>);
 
 #[derive(Debug, Default)]
 struct Shared {
     state: State,
-    /// The tasks to wake when the process runs again or has ended.
+    /// The tasks to wake when the process runs again or is killed.
     waiting: Vec<Waker>,
 }
 
@@ -33,7 +34,7 @@ enum State {
     #[default]
     Running,
     Paused,
-    Ended,
+    Killed,
 }
 
 impl Process {
@@ -42,7 +43,7 @@ impl Process {
         Self::default()
     }
 
-    /// Runs `future` as a part of this process. If the process ends first, it never resolves.
+    /// Runs `future` as a part of this process. If the process is killed first, it never resolves.
     pub fn run<F: Future + Send>(
         &self,
         future: F,
@@ -60,7 +61,7 @@ impl Process {
                     future.as_mut().poll(context)
                 }
                 State::Paused => Poll::Pending,
-                State::Ended => {
+                State::Killed => {
                     // Drop the future to release whatever it owns, as the kernel would.
                     slot = None;
                     Poll::Pending
@@ -96,12 +97,12 @@ impl Process {
     /// Kills the process, like `SIGKILL`. Each task is dropped the next time that it wakes up.
     /// Crash the node's disk at the same time, so that destructors can't write to it.
     pub fn kill(&self) {
-        self.set_state(State::Ended);
+        self.set_state(State::Killed);
     }
 
     #[must_use]
     pub fn is_killed(&self) -> bool {
-        self.0.lock().state == State::Ended
+        self.0.lock().state == State::Killed
     }
 
     fn set_state(&self, state: State) {
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_ended_process_drops_its_tasks() {
+    async fn a_killed_process_drops_its_tasks() {
         let process = Process::new();
         let count = spawn_counter(&process);
         sleep(Duration::from_millis(450)).await;
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_paused_process_can_be_ended() {
+    async fn a_paused_process_can_be_killed() {
         let process = Process::new();
         let count = spawn_counter(&process);
         sleep(Duration::from_millis(450)).await;

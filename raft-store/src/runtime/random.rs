@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn a_seed_determines_the_random_numbers() {
         let [first, again, other] = [7, 7, 8].map(|value| {
-            let _seeded = seed(value);
+            let _guard = seed(value);
             draws()
         });
 
@@ -70,8 +70,8 @@ mod tests {
 
     #[test]
     fn random_numbers_vary_once_the_seed_is_dropped() {
-        let seeded = seed(7);
-        drop(seeded);
+        let guard = seed(7);
+        drop(guard);
         assert_ne!(draws(), draws());
     }
 }

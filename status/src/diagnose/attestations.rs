@@ -69,8 +69,8 @@ impl Activity {
 }
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    let quiet_s = attestation_gap_s(key);
-    let is_prolonged = quiet_s >= facts.minutes_to_seconds(ALERT_MINUTES);
+    let gap_s = attestation_gap_s(key);
+    let is_prolonged = gap_s >= facts.minutes_to_seconds(ALERT_MINUTES);
     let sees_chain = key.missed_attestations.is_some();
 
     // Without the chain, a long pause has to be treated as an outage.
@@ -89,27 +89,27 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
             is_presumed_stopped
                 || (!sees_chain
                     && key.attests_most_levels()
-                    && quiet_s >= facts.minutes_to_seconds(1))
+                    && gap_s >= facts.minutes_to_seconds(1))
         }
     };
 
     let misses = if sees_chain { key.miss_streak } else { 0 };
     let should_alert = misses >= ALERT_MISSES || (has_stopped && is_prolonged);
-    let cost = if should_alert {
+    let severity = if should_alert {
         Severity::Now
     } else {
         Severity::Later
     };
 
     if has_stopped {
-        return Some(stopped(facts, key, cost));
+        return Some(stopped(facts, key, severity));
     }
     if misses < WARNING_MISSES {
         return None;
     }
 
     let diagnosis = format!("{} has recently missed {misses} attestations", key.hash);
-    Some(Problem::new(Code::Missed, cost, diagnosis).with_fix(
+    Some(Problem::new(Code::Missed, severity, diagnosis).with_fix(
         "Your baker's requests have been late or intermittent. Read its log, and \
                  check its clock and its octez-node's peers.",
     ))
@@ -135,12 +135,12 @@ pub(crate) fn has_recent_miss_check(key: &KeyFacts) -> bool {
         .is_some_and(|age_s| age_s <= THREE_LEVELS_S)
 }
 
-fn stopped(facts: &Facts, key: &KeyFacts, cost: Severity) -> Problem {
-    let problem = Problem::new(Code::BakerSilent, cost, describe_attestation_gap(key));
+fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
+    let problem = Problem::new(Code::BakerSilent, severity, describe_attestation_gap(key));
     if let Some(notice) = activation_notice(facts, key) {
         return problem.with_fix(format!("The key {notice}."));
     }
-    if let Some(requests) = unsigned_since_attesting(facts, key).next() {
+    if let Some(requests) = rejections_since_attesting(facts, key).next() {
         return problem.with_fix(format!("A request was not signed {}", requests.last));
     }
 
@@ -200,7 +200,7 @@ fn count_rose_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
     key.missed_attestations.is_some()
         && key
             .last_miss_age_s
-            .is_some_and(|missed_s| missed_s.saturating_add(margin_s) < attestation_gap_s(key))
+            .is_some_and(|miss_age_s| miss_age_s.saturating_add(margin_s) < attestation_gap_s(key))
 }
 
 fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
@@ -210,13 +210,13 @@ fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
         .newest()
         .is_some_and(|missed| Some(missed) == last_level(key));
     let was_refused =
-        unsigned_since_attesting(facts, key).any(|requests| !may_be_foreign(requests));
+        rejections_since_attesting(facts, key).any(|requests| !may_be_foreign(requests));
 
     has_recent_misses || was_last_missed || was_refused
 }
 
-/// Returns the unsigned attestation requests that came after the last attestation.
-fn unsigned_since_attesting<'a>(
+/// Returns the rejected attestation requests that came after the last attestation.
+fn rejections_since_attesting<'a>(
     facts: &'a Facts,
     key: &'a KeyFacts,
 ) -> impl Iterator<Item = &'a RejectionStats> {

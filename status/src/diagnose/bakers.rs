@@ -38,16 +38,16 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut worst_lags = BTreeMap::new();
     for key in facts.enrolled.values() {
-        let paces = baker_progress(key);
+        let progress_by_baker = baker_progress(key);
 
         // A threshold key must have a single baker, so never advise restarting a second one.
-        if facts.shared_keys.contains(&key.hash) && !paces.is_empty() {
+        if facts.shared_keys.contains(&key.hash) && !progress_by_baker.is_empty() {
             problems.push(threshold_key_problem(key));
             continue;
         }
 
-        for (baker, pace) in paces {
-            if let BakerProgress::Behind(levels) = pace
+        for (baker, progress) in progress_by_baker {
+            if let BakerProgress::Behind(levels) = progress
                 && levels > LAG_LEVELS_MAX
             {
                 let lag = Lag {
@@ -67,7 +67,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-/// Returns each baker's pace, or nothing unless the key is enabled and has several bakers.
+/// Returns each baker's progress, or nothing unless the key is enabled and has several bakers.
 pub(crate) fn baker_progress(key: &KeyFacts) -> Vec<(PublicKeyHash, BakerProgress)> {
     if !key.enabled || key.last_level_by_baker.len() < 2 {
         return Vec::new();
@@ -80,7 +80,7 @@ pub(crate) fn baker_progress(key: &KeyFacts) -> Vec<(PublicKeyHash, BakerProgres
         .map_or(0, |level| level.get());
     let age_s = key.last_signature_age_s().unwrap_or(u64::MAX);
 
-    let mut paces = Vec::new();
+    let mut progress_by_baker = Vec::new();
     for (baker, level) in &key.last_level_by_baker {
         // One baker always requests a level first. After a long gap in the rights, the other would
         // briefly look far behind, so give it a level to catch up.
@@ -92,36 +92,36 @@ pub(crate) fn baker_progress(key: &KeyFacts) -> Vec<(PublicKeyHash, BakerProgres
         let had_time = age_s > BLOCK_TIME_S || skipped > 1;
 
         let lag = highest.saturating_sub(level.get());
-        let pace = if lag > 0 && had_time {
+        let progress = if lag > 0 && had_time {
             BakerProgress::Behind(lag)
         } else if age_s < 60 {
             BakerProgress::Active
         } else {
             BakerProgress::Idle
         };
-        paces.push((*baker, pace));
+        progress_by_baker.push((*baker, progress));
     }
-    paces
+    progress_by_baker
 }
 
 /// Describes a key's redundant bakers, as a suffix for its summary line.
 pub(crate) fn summary(key: &KeyFacts) -> String {
-    let paces = baker_progress(key);
-    if paces.is_empty() {
+    let progress_by_baker = baker_progress(key);
+    if progress_by_baker.is_empty() {
         return String::new();
     }
 
-    let total = paces.len();
-    let mut text = match paces
+    let total = progress_by_baker.len();
+    let mut text = match progress_by_baker
         .iter()
-        .filter(|(_, pace)| *pace == BakerProgress::Active)
+        .filter(|(_, progress)| *progress == BakerProgress::Active)
         .count()
     {
         0 => format!("; {total} bakers"),
         active => format!("; {active} of {total} bakers active"),
     };
-    for (baker, pace) in paces {
-        if let BakerProgress::Behind(levels) = pace {
+    for (baker, progress) in progress_by_baker {
+        if let BakerProgress::Behind(levels) = progress {
             text.push_str(&format!(
                 "; {baker} is {} behind",
                 count_noun(levels, "level")

@@ -20,7 +20,7 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
     // If one balancer can fail over, the other clients might only be monitoring a single node.
     let balancers = load_balancers(healthy);
     let can_fail_over = balancers.values().any(|checked| checked.len() > 1);
-    let cost = if can_fail_over {
+    let severity = if can_fail_over {
         Severity::Later
     } else {
         Severity::Soon
@@ -42,11 +42,13 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
             "The load balancer on {host} is not using {}",
             join_with_and(unchecked)
         );
-        problems.push(Problem::new(Code::Balancer, cost, diagnosis).with_command(
-            "Baking will stop if the nodes that it does use fail. To update it and test the \
+        problems.push(
+            Problem::new(Code::Balancer, severity, diagnosis).with_command(
+                "Baking will stop if the nodes that it does use fail. To update it and test the \
              firewalls, run this on that host",
-            connect,
-        ));
+                connect,
+            ),
+        );
     }
     problems
 }

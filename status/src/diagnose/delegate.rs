@@ -9,7 +9,7 @@ use crate::{BLOCK_TIME_S, Code, DelegateKey, Facts, KeyFacts, Problem, Rival, Se
 
 /// Reports the other keys that this key's delegate needs and the cluster can't use.
 pub(super) fn needed_alongside(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
-    let Some((baker, chain)) = key.delegate.as_ref().zip(key.chain) else {
+    let Some((delegate, chain)) = key.delegate.as_ref().zip(key.chain) else {
         return Vec::new();
     };
 
@@ -27,7 +27,7 @@ pub(super) fn needed_alongside(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
             .get(&hash)
             .map(|key| (key.enabled, &key.policy))
     };
-    diagnose_registered_keys(&baker.keys, chain, enrolled, &facts.rivals)
+    diagnose_registered_keys(&delegate.keys, chain, enrolled, &facts.rivals)
 }
 
 /// Reports each of a delegate's registered `keys` that can't sign on `chain`.
@@ -61,13 +61,13 @@ fn needed_key(
     const IF_SAFE: &str = "If no other signer has it, run";
 
     let hash = key.hash;
-    let (cost, subject) = match key.pending {
+    let (severity, subject) = match key.pending {
         None => (Severity::Now, "Your baker".to_owned()),
         Some(cycle) => (Severity::Soon, format!("From cycle {cycle} on, your baker")),
     };
     let problem = |state: &str| {
         let diagnosis = format!("{subject} needs {hash}, which {state}");
-        Problem::new(Code::KeyNeeded, cost, diagnosis).with_key(hash)
+        Problem::new(Code::KeyNeeded, severity, diagnosis).with_key(hash)
     };
 
     let rival = rivals
@@ -104,7 +104,7 @@ pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
     let address = key
         .delegate
         .as_ref()
-        .filter(|baker| baker.is_deactivated)?
+        .filter(|delegate| delegate.is_deactivated)?
         .address;
 
     let diagnosis =

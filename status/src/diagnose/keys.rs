@@ -136,10 +136,10 @@ fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<
 }
 
 fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
-    let Some(baker) = &key.delegate else {
+    let Some(delegate) = &key.delegate else {
         return false;
     };
-    if !baker.signs_with(key.hash) {
+    if !delegate.signs_with(key.hash) {
         return true;
     }
 
@@ -149,7 +149,9 @@ fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
         .enrolled
         .values()
         .filter(|other| other.is_expected_to_bake())
-        .filter(|other| other.delegate.as_ref().map(|baker| baker.address) == Some(baker.address))
+        .filter(|other| {
+            other.delegate.as_ref().map(|owner| owner.address) == Some(delegate.address)
+        })
         .filter_map(KeyFacts::last_attestation_age_s)
         .any(|age_s| Some(age_s) < key.last_signature_age_s())
 }
@@ -158,8 +160,8 @@ fn has_rival(facts: &Facts, key: PublicKeyHash) -> bool {
     facts.rivals.iter().any(|rival| rival.key == key)
 }
 
-fn disabled(key: PublicKeyHash, cost: Severity) -> Problem {
-    Problem::new(Code::KeyDisabled, cost, format!("{key} is disabled"))
+fn disabled(key: PublicKeyHash, severity: Severity) -> Problem {
+    Problem::new(Code::KeyDisabled, severity, format!("{key} is disabled"))
         .with_key(key)
         .with_command(
             "If no other signer has it, run",

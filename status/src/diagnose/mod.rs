@@ -54,12 +54,12 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
 
     // A key that has simply migrated to another cluster isn't a problem while others remain here.
     for rival in rivals.filter(|rival| rival.verdict >= Verdict::Warn) {
-        let cost = if rival.is_dangerous() {
+        let severity = if rival.is_dangerous() {
             Severity::Stake
         } else {
             Severity::Later
         };
-        problems.push(other_signers::rival_problem(rival, cost));
+        problems.push(other_signers::rival_problem(rival, severity));
     }
     problems.extend(facts.old_nodes.iter().map(OldNode::problem));
 

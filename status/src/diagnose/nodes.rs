@@ -16,9 +16,9 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         return vec![no_quorum(facts)];
     }
 
-    // The cost of a failed node depends on what is left of the cluster.
+    // The severity of a node failure depends on what is left of the cluster.
     let can_commit = can_commit(facts);
-    let cost = if !can_commit {
+    let severity = if !can_commit {
         Severity::Now
     } else if facts.has_lost_fault_tolerance() {
         Severity::Soon
@@ -35,7 +35,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
             .iter()
             .filter(|node| node.status.is_in_target_membership())
         {
-            match root_cause(facts, node, cost) {
+            match root_cause(facts, node, severity) {
                 Some(problem) => problems.push(problem),
                 None if node.votes && !node.draining => healthy.push(node),
                 None => {}
@@ -154,7 +154,7 @@ fn no_quorum(facts: &Facts) -> Problem {
 }
 
 /// Returns the most fundamental reason why a node couldn't take over if another one failed.
-fn root_cause(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Problem> {
+fn root_cause(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
     if let Some(reason) = distrust_reason(facts, node) {
         let state = format!("is not trusted: {reason}");
         let fix = format!(
@@ -162,16 +162,17 @@ fn root_cause(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Proble
             node.name
         );
         return Some(
-            node_problem(node, Code::NotTrusted, cost, &state).with_command(fix, "quorate check"),
+            node_problem(node, Code::NotTrusted, severity, &state)
+                .with_command(fix, "quorate check"),
         );
     }
     if !node.is_responsive() {
-        return Some(unreachable(facts, node, cost));
+        return Some(unreachable(facts, node, severity));
     }
 
-    address_changed(node, cost)
-        .or_else(|| not_replicating(facts, node, cost))
-        .or_else(|| missing_keys(facts, node, cost))
+    address_changed(node, severity)
+        .or_else(|| not_replicating(facts, node, severity))
+        .or_else(|| missing_keys(facts, node, severity))
 }
 
 fn distrust_reason<'a>(facts: &'a Facts, node: &'a NodeReport) -> Option<&'a String> {
@@ -187,7 +188,7 @@ fn distrust_reason<'a>(facts: &'a Facts, node: &'a NodeReport) -> Option<&'a Str
         .find_map(|peer| peer.facts.distrust_reason.as_ref())
 }
 
-fn address_changed(node: &NodeReport, cost: Severity) -> Option<Problem> {
+fn address_changed(node: &NodeReport, severity: Severity) -> Option<Problem> {
     if !node.faults().contains(&Fault::AddressGone) {
         return None;
     }
@@ -198,12 +199,12 @@ fn address_changed(node: &NodeReport, cost: Severity) -> Option<Problem> {
         node.address.without_default_port()
     );
     Some(
-        Problem::new(Code::NewAddress, cost, diagnosis)
+        Problem::new(Code::NewAddress, severity, diagnosis)
             .with_command(format!("On {name}, run"), "quorate setup"),
     )
 }
 
-fn not_replicating(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Problem> {
+fn not_replicating(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
     if !node.votes {
         return None;
     }
@@ -212,7 +213,9 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<P
     if node.facts.stuck == Some(StuckReason::Disk) {
         let state = "is reachable, but writes to its disk or audit file are hanging";
         let fix = format!("{KEEP_RUNNING} On {name}, run");
-        return Some(node_problem(node, Code::DiskHangs, cost, state).with_command(fix, "dmesg"));
+        return Some(
+            node_problem(node, Code::DiskHangs, severity, state).with_command(fix, "dmesg"),
+        );
     }
 
     let cut_off: Vec<_> = facts
@@ -226,7 +229,7 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<P
             join_with_and(cut_off),
             node.address
         );
-        return Some(Problem::new(Code::LinkCut, cost, diagnosis).with_fix(format!(
+        return Some(Problem::new(Code::LinkCut, severity, diagnosis).with_fix(format!(
             "{KEEP_RUNNING} Check the firewalls for this port, and the MTU. If {name} has a new \
              address, run `quorate setup` there."
         )));
@@ -243,18 +246,18 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<P
     if is_outdated {
         let state = "is behind, and runs an older version that may be unable to read the log";
         let fix = format!("{KEEP_RUNNING} Upgrade {name} to the version that they run.");
-        return Some(node_problem(node, Code::NodeBehind, cost, state).with_fix(fix));
+        return Some(node_problem(node, Code::NodeBehind, severity, state).with_fix(fix));
     }
 
     let state = "is reachable, but has fallen behind the leader";
     let fix = format!("{KEEP_RUNNING} If it does not catch up, read the log on {name}");
     Some(
-        node_problem(node, Code::NodeBehind, cost, state)
+        node_problem(node, Code::NodeBehind, severity, state)
             .with_command(fix, "journalctl -u quorate"),
     )
 }
 
-fn missing_keys(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Problem> {
+fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
     let missing = node
         .unusable_keys()
         .filter(|key| facts.can_sign(*key))
@@ -264,7 +267,7 @@ fn missing_keys(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Prob
     }
 
     let state = format!("cannot sign with {missing} of {} keys", node.can_sign.len());
-    let problem = node_problem(node, Code::KeyMissing, cost, &state);
+    let problem = node_problem(node, Code::KeyMissing, severity, &state);
 
     if let Some(fault) = node.keystore_fault() {
         return Some(problem.with_fix(format!("The node reports: {fault}")));
@@ -285,7 +288,7 @@ fn missing_keys(facts: &Facts, node: &NodeReport, cost: Severity) -> Option<Prob
     ))
 }
 
-fn unreachable(facts: &Facts, node: &NodeReport, cost: Severity) -> Problem {
+fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem {
     let name = &node.name;
     let invite = if node.votes {
         "quorate invite".to_owned()
@@ -297,23 +300,26 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Severity) -> Problem {
         Some(UnreachableReason::OtherVersion) => node_problem(
             node,
             Code::OtherVersion,
-            cost,
+            severity,
             "is running an incompatible version",
         )
         .with_fix("Install the newest version there, and restart it."),
-        Some(UnreachableReason::Stranger) if node.status == NodeStatus::Joining => {
-            node_problem(node, Code::NodeSilent, cost, "does not know this cluster")
-                .with_fix(unknown_members_fix(facts, node))
-        }
+        Some(UnreachableReason::Stranger) if node.status == NodeStatus::Joining => node_problem(
+            node,
+            Code::NodeSilent,
+            severity,
+            "does not know this cluster",
+        )
+        .with_fix(unknown_members_fix(facts, node)),
         Some(UnreachableReason::Stranger | UnreachableReason::OtherNode) => {
             let state = "is unreachable, and a different node is using its address";
             let fix = format!(
                 "If {name} was reinstalled, it must rejoin as a replacement. On a healthy node, run"
             );
-            node_problem(node, Code::NodeSilent, cost, state).with_command(fix, invite)
+            node_problem(node, Code::NodeSilent, severity, state).with_command(fix, invite)
         }
         // The node's last status message reported the change, which prevents it from restarting.
-        None if let Some(problem) = address_changed(node, cost) => problem.with_fix(format!(
+        None if let Some(problem) = address_changed(node, severity) => problem.with_fix(format!(
             "If it is permanently lost, run `{invite}` on a healthy node. Otherwise, run this \
              on {name}:"
         )),
@@ -327,7 +333,8 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Severity) -> Problem {
                 "Start its machine, and run `quorate check` there. If it is permanently lost, \
                  replace it by running this on a healthy node",
             );
-            node_problem(node, Code::NodeSilent, cost, "is unreachable").with_command(fix, invite)
+            node_problem(node, Code::NodeSilent, severity, "is unreachable")
+                .with_command(fix, invite)
         }
     }
 }
@@ -342,6 +349,6 @@ pub fn unknown_members_fix(facts: &Facts, node: &NodeReport) -> String {
     )
 }
 
-fn node_problem(node: &NodeReport, code: Code, cost: Severity, state: &str) -> Problem {
-    Problem::new(code, cost, format!("{} {state}", node.describe()))
+fn node_problem(node: &NodeReport, code: Code, severity: Severity, state: &str) -> Problem {
+    Problem::new(code, severity, format!("{} {state}", node.describe()))
 }

@@ -4,8 +4,8 @@ use crate::phrasing::{capitalize, duration};
 use crate::{Code, Facts, KeyFacts, OtherSignerProof, Problem, Rival, Severity, Verdict};
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    if let Some((finding, age_s)) = &key.other_signer {
-        return Some(finding_problem(facts, key, finding, *age_s));
+    if let Some((proof, age_s)) = &key.other_signer {
+        return Some(proof_problem(facts, key, proof, *age_s));
     }
     if key.denunciations == 0 {
         return None;
@@ -28,18 +28,13 @@ pub(super) fn is_superseded(facts: &Facts) -> bool {
             .any(|rival| facts.enrolled.is_empty() || facts.enrolled.contains_key(&rival.key))
 }
 
-pub(super) fn rival_problem(rival: &Rival, cost: Severity) -> Problem {
-    Problem::new(Code::Rival, cost, capitalize(&rival.diagnosis()))
+pub(super) fn rival_problem(rival: &Rival, severity: Severity) -> Problem {
+    Problem::new(Code::Rival, severity, capitalize(&rival.diagnosis()))
         .with_fix(format!("{}.", rival.fix()))
         .with_key(rival.key)
 }
 
-fn finding_problem(
-    facts: &Facts,
-    key: &KeyFacts,
-    finding: &OtherSignerProof,
-    age_s: u64,
-) -> Problem {
+fn proof_problem(facts: &Facts, key: &KeyFacts, proof: &OtherSignerProof, age_s: u64) -> Problem {
     let hash = key.hash;
     let disabled_because = |reason| {
         let diagnosis = format!("{hash} is disabled because {reason}");
@@ -55,9 +50,9 @@ fn finding_problem(
         return disabled_because(rival.diagnosis()).with_fix(format!("{}.", rival.fix()));
     }
 
-    let level = finding.level;
+    let level = proof.level;
     let enable = format!("quorate key enable {hash}");
-    if let Some(address) = &finding.shown_by {
+    if let Some(address) = &proof.shown_by {
         let reason = format!(
             "the cluster at {} signed level {level} with it",
             address.without_default_port()

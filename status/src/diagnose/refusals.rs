@@ -7,7 +7,7 @@ use crate::{Code, Facts, Problem, Reason, RejectionStats, Severity};
 
 /// How long a refusal is reported if no signature follows. This leaves time for an alert to fire.
 const REPORTED_MINUTES: u64 = 10;
-/// The number of consecutive unsigned requests that indicates a persistent problem.
+/// The number of consecutive rejected requests that indicates a persistent problem.
 const REPEATED: u64 = 3;
 /// The possible error when comparing two ages that were rounded to seconds.
 const ROUNDING_S: u64 = 2;
@@ -83,13 +83,13 @@ fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
         return false;
     };
 
-    // If a stranger might have sent the request, any signature shows that the baker is unaffected.
-    let signed_s = if may_be_foreign(requests) {
+    // If the request might be from someone else, any signature shows that the baker is unaffected.
+    let signature_age_s = if may_be_foreign(requests) {
         key.last_signature_age_s()
     } else {
         key.last_signed.get(&kind).map(|(_, age_s)| *age_s)
     };
-    let Some(signed_s) = signed_s else {
+    let Some(signature_age_s) = signature_age_s else {
         return false;
     };
 
@@ -97,9 +97,9 @@ fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
     // repeated failures. Blocks are exempt, because the next one could be hours away.
     let last = &requests.last;
     if last.reason.is_failure() && requests.in_a_row >= REPEATED && kind != Kind::Block {
-        return signed_s.saturating_add(ROUNDING_S) < last.age_s;
+        return signature_age_s.saturating_add(ROUNDING_S) < last.age_s;
     }
-    signed_s <= last.age_s.saturating_add(ROUNDING_S)
+    signature_age_s <= last.age_s.saturating_add(ROUNDING_S)
 }
 
 fn suggests_new_protocol(facts: &Facts, requests: &RejectionStats) -> bool {

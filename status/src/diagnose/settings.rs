@@ -45,7 +45,7 @@ fn faults(facts: &Facts) -> Vec<Problem> {
 
 pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
     let nodes = join_with_and(nodes);
-    let problem = |code, cost| Problem::new(code, cost, format!("On {nodes}, {fault}"));
+    let problem = |code, severity| Problem::new(code, severity, format!("On {nodes}, {fault}"));
 
     match fault {
         Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Severity::Now),

@@ -9,15 +9,16 @@ use crate::{Code, Facts, NodeDiagnostics, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (key, nodes) in group_nodes(facts, |note| note.whole_keys.clone()) {
+    for (key, nodes) in group_nodes(facts, |diagnostics| diagnostics.whole_keys.clone()) {
         problems.push(full_key(facts, key, &join_with_and(nodes)));
     }
-    for (key, nodes) in group_nodes(facts, |note| note.retired.clone()) {
+    for (key, nodes) in group_nodes(facts, |diagnostics| diagnostics.retired.clone()) {
         problems.push(retired_share(key, &join_with_and(nodes)));
     }
 
-    let extra_clients = group_nodes(facts, |note| {
-        note.extra_bakers
+    let extra_clients = group_nodes(facts, |diagnostics| {
+        diagnostics
+            .extra_bakers
             .iter()
             .map(|(key, client)| (*key, client.to_string()))
             .collect()
@@ -49,7 +50,7 @@ fn group_nodes<T: Ord>(
 fn full_key(facts: &Facts, key: PublicKeyHash, nodes: &str) -> Problem {
     let diagnosis =
         format!("The full key for {key} is on {nodes}, so compromising one node would expose it");
-    let problem = |cost| Problem::new(Code::WholeKey, cost, diagnosis).with_key(key);
+    let problem = |severity| Problem::new(Code::WholeKey, severity, diagnosis).with_key(key);
     let delete = format!("quorate key delete {key}");
 
     if facts.shared_keys.contains(&key) {

@@ -68,7 +68,7 @@ impl KeyFacts {
     }
 
     /// Returns the highest level of these requests, unless the key signs on several chains.
-    /// Unsigned requests don't record their chain, so the level could then belong to any of them.
+    /// Rejected requests don't record their chain, so the level could then belong to any of them.
     pub(crate) fn requested_level(&self, requests: &RejectionStats) -> Option<Level> {
         if self.signed_on_chain.is_some() {
             return None;
@@ -93,7 +93,7 @@ impl KeyFacts {
         let is_active = self
             .delegate
             .as_ref()
-            .is_none_or(|baker| baker.signs_with(self.hash))
+            .is_none_or(|delegate| delegate.signs_with(self.hash))
             || self.has_attested_since_poll();
 
         self.enabled
@@ -108,8 +108,12 @@ impl KeyFacts {
             return None;
         }
 
-        let baker = self.delegate.as_ref()?;
-        baker.keys.iter().find(|key| key.hash == self.hash)?.pending
+        let delegate = self.delegate.as_ref()?;
+        delegate
+            .keys
+            .iter()
+            .find(|key| key.hash == self.hash)?
+            .pending
     }
 
     /// Returns whether the key attested at least 27 of the 30 levels up to its last attestation.
@@ -126,7 +130,7 @@ impl KeyFacts {
     fn has_attested_since_poll(&self) -> bool {
         self.last_attestation_age_s()
             .zip(self.head)
-            .is_some_and(|(attested_s, (_, polled_s))| attested_s < polled_s)
+            .is_some_and(|(attestation_age_s, (_, poll_age_s))| attestation_age_s < poll_age_s)
     }
 }
 

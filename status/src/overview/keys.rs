@@ -1,4 +1,4 @@
-//! The keys in the overview, each with a strip that shows what happened at its recent levels.
+//! The keys in the overview, each with a history of what happened at its recent levels.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use tezos::{Level, PublicKeyHash};
 use crate::phrasing::duration;
 use crate::{BLOCK_TIME_S, KeyCycleStats, KeyFacts, Reason, Severity, Status};
 
-const STRIP_LEVELS: u32 = 100;
+const HISTORY_LEVELS: u32 = 100;
 /// The page reloads every five seconds, so it has to stay small even with 1,000 keys.
 const KEYS_MAX: usize = 24;
 
@@ -35,27 +35,27 @@ pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
         .filter_map(|problem| problem.key)
         .collect();
     let needs_attention =
-        |today: &KeyCycleStats| today.problem.is_some() || troubled.contains(&today.key);
+        |stats: &KeyCycleStats| stats.problem.is_some() || troubled.contains(&stats.key);
 
     let mut keys: Vec<_> = status.keys.iter().collect();
-    keys.sort_by_cached_key(|today| {
-        let rank = status.enrolled.get(&today.key).map(|key| {
+    keys.sort_by_cached_key(|stats| {
+        let rank = status.enrolled.get(&stats.key).map(|key| {
             let is_companion = key.policy.role == KeyRole::Companion;
             (!key.enabled, key.last_signed.is_empty(), is_companion)
         });
-        (!needs_attention(today), rank)
+        (!needs_attention(stats), rank)
     });
 
     keys.into_iter()
         .take(KEYS_MAX)
-        .map(|today| KeyRow::new(status, today, needs_attention(today)))
+        .map(|stats| KeyRow::new(status, stats, needs_attention(stats)))
         .collect()
 }
 
 impl KeyRow {
-    fn new(status: &Status, today: &KeyCycleStats, needs_attention: bool) -> Self {
+    fn new(status: &Status, stats: &KeyCycleStats, needs_attention: bool) -> Self {
         // The details are missing if the status was decoded from JSON.
-        let key = status.enrolled.get(&today.key);
+        let key = status.enrolled.get(&stats.key);
         let role = match key.map(|key| key.policy.role) {
             Some(KeyRole::Baker) => "Baker key",
             Some(KeyRole::Consensus) => "Consensus key",
@@ -71,13 +71,13 @@ impl KeyRow {
             .collect();
 
         Self {
-            hash: today.key,
+            hash: stats.key,
             role: role.to_owned(),
             delegate: key
                 .and_then(|key| key.delegate.as_ref())
-                .map(|baker| baker.address)
-                .filter(|address| *address != today.key),
-            summary: today.text.clone(),
+                .map(|delegate| delegate.address)
+                .filter(|address| *address != stats.key),
+            summary: stats.text.clone(),
             needs_attention,
             last_signed,
             strip: key.and_then(|key| LevelHistory::new(status, key)),
@@ -87,7 +87,7 @@ impl KeyRow {
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct LevelHistory {
-    /// One mark per level, ending with the head.
+    /// One outcome per level, ending with the head.
     pub(crate) marks: Vec<LevelOutcome>,
     head: u32,
     is_head_estimated: bool,
@@ -96,7 +96,7 @@ pub(crate) struct LevelHistory {
 impl LevelHistory {
     fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
         let missed: BTreeSet<Level> = key.recent_misses.levels().collect();
-        let mut unsigned = BTreeSet::<Level>::new();
+        let mut rejected = BTreeSet::<Level>::new();
         let mut sightings: Vec<_> = key
             .monitored_signatures()
             .values()
@@ -108,13 +108,13 @@ impl LevelHistory {
                 sightings.push((level, requests.last.age_s));
             }
             if requests.last.reason != Reason::BelowFirstLevel {
-                unsigned.extend(&requests.levels);
+                rejected.extend(&requests.levels);
             }
         }
 
-        // The chain keeps growing when we hear nothing about it. If the strip stopped at the last
-        // level that we saw, an outage would look like a perfect run. The estimate stays one level
-        // short, so that a slightly late block doesn't open a gap.
+        // The chain keeps growing when we hear nothing about it. If the history stopped at the
+        // last level that we saw, an outage would look like a perfect run. The estimate stays one
+        // level short, so that a slightly late block doesn't open a gap.
         let highest = sightings.iter().map(|(level, _)| *level).max()?;
         let age_s = sightings
             .iter()
@@ -124,13 +124,13 @@ impl LevelHistory {
         let unseen = u32::try_from(age_s / BLOCK_TIME_S).ok()?.saturating_sub(1);
         let head = highest.get().saturating_add(unseen);
 
-        let marks = (0..STRIP_LEVELS)
+        let marks = (0..HISTORY_LEVELS)
             .rev()
             .map(|depth| match head.checked_sub(depth).and_then(Level::new) {
                 Some(level) if missed.contains(&level) => LevelOutcome::Missed,
                 Some(level) if key.baked_levels.contains(&level) => LevelOutcome::Block,
                 Some(level) if key.attested_levels.contains(&level) => LevelOutcome::Attested,
-                Some(level) if unsigned.contains(&level) => LevelOutcome::Unsigned,
+                Some(level) if rejected.contains(&level) => LevelOutcome::Unsigned,
                 Some(_) | None => LevelOutcome::Idle,
             })
             .collect();
@@ -141,7 +141,7 @@ impl LevelHistory {
         })
     }
 
-    /// Describes the range that the last `shown` marks cover.
+    /// Describes the range that the last `shown` outcomes cover.
     pub(crate) fn caption(&self, shown: usize) -> String {
         let about = if self.is_head_estimated { "about " } else { "" };
         format!("{shown} levels up to {about}{}", self.head)

@@ -85,7 +85,7 @@ impl Overview {
     /// Builds the overview for the admin socket, which adds the page's URL and Raft internals.
     ///
     /// This also accepts a status that was decoded from an older node's JSON. The result then lacks
-    /// the details that JSON omits, such as the level strips.
+    /// the details that JSON omits, such as the level histories.
     pub fn for_admin(status: &Status) -> Self {
         let internals = Internals {
             member: status.member.clone(),
@@ -202,17 +202,17 @@ fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {
 }
 
 fn latency(status: &Status) -> Option<String> {
-    let speed = status
+    let latency = status
         .nodes
         .iter()
         .map(|node| node.facts.diagnostics.speed)
         .fold(SigningLatency::default(), SigningLatency::merge);
-    let average = nodes::milliseconds(speed.total_us.checked_div(speed.signed)?);
-    let slowest = nodes::milliseconds(speed.slowest_us);
+    let average = nodes::milliseconds(latency.total_us.checked_div(latency.signed)?);
+    let slowest = nodes::milliseconds(latency.slowest_us);
 
     Some(format!(
         "Signed in the last hour: {}. Latency: {average} average, {slowest} maximum.",
-        speed.signed
+        latency.signed
     ))
 }
 

@@ -134,17 +134,17 @@ pub(crate) struct BakerRow {
 
 /// Returns the redundant bakers, keeping those that lag the most if there are too many.
 pub(super) fn bakers(facts: &Facts) -> Vec<BakerRow> {
-    let mut worst_paces = BTreeMap::new();
-    for (baker, pace) in facts.enrolled.values().flat_map(baker_progress) {
-        let worst = worst_paces.entry(baker).or_insert(pace);
-        *worst = pace.max(*worst);
+    let mut worst_by_baker = BTreeMap::new();
+    for (baker, progress) in facts.enrolled.values().flat_map(baker_progress) {
+        let worst = worst_by_baker.entry(baker).or_insert(progress);
+        *worst = progress.max(*worst);
     }
 
-    let mut rows: Vec<_> = worst_paces
+    let mut rows: Vec<_> = worst_by_baker
         .into_iter()
-        .map(|(authorized_key, pace)| BakerRow {
+        .map(|(authorized_key, progress)| BakerRow {
             authorized_key,
-            pace,
+            pace: progress,
         })
         .collect();
     if rows.len() > BAKERS_MAX {

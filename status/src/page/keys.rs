@@ -21,12 +21,12 @@ pub(super) fn section(overview: &Overview) -> Markup {
                 }
             }
             p.legend {
-                @for mark in LevelOutcome::ALL {
+                @for outcome in LevelOutcome::ALL {
                     span {
                         svg viewBox="-4 0 8 38" preserveAspectRatio="none" aria-hidden="true" {
-                            (bars(&[mark], mark))
+                            (bars(&[outcome], outcome))
                         }
-                        (mark.label())
+                        (outcome.label())
                     }
                 }
             }
@@ -42,32 +42,34 @@ fn key(key: &KeyRow) -> Markup {
                 span.bad[key.needs_attention] { (with_code(&key.summary)) }
             }
             @if let Some(delegate) = key.delegate { small { "For baker " (delegate) } }
-            @if let Some(strip) = &key.strip { (chart(strip)) }
+            @if let Some(history) = &key.strip { (chart(history)) }
             div.row {
                 small { @for sentence in &key.last_signed { (sentence) " " } }
-                @if let Some(strip) = &key.strip { small { (strip.caption(strip.marks.len())) } }
+                @if let Some(history) = &key.strip {
+                    small { (history.caption(history.marks.len())) }
+                }
             }
         }
     }
 }
 
-fn chart(strip: &LevelHistory) -> Markup {
-    let missed = strip
+fn chart(history: &LevelHistory) -> Markup {
+    let missed = history
         .marks
         .iter()
-        .filter(|mark| **mark == LevelOutcome::Missed)
+        .filter(|outcome| **outcome == LevelOutcome::Missed)
         .count();
-    let label = format!("{}, {missed} missed", strip.caption(strip.marks.len()));
+    let label = format!("{}, {missed} missed", history.caption(history.marks.len()));
 
     html! {
         svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label=(label) {
-            @for mark in LevelOutcome::ALL { (bars(&strip.marks, mark)) }
+            @for outcome in LevelOutcome::ALL { (bars(&history.marks, outcome)) }
         }
     }
 }
 
 /// Draws all bars of one kind as a single path, which keeps the page small.
-fn bars(marks: &[LevelOutcome], kind: LevelOutcome) -> Markup {
+fn bars(outcomes: &[LevelOutcome], kind: LevelOutcome) -> Markup {
     // Good levels stand on the baseline, and bad ones hang from the top.
     let (class, extent) = match kind {
         LevelOutcome::Attested => ("signed", "14V38"),
@@ -78,8 +80,8 @@ fn bars(marks: &[LevelOutcome], kind: LevelOutcome) -> Markup {
     };
 
     let mut path = String::new();
-    for (x, mark) in (0..).step_by(10).zip(marks) {
-        if *mark == kind {
+    for (x, outcome) in (0..).step_by(10).zip(outcomes) {
+        if *outcome == kind {
             path.push_str(&format!("M{x} {extent}"));
         }
     }

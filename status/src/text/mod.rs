@@ -11,8 +11,8 @@ use crate::overview::{Internals, KeyRow, LevelHistory, LevelOutcome, NodeRow, se
 use crate::phrasing::{capitalize, duration};
 use crate::{Outlook, Overview, Problem};
 
-/// A remote node can send any number of marks, and padding to a width above 65,535 panics.
-const MARKS_MAX: usize = 100;
+/// A remote node can send any number of outcomes, and padding to a width above 65,535 panics.
+const OUTCOMES_MAX: usize = 100;
 
 const PLAIN: Style = Style::new();
 const BOLD: Style = Style::new().bold();
@@ -46,7 +46,7 @@ impl Overview {
         problems(&mut out, &self.problems);
         nodes(&mut out, &self.nodes);
         keys(&mut out, self);
-        unsigned_requests(&mut out, &self.unsigned);
+        rejected_requests(&mut out, &self.unsigned);
         if options.verbose
             && let Some(details) = &self.internals
         {
@@ -126,7 +126,8 @@ fn keys(out: &mut Layout, overview: &Overview) {
     }
 
     if overview.keys.iter().any(|key| key.strip.is_some()) {
-        let legend = LevelOutcome::ALL.map(|mark| format!("{} {}", glyph(mark).0, mark.label()));
+        let legend =
+            LevelOutcome::ALL.map(|outcome| format!("{} {}", glyph(outcome).0, outcome.label()));
         out.paragraph(INDENT, &legend.join("  "), DIM);
     }
     if overview.omitted_keys > 0 {
@@ -154,28 +155,30 @@ fn key(out: &mut Layout, key: &KeyRow) {
     }
 
     if let Some(levels) = &key.strip {
-        strip(out, levels);
+        level_history(out, levels);
     }
 }
 
-fn strip(out: &mut Layout, strip: &LevelHistory) {
-    let room = out.width().saturating_sub(INDENT.len()).min(MARKS_MAX);
-    let (_, marks) = strip.marks.split_at(strip.marks.len().saturating_sub(room));
+fn level_history(out: &mut Layout, history: &LevelHistory) {
+    let room = out.width().saturating_sub(INDENT.len()).min(OUTCOMES_MAX);
+    let (_, outcomes) = history
+        .marks
+        .split_at(history.marks.len().saturating_sub(room));
 
     let mut spans = vec![Span::plain(INDENT)];
-    for run in marks.chunk_by(PartialEq::eq) {
+    for run in outcomes.chunk_by(PartialEq::eq) {
         if let Some((symbol, style)) = run.first().copied().map(glyph) {
             spans.push(Span::new(&symbol.repeat(run.len()), style));
         }
     }
     out.line(&spans);
 
-    let width = marks.len();
-    let caption = format!("{INDENT}{:>width$}", strip.caption(width));
+    let width = outcomes.len();
+    let caption = format!("{INDENT}{:>width$}", history.caption(width));
     out.line(&[Span::new(&caption, DIM)]);
 }
 
-fn unsigned_requests(out: &mut Layout, requests: &[String]) {
+fn rejected_requests(out: &mut Layout, requests: &[String]) {
     if requests.is_empty() {
         return;
     }
@@ -267,8 +270,8 @@ fn optional(value: Option<impl ToString>) -> Span {
     }
 }
 
-const fn glyph(mark: LevelOutcome) -> (&'static str, Style) {
-    match mark {
+const fn glyph(outcome: LevelOutcome) -> (&'static str, Style) {
+    match outcome {
         LevelOutcome::Attested => ("▄", GREEN),
         LevelOutcome::Block => ("█", BLUE),
         LevelOutcome::Missed => ("X", RED.bold()),

@@ -85,7 +85,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             ("heartbeat_url", "1234"),
             ("octez_node", "mainnet"),
         ];
-        let note = NodeDiagnostics {
+        let diagnostics = NodeDiagnostics {
             checks: [([10, 0, 0, 10].into(), 500)].into(),
             settings: settings
                 .map(|(name, mark)| (name.to_owned(), mark.to_owned()))
@@ -129,7 +129,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             power: Power::Unknown,
             formats: vec![1, 2],
             facts: NodeFacts {
-                diagnostics: note,
+                diagnostics,
                 ..NodeFacts::default()
             },
         }
@@ -205,8 +205,8 @@ pub(crate) fn refuse<'a>(
     count: u32,
     text: &str,
 ) -> &'a mut RejectionStats {
-    let unsigned = &mut facts.nodes[0].facts.diagnostics.unsigned;
-    unsigned.push(RejectionStats {
+    let rejections = &mut facts.nodes[0].facts.diagnostics.unsigned;
+    rejections.push(RejectionStats {
         last: RejectedRequest {
             reason,
             kind: "attestation".to_owned(),
@@ -222,7 +222,7 @@ pub(crate) fn refuse<'a>(
         in_a_row: count.into(),
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
     });
-    unsigned.last_mut().unwrap()
+    rejections.last_mut().unwrap()
 }
 
 /// Gives a key two bakers, the second of which lags by `behind` levels.

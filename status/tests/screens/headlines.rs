@@ -26,28 +26,30 @@ struct History {
     /// Whether the baker has signed a block just now.
     has_baked: bool,
     /// The time since octez-node was last polled.
-    checked_s: u64,
+    miss_check_age_s: u64,
 }
 
 fn history(missed: impl Strategy<Value = usize>) -> impl Strategy<Value = History> {
     // A large delegate has rights at every level, and a small one waits minutes between them.
     let gaps = select(&[1_u32, 3, 80][..]).prop_flat_map(|gap_max| vec(1..=gap_max, 100));
 
-    (gaps, missed, any::<bool>(), 0..=10_u64).prop_map(|(gaps, missed, has_baked, checked_s)| {
-        let rights = gaps
-            .iter()
-            .scan(0, |depth, gap| {
-                *depth += gap;
-                Some(*depth)
-            })
-            .collect();
-        History {
-            rights,
-            missed,
-            has_baked,
-            checked_s,
-        }
-    })
+    (gaps, missed, any::<bool>(), 0..=10_u64).prop_map(
+        |(gaps, missed, has_baked, miss_check_age_s)| {
+            let rights = gaps
+                .iter()
+                .scan(0, |depth, gap| {
+                    *depth += gap;
+                    Some(*depth)
+                })
+                .collect();
+            History {
+                rights,
+                missed,
+                has_baked,
+                miss_check_age_s,
+            }
+        },
+    )
 }
 
 impl History {
@@ -67,7 +69,7 @@ impl History {
             key.last_signed.insert(Kind::Block, (level(HEAD), 1));
         }
 
-        key.miss_check_age_s = Some(self.checked_s);
+        key.miss_check_age_s = Some(self.miss_check_age_s);
         key.last_miss_age_s = missed.first().map(age_s);
         key.recent_misses.tracked_since = Some(level(1));
         key.recent_misses.record(missed.iter().map(to_level), true);
@@ -133,7 +135,7 @@ proptest! {
     ) {
         let mut key = history.key();
         key.recent_misses.record(key.attested_levels.last().copied(), true);
-        key.last_miss_age_s = Some(history.checked_s);
+        key.last_miss_age_s = Some(history.miss_check_age_s);
 
         let status = status_with_only(key);
         assert_no_screen_reports_health(&status);
@@ -155,8 +157,8 @@ proptest! {
         gap in select(&["unreachable", "stale", "just started"][..]),
     ) {
         let mut key = history.key();
-        for (_, signed_s) in key.last_signed.values_mut() {
-            *signed_s = age_s;
+        for (_, signature_age_s) in key.last_signed.values_mut() {
+            *signature_age_s = age_s;
         }
         match gap {
             "unreachable" => {

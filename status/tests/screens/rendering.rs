@@ -190,14 +190,14 @@ fn only_a_node_with_a_quorum_speaks_for_its_cluster() {
 fn a_local_problem_can_only_make_the_headline_worse() {
     for (name, _) in SITUATIONS {
         let status = Status::new(facts(name));
-        for (cost, at_best) in [
+        for (severity, at_best) in [
             (Severity::Stake, Outlook::Bad),
             (Severity::Now, Outlook::Bad),
             (Severity::Later, Outlook::Warning),
             (Severity::Nothing, Outlook::Good),
         ] {
             let mut headline = status.signing.clone();
-            headline.include(&Problem::new(Code::Other, cost, "A local problem"));
+            headline.include(&Problem::new(Code::Other, severity, "A local problem"));
             assert_eq!(
                 headline.outlook,
                 status.signing.outlook.max(at_best),

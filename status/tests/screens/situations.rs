@@ -27,7 +27,7 @@ fn rival(facts: &mut Facts, verdict: Verdict) {
 
 fn other_signer(facts: &mut Facts) {
     let signature = SecretKey::generate(Curve::Ed25519).unwrap().sign(&[0x12]);
-    let finding = OtherSignerProof {
+    let proof = OtherSignerProof {
         chain: ChainId::MAINNET,
         level: level(HEAD),
         round: Round::ZERO,
@@ -39,11 +39,11 @@ fn other_signer(facts: &mut Facts) {
     };
 
     the_key(facts).enabled = false;
-    the_key(facts).other_signer = Some((finding, 200));
+    the_key(facts).other_signer = Some((proof, 200));
     refuse(facts, Reason::Disabled, 30, "run `quorate key enable`");
 }
 
-fn baker_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
+fn set_delegate_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
     let keys = keys.iter().map(|&(number, pending)| DelegateKey {
         hash: hash(number),
         role: KeyRole::Consensus,
@@ -309,14 +309,14 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("pending key", |facts| {
         silent(facts, 9000);
         the_key(facts).last_signed.clear();
-        baker_keys(facts, &[(1, None), (0, Some(1378))])
+        set_delegate_keys(facts, &[(1, None), (0, Some(1378))])
     }),
     ("next key not enrolled", |facts| {
-        baker_keys(facts, &[(0, None), (1, Some(1378))])
+        set_delegate_keys(facts, &[(0, None), (1, Some(1378))])
     }),
     ("active key not enrolled", |facts| {
         silent(facts, 600);
-        baker_keys(facts, &[(1, None)])
+        set_delegate_keys(facts, &[(1, None)])
     }),
     ("silent levels", |facts| {
         let key = the_key(facts);
@@ -333,10 +333,10 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("manager key that only votes", |facts| {
         the_key(facts).last_signed.clear();
-        baker_keys(facts, &[(1, None)])
+        set_delegate_keys(facts, &[(1, None)])
     }),
     ("pending key signs, and the octez-node is off", |facts| {
-        baker_keys(facts, &[(1, None), (0, Some(1378))]);
+        set_delegate_keys(facts, &[(1, None), (0, Some(1378))]);
         silent(facts, 400);
         the_key(facts).head = Some((level(HEAD - 5000), 30_000));
         the_key(facts).missed_attestations = None;

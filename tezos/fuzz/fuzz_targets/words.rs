@@ -13,9 +13,9 @@ use tezos::{
 };
 
 macro_rules! assert_canonical {
-    ($text:expr; $($word:ty),+) => {$(
-        if let Ok(word) = $text.parse::<$word>() {
-            assert_eq!(word.to_string(), trim($text));
+    ($text:expr; $($parsed:ty),+) => {$(
+        if let Ok(value) = $text.parse::<$parsed>() {
+            assert_eq!(value.to_string(), trim($text));
         }
     )+};
 }
@@ -26,9 +26,9 @@ fuzz_target!(|bytes: &[u8]| {
         if !trim(text).eq_ignore_ascii_case("mainnet") {
             assert_canonical!(text; ChainId);
         }
-        if let Ok(sealed) = text.parse::<EncryptedSecretKey>() {
+        if let Ok(encrypted) = text.parse::<EncryptedSecretKey>() {
             assert_eq!(
-                sealed.to_string().trim_start_matches("encrypted:"),
+                encrypted.to_string().trim_start_matches("encrypted:"),
                 trim(text.trim_start_matches("encrypted:"))
             );
         }

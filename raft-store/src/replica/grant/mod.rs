@@ -133,7 +133,7 @@ pub struct Signed {
 /// A signature that may leave this node.
 ///
 /// Keep this value until the reply has been sent. The request counts as
-/// [outstanding](super::Replica::outstanding) only until it is dropped.
+/// [outstanding](super::Replica::lowest_outstanding_index) only until it is dropped.
 pub struct Released {
     signature: Signature,
     ticket: Ticket,

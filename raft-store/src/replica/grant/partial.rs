@@ -22,7 +22,8 @@ use crate::audit::AuditEvent;
 use crate::replica::Replica;
 use crate::replica::outstanding::Ticket;
 
-/// A request that is proven to come from the baker. Only [`Replica::check_baker`] creates one.
+/// A request that is proven to come from the baker. Only [`Replica::authenticate_request`] creates
+/// one.
 #[derive(Debug)]
 pub struct AuthenticatedRequest {
     key: PublicKey,
@@ -37,8 +38,8 @@ pub struct AuthenticatedRequest {
 /// ```
 /// Replacing it does not:
 /// ```compile_fail,E0451
-/// use raft_store::replica::{BakerRequest, PartialGrant};
-/// fn forge(grant: PartialGrant, request: BakerRequest) -> PartialGrant {
+/// use raft_store::replica::{AuthenticatedRequest, PartialGrant};
+/// fn forge(grant: PartialGrant, request: AuthenticatedRequest) -> PartialGrant {
 ///     PartialGrant { request, ..grant }
 /// }
 /// ```
@@ -148,11 +149,11 @@ impl Grant {
     pub fn combine(
         self,
         sharing: &Sharing,
-        parts: &BTreeMap<NodeId, Signature>,
+        partials: &BTreeMap<NodeId, Signature>,
     ) -> Result<Signed, Box<Self>> {
-        let by_holder = parts
+        let by_holder = partials
             .iter()
-            .map(|(node, part)| (node.0, part.clone()))
+            .map(|(node, partial)| (node.0, partial.clone()))
             .collect();
         let Some(signature) = sharing.combine(&by_holder) else {
             return Err(Box::new(self));
