@@ -187,8 +187,8 @@ fn run_with_mutant(mutant: Mutant, schedule: Schedule) -> Option<(Vec<String>, S
 
 /// Prefers violated invariants to unexplained exits, because most mutants cause both.
 fn describe(outcome: &Outcome) -> (Vec<String>, String) {
-    let broken = outcome.result.violated_invariants();
-    let mut detected_by: Vec<String> = broken
+    let violated = outcome.result.violated_invariants();
+    let mut detected_by: Vec<String> = violated
         .iter()
         .map(|invariant| format!("{invariant:?}"))
         .collect();

@@ -43,7 +43,7 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
         }));
     }
 
-    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
+    let unknown_key = SecretKey::generate(Curve::Ed25519).unwrap();
     let urls: Vec<String> = world
         .cluster
         .nodes()
@@ -51,7 +51,7 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
         .map(|node| node.signer_url())
         .collect();
     let input = serde_json::json!({
-        "urls": urls, "keys": keys, "unknown": stranger.public_key().hash(),
+        "urls": urls, "keys": keys, "unknown": unknown_key.public_key().hash(),
     });
 
     let output = tokio::task::spawn_blocking(move || {

@@ -69,7 +69,7 @@ impl AvailabilityStats {
 
 #[derive(Default)]
 struct Collector {
-    figures: AvailabilityStats,
+    stats: AvailabilityStats,
     /// When each unanswered request was sent, by request ID.
     pending_requests: BTreeMap<u64, u64>,
     /// The start of the current gap.
@@ -85,7 +85,7 @@ impl Collector {
         let at_us = line.at_us;
         match &line.event {
             Event::Asked { request, .. } => {
-                self.figures.asked = self.figures.asked.saturating_add(1);
+                self.stats.asked = self.stats.asked.saturating_add(1);
                 self.pending_requests.insert(*request, at_us);
                 self.gap_from_us.get_or_insert(at_us);
             }
@@ -101,10 +101,10 @@ impl Collector {
                 nodes,
                 proof,
             } => {
-                let index = self.figures.faults.len();
+                let index = self.stats.faults.len();
                 self.fault_indexes.insert(*fault, index);
                 self.open_faults.push(index);
-                self.figures.faults.push(FaultImpact {
+                self.stats.faults.push(FaultImpact {
                     fault: *fault,
                     name: name.clone(),
                     nodes: nodes.clone(),
@@ -117,7 +117,7 @@ impl Collector {
             }
             Event::FaultEnded { fault } => {
                 if let Some(index) = self.fault_indexes.get(fault)
-                    && let Some(impact) = self.figures.faults.get_mut(*index)
+                    && let Some(impact) = self.stats.faults.get_mut(*index)
                 {
                     impact.to_us = Some(at_us);
                 }
@@ -155,11 +155,11 @@ impl Collector {
     fn on_response(&mut self, status: u16, sent_us: u64, at_us: u64) {
         match status {
             200 => {
-                self.figures.signed = self.figures.signed.saturating_add(1);
+                self.stats.signed = self.stats.signed.saturating_add(1);
                 self.on_signature(sent_us, at_us);
             }
-            400..500 => self.figures.refused = self.figures.refused.saturating_add(1),
-            _ => self.figures.failed = self.figures.failed.saturating_add(1),
+            400..500 => self.stats.refused = self.stats.refused.saturating_add(1),
+            _ => self.stats.failed = self.stats.failed.saturating_add(1),
         }
     }
 
@@ -171,7 +171,7 @@ impl Collector {
             self.gap_from_us = Some(at_us);
         }
 
-        let faults = &mut self.figures.faults;
+        let faults = &mut self.stats.faults;
         self.open_faults.retain(|index| {
             let Some(impact) = faults.get_mut(*index) else {
                 return false;
@@ -198,14 +198,14 @@ impl Collector {
             from_us,
             to_us: at_us,
         };
-        if gap.duration_us() > self.figures.longest_gap.duration_us() {
-            self.figures.longest_gap = gap;
+        if gap.duration_us() > self.stats.longest_gap.duration_us() {
+            self.stats.longest_gap = gap;
         }
     }
 
     fn finish(mut self, end_us: u64) -> AvailabilityStats {
         self.close_gap(end_us);
-        self.figures.unanswered = u64::try_from(self.pending_requests.len()).unwrap_or(u64::MAX);
-        self.figures
+        self.stats.unanswered = u64::try_from(self.pending_requests.len()).unwrap_or(u64::MAX);
+        self.stats
     }
 }

@@ -7,7 +7,7 @@
 //! use checker::{Invariant, check};
 //! let result = check(&[]);
 //! assert!(!result.is_ok(), "an empty run proves nothing");
-//! assert_eq!(result.broken(), [Invariant::Evidence]);
+//! assert_eq!(result.violated_invariants(), [Invariant::Evidence]);
 //! ```
 //!
 //! **Invariant:** this crate shares no code with the signer. It decodes messages and verifies

@@ -110,7 +110,7 @@ impl Control {
     }
 
     /// Limits the free space to `bytes`, rounded down to whole pages. Once that is used up, writes
-    /// fail with ENOSPC until a file is deleted or [`Control::space`] is called.
+    /// fail with ENOSPC until a file is deleted or [`Control::clear_space_limit`] is called.
     pub fn enospc_after(&self, bytes: u64) {
         self.shared.lock().disk.limit_space(Some(bytes));
     }
@@ -121,8 +121,8 @@ impl Control {
     }
 
     /// Delays all new fsyncs.
-    pub fn set_fsync_delay(&self, slow: FsyncDelay) {
-        self.shared.lock().disk.faults.fsync_delay = slow;
+    pub fn set_fsync_delay(&self, delay: FsyncDelay) {
+        self.shared.lock().disk.faults.fsync_delay = delay;
     }
 
     /// Blocks all new requests for `duration`. Even `kill -9` can't interrupt a blocked process.
@@ -135,8 +135,8 @@ impl Control {
 
     /// Sets whether fsyncs succeed without persisting anything. The changes stay pending, so a
     /// later honest fsync still persists them.
-    pub fn set_fsync_ignored(&self, lying: bool) {
-        self.shared.lock().disk.faults.ignores_fsync = lying;
+    pub fn set_fsync_ignored(&self, ignored: bool) {
+        self.shared.lock().disk.faults.ignores_fsync = ignored;
     }
 
     /// Clears all faults except a power cut or a hang.

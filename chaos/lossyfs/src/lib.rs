@@ -6,13 +6,13 @@
 //!
 //! ```no_run
 //! use std::time::Duration;
-//! use lossyfs::{Mount, Options, Survival, When};
+//! use lossyfs::{CutTiming, Mount, Options, Survival};
 //!
 //! let mount = Mount::start("data", Options::strict())?;
 //! let control = mount.control();
-//! control.cut_at_fsync(7, When::After);
+//! control.cut_at_fsync(7, CutTiming::After);
 //! // Start the program under test on `data`.
-//! control.wait_cut(Duration::from_secs(10))?;
+//! control.wait_for_power_cut(Duration::from_secs(10))?;
 //! // Kill the program before restoring the power.
 //! let report = control.reboot(Survival::Torn, 42);
 //! println!("{} changes were lost", report.dropped_ops);

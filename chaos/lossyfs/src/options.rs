@@ -21,12 +21,12 @@ pub struct Options {
     pub capacity_bytes: u64,
     /// The limit on unsynced data, beyond which the oldest becomes durable as in kernel writeback.
     pub pending_bytes_max: u64,
-    /// The seed for the delays of [`Slow`](crate::Slow).
+    /// The seed for the delays of [`FsyncDelay`](crate::FsyncDelay).
     pub seed: u64,
 }
 
 impl Options {
-    /// Returns the default options with [`Order::Strict`].
+    /// Returns the default options with [`FsyncOrdering::Strict`].
     pub fn strict() -> Self {
         Self {
             order: FsyncOrdering::Strict,

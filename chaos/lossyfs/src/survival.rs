@@ -30,7 +30,7 @@ pub enum Survival {
     /// The oldest changes up to a random write, plus the first sectors of that write.
     Torn,
     /// A random subset of the written sectors and other changes. A journal is written in order, so
-    /// with [`Order::Journal`], the surviving metadata changes are always the oldest ones.
+    /// with [`FsyncOrdering::Journal`], the surviving metadata changes are always the oldest ones.
     Random,
 }
 

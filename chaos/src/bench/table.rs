@@ -42,8 +42,8 @@ pub(super) fn distance(round_trip: u64, times: &LatencyResults, other: &str) -> 
     let signatures = times.signatures.each_ref().map(spread).join(" | ");
     let failed = times.failed;
     let elections = times.elections;
-    let pauses = spread(&times.failovers);
-    format!("| {round_trip} | {signatures} | {failed} | {elections} | {pauses} | {other}")
+    let failovers = spread(&times.failovers);
+    format!("| {round_trip} | {signatures} | {failed} | {elections} | {failovers} | {other}")
 }
 
 /// Prints everything to standard output.

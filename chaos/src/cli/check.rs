@@ -46,8 +46,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
 fn print(result: &CheckResult, figures: &Figures, lines: usize) {
     for violation in &result.violations {
         screen::line(&violation.to_string());
-        let promise = violation.invariant.summary();
-        screen::line(&format!("    invariant: {promise}"));
+        let summary = violation.invariant.summary();
+        screen::line(&format!("    invariant: {summary}"));
     }
 
     screen::line(&format!(

@@ -40,7 +40,7 @@ type Machines = BTreeSet<u8>;
 
 /// The steps so far, and a rough model of the machines that helps to pick steps with an effect.
 struct Plan {
-    dice: SimRng,
+    rng: SimRng,
     steps: Vec<Step>,
     has_threshold_key: bool,
     all: Machines,
@@ -54,9 +54,9 @@ struct Plan {
 /// Returns a seed's steps. Without an earlier release, the `earlier` and `upgrade` steps are
 /// omitted and the rest stay the same.
 pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
-    let mut dice = SimRng::new(seed, RngStream::Plan, 0);
-    let has_threshold_key = dice.chance(200);
-    let begins_earlier = dice.chance(250);
+    let mut rng = SimRng::new(seed, RngStream::Plan, 0);
+    let has_threshold_key = rng.chance(200);
+    let begins_earlier = rng.chance(250);
 
     // Recovering a threshold key takes three machines.
     let counts = if has_threshold_key {
@@ -64,9 +64,9 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     } else {
         [3, 4, 5]
     };
-    let all: Machines = (1..=dice.choose(&counts).copied().unwrap_or(3)).collect();
+    let all: Machines = (1..=rng.choose(&counts).copied().unwrap_or(3)).collect();
     let mut plan = Plan {
-        dice,
+        rng,
         steps: Vec::new(),
         has_threshold_key,
         used: Machines::new(),
@@ -79,7 +79,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     if begins_earlier {
         plan.add(Verb::Earlier, vec![1, 2, 3]);
     }
-    let begins_alone = !has_threshold_key && plan.dice.chance(500);
+    let begins_alone = !has_threshold_key && plan.rng.chance(500);
     plan.add(
         Verb::Script,
         if begins_alone { vec![1] } else { vec![1, 2, 3] },
@@ -89,13 +89,13 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
         plan.add(Verb::Invite, vec![1, 2, 3]);
     }
 
-    let length = plan.dice.between(8, 20);
+    let length = plan.rng.between(8, 20);
     while plan.last_label() < length {
         plan.draw();
     }
 
     // Last, so that the steps before it are the same with or without it.
-    let ends_with_outage = plan.dice.chance(500);
+    let ends_with_outage = plan.rng.chance(500);
     if ends_with_outage {
         plan.bridge_outage();
     }
@@ -126,23 +126,23 @@ impl Plan {
 
     /// Draws one of the counts, and then that many machines.
     fn pick_machines(&mut self, among: &Machines, counts: &[usize]) -> Vec<u8> {
-        let count = self.dice.choose(counts).copied().unwrap_or(1);
+        let count = self.rng.choose(counts).copied().unwrap_or(1);
         let mut machines: Vec<u8> = among.iter().copied().collect();
-        machines.sort_by_cached_key(|_| self.dice.between(0, u64::MAX));
+        machines.sort_by_cached_key(|_| self.rng.between(0, u64::MAX));
         machines.truncate(count);
         machines
     }
 
     fn draw(&mut self) {
         let verb = self
-            .dice
+            .rng
             .choose_weighted(&WEIGHTS)
             .copied()
             .unwrap_or(Verb::Wait);
         let is_new_cluster = matches!(verb, Verb::Script | Verb::SetupBackup);
 
         // Operators usually create a new cluster because of an outage.
-        let follows_outage = is_new_cluster && self.dice.chance(500);
+        let follows_outage = is_new_cluster && self.rng.chance(500);
         if follows_outage {
             let gone = self.pick_machines(&(&self.used & &self.on), &[2, 3, 3]);
             self.add(Verb::Off, gone);
@@ -191,7 +191,7 @@ impl Plan {
                 .collect(),
         );
         let has_survivor =
-            !self.has_threshold_key && self.used.contains(&bridge) && self.dice.chance(500);
+            !self.has_threshold_key && self.used.contains(&bridge) && self.rng.chance(500);
         if !has_survivor {
             self.add(Verb::Reinstall, vec![bridge]);
         }
@@ -255,7 +255,7 @@ impl Plan {
         let last = self.last_label();
         let refers_to_past = matches!(verb, Verb::Restore | Verb::SetupBackup | Verb::Recover);
         let at = if refers_to_past {
-            self.dice.between(1, last)
+            self.rng.between(1, last)
         } else {
             0
         };

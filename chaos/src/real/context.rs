@@ -84,7 +84,7 @@ impl ScenarioContext {
             .await
     }
 
-    /// Like [`Self::cluster`], with more settings in every `node.toml`.
+    /// Like [`Self::start_cluster`], with more settings in every `node.toml`.
     pub(crate) async fn start_cluster_with(
         &mut self,
         disk_kind: DiskKind,

@@ -184,20 +184,20 @@ impl World {
             Err(format!("its leader is {:?}", status.leader))
         };
 
-        let waited = node
+        let outcome = node
             .wait_for_or_exit(
                 &format!("node {id} to come up or exit"),
                 STEP_TIMEOUT,
                 check,
             )
             .await?;
-        if let WaitOutcome::Exited(status) = waited {
+        if let WaitOutcome::Exited(status) = outcome {
             self.journal.record(Event::Ended {
                 node: id,
                 code: status.code(),
             });
         }
-        Ok(waited)
+        Ok(outcome)
     }
 
     /// Bootstraps one node after another, as an operator would, and waits for a leader.

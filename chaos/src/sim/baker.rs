@@ -34,14 +34,14 @@ pub struct Baker {
     home: Machine,
     /// How long after the start of a level this baker acts.
     lag: Duration,
-    dice: SimRng,
+    rng: SimRng,
     plan: KeyPlan,
 }
 
 impl Baker {
     pub fn new(world: &Arc<World>, client: u64, plan: &KeyPlan, key: PublicKeyHash) -> Self {
-        let mut dice = SimRng::new(world.plan.seed, RngStream::Baker, client);
-        let home = world.draw_machine(&mut dice);
+        let mut rng = SimRng::new(world.plan.seed, RngStream::Baker, client);
+        let home = world.draw_machine(&mut rng);
         Self {
             world: Arc::clone(world),
             client,
@@ -49,8 +49,8 @@ impl Baker {
             curve: plan.curve,
             variant: if plan.conflicting { client } else { 0 },
             home,
-            lag: dice.millis(0, 60),
-            dice,
+            lag: rng.millis(0, 60),
+            rng,
             plan: plan.clone(),
         }
     }
@@ -95,12 +95,12 @@ impl Baker {
     /// Sometimes there is a second round.
     fn draw_messages(&mut self) -> Vec<(u32, Kind)> {
         let mut messages = Vec::new();
-        let rounds = if self.dice.chance(150) { 2 } else { 1 };
+        let rounds = if self.rng.chance(150) { 2 } else { 1 };
         for round in 0..rounds {
-            if self.dice.chance(300) {
+            if self.rng.chance(300) {
                 messages.push((round, Kind::Block));
             }
-            if self.dice.chance(500) {
+            if self.rng.chance(500) {
                 messages.push((round, Kind::Preattestation));
             }
             messages.push((round, Kind::Attestation));
@@ -124,7 +124,7 @@ impl Baker {
 
             machine = self.another_machine(machine);
             self.world.coverage.count("baker: retried on another node");
-            let pause = self.dice.millis(1, 60);
+            let pause = self.rng.millis(1, 60);
             sleep(pause).await;
         }
     }
@@ -132,7 +132,7 @@ impl Baker {
     /// Occasionally sends requests that a correct baker never would.
     async fn send_bad_requests(&mut self, level: u32) {
         // An attacker who controls the baker host must not be able to take the funds.
-        if self.plan.is_threshold && self.dice.chance(200) {
+        if self.plan.is_threshold && self.rng.chance(200) {
             self.send(self.home, shares::drain_operation(self.key))
                 .await;
         }
@@ -140,7 +140,7 @@ impl Baker {
             return;
         }
 
-        if self.dice.chance(120) {
+        if self.rng.chance(120) {
             // A load balancer repeats a request after it has lost the answer.
             let machine = self.another_machine(self.home);
             if let Some(bytes) = self.attestation(level, self.variant) {
@@ -149,16 +149,16 @@ impl Baker {
         }
 
         // An old level, usually with a different payload.
-        if self.dice.chance(120) {
-            let levels_back = self.dice.between_u32(1, 4);
-            let variant = self.dice.between(0, 9);
+        if self.rng.chance(120) {
+            let levels_back = self.rng.between_u32(1, 4);
+            let variant = self.rng.between(0, 9);
             if let Some(bytes) = self.attestation(level.saturating_sub(levels_back), variant) {
                 self.send(self.home, bytes).await;
             }
         }
 
         // The current level, with a payload that no baker normally uses.
-        if self.dice.chance(60)
+        if self.rng.chance(60)
             && let Some(bytes) = self.attestation(level, 77)
         {
             let machine = self.another_machine(self.home);
@@ -167,7 +167,7 @@ impl Baker {
 
         // A level far in the future. It can't be an attestation, because if it were signed, the
         // attestation that healing requests would be below the watermark.
-        if self.dice.chance(25)
+        if self.rng.chance(25)
             && let Some(at) = level_round(level.saturating_add(1_000_000), 0)
         {
             let kind = Kind::Preattestation;
@@ -197,8 +197,8 @@ impl Baker {
         }
 
         // Try the extreme levels on another chain, where they can't block the rest of the run.
-        if self.plan.first_level == 0 && self.dice.chance(100) {
-            let edge = if self.dice.chance(500) {
+        if self.plan.first_level == 0 && self.rng.chance(100) {
+            let edge = if self.rng.chance(500) {
                 0
             } else {
                 Level::MAX.get()
@@ -215,14 +215,14 @@ impl Baker {
             sleep(Duration::from_millis(10)).await;
         }
 
-        let client_timeout = if self.dice.chance(40) {
+        let client_timeout = if self.rng.chance(40) {
             self.world.coverage.count("baker: closed the connection");
-            self.dice.millis(1, 30)
+            self.rng.millis(1, 30)
         } else {
             SERVER_TIMEOUT
         };
         let timing = RequestTiming {
-            one_way: self.dice.micros(100, 2_000),
+            one_way: self.rng.micros(100, 2_000),
             client_timeout,
         };
 
@@ -247,6 +247,6 @@ impl Baker {
 
     fn another_machine(&mut self, machine: Machine) -> Machine {
         let others = self.world.others(machine);
-        *self.dice.choose(&others).unwrap_or(&machine)
+        *self.rng.choose(&others).unwrap_or(&machine)
     }
 }

@@ -53,7 +53,7 @@ impl Failure {
 
 /// Injects one failure at a time, and then leaves the devices fast and healthy for random faults.
 pub(super) async fn run(world: &Arc<World>) {
-    let mut dice = SimRng::new(world.plan.seed, RngStream::Operator, 4);
+    let mut rng = SimRng::new(world.plan.seed, RngStream::Operator, 4);
     let mut level = world.plan.start_level().saturating_sub(DEVICE_DRILL_LEVELS);
 
     // A lost message would be a second fault.
@@ -68,14 +68,14 @@ pub(super) async fn run(world: &Arc<World>) {
 
     for _ in 0..FAILURES_PER_RUN {
         let machine = match world.leader() {
-            Some(leader) if dice.chance(500) => leader,
-            _ => Machine(dice.between(1, 2)),
+            Some(leader) if rng.chance(500) => leader,
+            _ => Machine(rng.between(1, 2)),
         };
-        let (Some(host), Some(&failure)) = (world.host(machine), dice.choose(&Failure::ALL)) else {
+        let (Some(host), Some(&failure)) = (world.host(machine), rng.choose(&Failure::ALL)) else {
             break;
         };
 
-        let result = bake_through_failure(world, &host, failure, &mut level, &mut dice).await;
+        let result = bake_through_failure(world, &host, failure, &mut level, &mut rng).await;
         if let Err(problem) = result {
             world.add_unexplained(format!(
                 "{problem}, with {failure:?} on {machine:?}, at {} us",
@@ -98,13 +98,13 @@ async fn bake_through_failure(
     host: &Host,
     failure: Failure,
     level: &mut u32,
-    dice: &mut SimRng,
+    rng: &mut SimRng,
 ) -> ScriptResult {
     // An idle device is checked every 30 seconds, so only a long failure is sure to be detected.
-    let is_long = failure.fails_device_checks() && dice.chance(300);
+    let is_long = failure.fails_device_checks() && rng.chance(300);
 
     let inject = async {
-        sleep(dice.millis(0, 2_500)).await;
+        sleep(rng.millis(0, 2_500)).await;
         match failure {
             Failure::Device(fault) => host.signers.device.lock().fault = Some(fault),
             Failure::Host(crash) => {
@@ -116,7 +116,7 @@ async fn bake_through_failure(
         let duration = if is_long {
             ms(35_000)
         } else {
-            dice.millis(100, 9_000)
+            rng.millis(100, 9_000)
         };
         sleep(duration).await;
         let is_status_correct = world.plan.features.devices() > 2

@@ -36,7 +36,7 @@ type OnFailure = Box<dyn Fn(&str) + Send + Sync>;
 struct State {
     /// The process that uses the disk.
     process: Option<Arc<SimProcess>>,
-    dice: SimRng,
+    rng: SimRng,
     fsync_us: (u64, u64),
     fail_next: bool,
     is_syncing: bool,
@@ -61,7 +61,7 @@ impl SimDisk {
             hangs: watch::Sender::default(),
             state: Mutex::new(State {
                 process: None,
-                dice: SimRng::new(plan.seed, RngStream::Disk, machine.0),
+                rng: SimRng::new(plan.seed, RngStream::Disk, machine.0),
                 fsync_us: plan.fsync_us,
                 fail_next: false,
                 is_syncing: false,
@@ -114,9 +114,9 @@ impl SimDisk {
     pub fn survivors(&self, pending: usize) -> usize {
         let pending = u64::try_from(pending).unwrap_or_default();
         let mut state = self.state.lock();
-        let survivors = match state.dice.between(0, 3) {
+        let survivors = match state.rng.between(0, 3) {
             0 | 1 => 0,
-            2 => state.dice.between(0, pending),
+            2 => state.rng.between(0, pending),
             _ => pending.saturating_sub(1),
         };
         usize::try_from(survivors).unwrap_or_default()
@@ -161,7 +161,7 @@ impl SimDisk {
     fn fsync_time(&self) -> Duration {
         let mut state = self.state.lock();
         let (min, max) = state.fsync_us;
-        state.dice.micros(min, max)
+        state.rng.micros(min, max)
     }
 }
 

@@ -191,8 +191,8 @@ impl Drill {
     async fn follower_is_restored(&self) -> ScriptResult {
         let [restored, _] = &self.followers;
         let initial_term = term(&self.leader);
-        let mut dice = SimRng::new(self.world.plan.seed, RngStream::Nemesis, 0);
-        restore_with_memory(&self.world, restored, &mut dice).await;
+        let mut rng = SimRng::new(self.world.plan.seed, RngStream::Nemesis, 0);
+        restore_with_memory(&self.world, restored, &mut rng).await;
 
         ensure(
             term(&self.leader) == initial_term,

@@ -137,7 +137,7 @@ impl SimProcess {
         }
     }
 
-    /// Like [`Self::pass`], from inside the process. Never returns if the process has ended.
+    /// Like [`Self::reach`], from inside the process. Never returns if the process has ended.
     pub async fn enter(&self, fault_point: FaultPoint) {
         if self.reach(fault_point) == Err(ProcessEnded) {
             pending::<()>().await;
@@ -167,7 +167,7 @@ impl Default for SimProcess {
 
 impl fmt::Debug for SimProcess {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("ProcessRun")
+        out.debug_struct("SimProcess")
             .field("alive", &self.is_alive())
             .finish_non_exhaustive()
     }

@@ -48,15 +48,15 @@ impl ToleranceCheck {
 
     /// Draws a random victim and, in half of the runs, a partial failure.
     pub(super) fn draw(world: &World, machines: &[Machine]) -> Self {
-        let mut dice = SimRng::new(world.plan.seed, RngStream::Operator, 3);
-        let impaired = *dice.choose(machines).unwrap_or(&Machine(1));
-        let victim = *dice.choose(machines).unwrap_or(&Machine(1));
-        let partial_failure = if dice.chance(500) {
-            Some(PartialFailure::draw(world, impaired, &mut dice))
+        let mut rng = SimRng::new(world.plan.seed, RngStream::Operator, 3);
+        let impaired = *rng.choose(machines).unwrap_or(&Machine(1));
+        let victim = *rng.choose(machines).unwrap_or(&Machine(1));
+        let partial_failure = if rng.chance(500) {
+            Some(PartialFailure::draw(world, impaired, &mut rng))
         } else {
             None
         };
-        let crash = if dice.chance(500) {
+        let crash = if rng.chance(500) {
             Crash::Kill
         } else {
             Crash::PowerCut

@@ -70,7 +70,7 @@ impl Features {
 
     /// Draws each feature independently. If leadership rotates, it does so at one of the intervals
     /// in `turns_ms`.
-    pub(super) fn draw(dice: &mut SimRng, turns_ms: &[u64]) -> Self {
+    pub(super) fn draw(rng: &mut SimRng, turns_ms: &[u64]) -> Self {
         // Threshold keys are rare because BLS takes a lot of CPU time.
         let keystores = [
             (27, Keystore::Files),
@@ -79,25 +79,25 @@ impl Features {
             (15, Keystore::ThreeDevices),
             (8, Keystore::Threshold),
         ];
-        let defaults = Self::with(*dice.choose_weighted(&keystores).unwrap_or(&Keystore::Files));
+        let defaults = Self::with(*rng.choose_weighted(&keystores).unwrap_or(&Keystore::Files));
 
         let is_deterministic =
-            dice.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
+            rng.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
         let signatures = if is_deterministic {
             SignatureMode::Deterministic
         } else {
             SignatureMode::Recorded
         };
-        let turn_ms = match dice.choose(turns_ms) {
-            Some(&turn_ms) if dice.chance(300) => Some(turn_ms),
+        let turn_ms = match rng.choose(turns_ms) {
+            Some(&turn_ms) if rng.chance(300) => Some(turn_ms),
             _ => None,
         };
 
         Self {
             signatures,
             turn_ms,
-            redundant_bakers: dice.chance(350),
-            membership_changes: dice.chance(300),
+            redundant_bakers: rng.chance(350),
+            membership_changes: rng.chance(300),
             ..defaults
         }
     }

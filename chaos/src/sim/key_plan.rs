@@ -97,13 +97,13 @@ impl KeyPlan {
         }
     }
 
-    fn draw_in_file(dice: &mut SimRng, set: usize) -> Self {
-        let curve = if dice.chance(60) {
+    fn draw_in_file(rng: &mut SimRng, set: usize) -> Self {
+        let curve = if rng.chance(60) {
             Curve::Bls12_381
         } else {
             Curve::Ed25519
         };
-        let start_level = dice.between_u32(10, 100_000);
+        let start_level = rng.between_u32(10, 100_000);
         Self {
             conflicting: true,
             ..Self::new(curve, set, start_level)
@@ -111,25 +111,25 @@ impl KeyPlan {
     }
 
     /// Draws an ECDSA key, which yields a different signature each time.
-    fn draw_in_hsm(dice: &mut SimRng, set: usize) -> Self {
-        let curve = if dice.chance(200) {
+    fn draw_in_hsm(rng: &mut SimRng, set: usize) -> Self {
+        let curve = if rng.chance(200) {
             Curve::P256
         } else {
             Curve::Secp256k1
         };
-        let start_level = dice.between_u32(10, 100_000);
+        let start_level = rng.between_u32(10, 100_000);
         Self {
             signatures: SignatureMode::Recorded,
-            conflicting: dice.chance(400),
+            conflicting: rng.chance(400),
             ..Self::new(curve, set, start_level)
         }
     }
 
     /// Draws a threshold key. A single baker requests one message per round, as Octez does, whereas
     /// two bakers request conflicting ones.
-    fn draw_threshold(dice: &mut SimRng, set: usize, bakers: u64) -> Self {
-        let start_level = dice.between_u32(50, 5_000);
-        let signatures = if set > 0 && dice.chance(200) {
+    fn draw_threshold(rng: &mut SimRng, set: usize, bakers: u64) -> Self {
+        let start_level = rng.between_u32(50, 5_000);
+        let signatures = if set > 0 && rng.chance(200) {
             SignatureMode::Recorded
         } else {
             SignatureMode::Deterministic
@@ -145,29 +145,29 @@ impl KeyPlan {
     }
 
     /// Draws a key that starts in a key file, and that the operator can move to an HSM.
-    pub(super) fn draw_movable(dice: &mut SimRng, set: usize) -> Self {
-        let start_level = dice.between_u32(50, 5_000);
+    pub(super) fn draw_movable(rng: &mut SimRng, set: usize) -> Self {
+        let start_level = rng.between_u32(50, 5_000);
         Self {
             first_level: start_level.saturating_sub(2),
-            conflicting: dice.chance(500),
+            conflicting: rng.chance(500),
             ..Self::new(Curve::Secp256k1, set, start_level)
         }
     }
 
     /// Draws a key that is migrated from another signer during the run.
-    fn draw_imported(dice: &mut SimRng, set: usize) -> Self {
-        let level = dice.between_u32(50, 5_000);
-        let round = if dice.chance(600) {
-            Some(dice.between_u32(0, 2))
+    fn draw_imported(rng: &mut SimRng, set: usize) -> Self {
+        let level = rng.between_u32(50, 5_000);
+        let round = if rng.chance(600) {
+            Some(rng.between_u32(0, 2))
         } else {
             None
         };
-        let curve = if dice.chance(500) {
+        let curve = if rng.chance(500) {
             Curve::Ed25519
         } else {
             Curve::Secp256k1
         };
-        let signatures = if dice.chance(500) {
+        let signatures = if rng.chance(500) {
             SignatureMode::Deterministic
         } else {
             SignatureMode::Recorded
@@ -178,15 +178,15 @@ impl KeyPlan {
             first_level: level.saturating_sub(1),
             import: Some(ImportedLevel { level, round }),
             enrolled_later: true,
-            conflicting: dice.chance(500),
+            conflicting: rng.chance(500),
             ..Self::new(curve, set, level)
         }
     }
 
     /// Redundant bakers send many requests, so most of their keys use the fastest curve.
-    fn draw_with_redundant_bakers(dice: &mut SimRng, set: usize) -> Self {
-        let key = Self::draw_in_hsm(dice, set);
-        let (curve, signatures) = match dice.between(0, 9) {
+    fn draw_with_redundant_bakers(rng: &mut SimRng, set: usize) -> Self {
+        let key = Self::draw_in_hsm(rng, set);
+        let (curve, signatures) = match rng.between(0, 9) {
             0 => (key.curve, key.signatures),
             1..=3 => (Curve::Ed25519, key.signatures),
             _ => (Curve::Ed25519, SignatureMode::Deterministic),
@@ -195,15 +195,15 @@ impl KeyPlan {
             curve,
             signatures,
             bakers: 0,
-            redundant_bakers: if dice.chance(200) { 3 } else { 2 },
+            redundant_bakers: if rng.chance(200) { 3 } else { 2 },
             ..key
         }
     }
 }
 
-pub(super) fn draw_keys(dice: &mut SimRng, theme: Theme, features: Features) -> Vec<KeyPlan> {
+pub(super) fn draw_keys(rng: &mut SimRng, theme: Theme, features: Features) -> Vec<KeyPlan> {
     // Some themes don't use this key, but their seeds still depend on the draws.
-    let file_key = KeyPlan::draw_in_file(dice, 0);
+    let file_key = KeyPlan::draw_in_file(rng, 0);
 
     match theme {
         Theme::Drills | Theme::Slow => vec![file_key],
@@ -212,72 +212,72 @@ pub(super) fn draw_keys(dice: &mut SimRng, theme: Theme, features: Features) -> 
                 bakers: 0,
                 ..file_key
             },
-            KeyPlan::draw_with_redundant_bakers(dice, 1),
+            KeyPlan::draw_with_redundant_bakers(rng, 1),
         ],
         Theme::Devices => {
-            let start_level = dice
+            let start_level = rng
                 .between_u32(10, 100_000)
                 .saturating_add(DEVICE_DRILL_LEVELS);
             let drill_key = KeyPlan {
                 start_level,
-                ..KeyPlan::draw_in_hsm(dice, 0)
+                ..KeyPlan::draw_in_hsm(rng, 0)
             };
-            vec![drill_key, KeyPlan::draw_in_hsm(dice, 1)]
+            vec![drill_key, KeyPlan::draw_in_hsm(rng, 1)]
         }
-        Theme::Combined => draw_combined_keys(dice, features),
+        Theme::Combined => draw_combined_keys(rng, features),
         Theme::Rivals => vec![
-            KeyPlan::draw_in_hsm(dice, 0),
-            KeyPlan::draw_threshold(dice, 0, 1),
+            KeyPlan::draw_in_hsm(rng, 0),
+            KeyPlan::draw_threshold(rng, 0, 1),
         ],
         Theme::Signers => {
-            let first_hsm_key = KeyPlan::draw_in_hsm(dice, 0);
-            let second_hsm_key = KeyPlan::draw_in_hsm(dice, 1);
-            let mut movable_key = KeyPlan::draw_movable(dice, 2);
-            if dice.chance(500) {
+            let first_hsm_key = KeyPlan::draw_in_hsm(rng, 0);
+            let second_hsm_key = KeyPlan::draw_in_hsm(rng, 1);
+            let mut movable_key = KeyPlan::draw_movable(rng, 2);
+            if rng.chance(500) {
                 movable_key.signatures = SignatureMode::Auto;
             }
             vec![file_key, first_hsm_key, second_hsm_key, movable_key]
         }
         Theme::Operators => vec![
             file_key,
-            KeyPlan::draw_movable(dice, 0),
-            KeyPlan::draw_imported(dice, 1),
-            KeyPlan::draw_in_hsm(dice, 2),
+            KeyPlan::draw_movable(rng, 0),
+            KeyPlan::draw_imported(rng, 1),
+            KeyPlan::draw_in_hsm(rng, 2),
         ],
         Theme::Shares | Theme::Traitor => vec![
-            KeyPlan::draw_threshold(dice, 0, 1),
-            KeyPlan::draw_threshold(dice, 1, 2),
+            KeyPlan::draw_threshold(rng, 0, 1),
+            KeyPlan::draw_threshold(rng, 1, 2),
         ],
         Theme::Mixed => vec![
             file_key,
-            KeyPlan::draw_in_hsm(dice, 0),
-            KeyPlan::draw_imported(dice, 1),
+            KeyPlan::draw_in_hsm(rng, 0),
+            KeyPlan::draw_imported(rng, 1),
         ],
         Theme::Elections | Theme::Restarts | Theme::Disks | Theme::Snapshots | Theme::Members => {
-            vec![file_key, KeyPlan::draw_in_hsm(dice, 0)]
+            vec![file_key, KeyPlan::draw_in_hsm(rng, 0)]
         }
     }
 }
 
 /// Draws two keys that suit the features. The operator's commands and any redundant bakers use the
 /// second one.
-fn draw_combined_keys(dice: &mut SimRng, features: Features) -> Vec<KeyPlan> {
+fn draw_combined_keys(rng: &mut SimRng, features: Features) -> Vec<KeyPlan> {
     let mut first = KeyPlan {
         bakers: 2,
         conflicting: true,
         ..KeyPlan::for_features(features, 0)
     };
-    if !first.is_threshold && first.signatures == SignatureMode::Recorded && dice.chance(500) {
+    if !first.is_threshold && first.signatures == SignatureMode::Recorded && rng.chance(500) {
         // ECDSA yields a different signature each time, which recording must hide.
         first.curve = Curve::Secp256k1;
     }
 
     let mut second = KeyPlan::for_features(features, 1);
     if features.redundant_bakers {
-        second.redundant_bakers = dice.between(2, 3);
+        second.redundant_bakers = rng.between(2, 3);
     } else {
         second.bakers = 2;
-        second.conflicting = dice.chance(400);
+        second.conflicting = rng.chance(400);
     }
 
     vec![first, second]

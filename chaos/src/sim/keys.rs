@@ -44,27 +44,27 @@ impl KeyPair {
 
     /// Signs as an HSM does: with a random nonce, if the curve has one.
     #[must_use]
-    pub fn sign_in_hsm(&self, message: &[u8], dice: &mut SimRng) -> Signature {
+    pub fn sign_in_hsm(&self, message: &[u8], rng: &mut SimRng) -> Signature {
         self.randomized
             .as_ref()
-            .and_then(|key| key.sign(message, dice))
+            .and_then(|key| key.sign(message, rng))
             .unwrap_or_else(|| self.secret.sign(message))
     }
 }
 
 impl RandomizedKey {
-    fn sign(&self, message: &[u8], dice: &mut SimRng) -> Option<Signature> {
+    fn sign(&self, message: &[u8], rng: &mut SimRng) -> Option<Signature> {
         let digest = Digest::of(message);
         match self {
             Self::Secp256k1(key) => {
                 let signature: k256::ecdsa::Signature = key
-                    .sign_prehash_with_rng(dice.rng(), digest.as_bytes())
+                    .sign_prehash_with_rng(rng.inner_mut(), digest.as_bytes())
                     .ok()?;
                 Signature::from_raw(Curve::Secp256k1, &signature.to_bytes()).ok()
             }
             Self::P256(key) => {
                 let signature: p256::ecdsa::Signature = key
-                    .sign_prehash_with_rng(dice.rng(), digest.as_bytes())
+                    .sign_prehash_with_rng(rng.inner_mut(), digest.as_bytes())
                     .ok()?;
                 Signature::from_raw(Curve::P256, &signature.to_bytes()).ok()
             }
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn every_curve_has_three_keys_that_sign_in_an_hsm() {
-        let mut dice = SimRng::new(1, RngStream::Signer, 0);
+        let mut rng = SimRng::new(1, RngStream::Signer, 0);
         for curve in [
             Curve::Ed25519,
             Curve::Secp256k1,
@@ -151,8 +151,8 @@ mod tests {
         ] {
             for set in 0..3 {
                 let pair = pair(curve, set).unwrap();
-                let first = pair.sign_in_hsm(b"\x13message", &mut dice);
-                let second = pair.sign_in_hsm(b"\x13message", &mut dice);
+                let first = pair.sign_in_hsm(b"\x13message", &mut rng);
+                let second = pair.sign_in_hsm(b"\x13message", &mut rng);
                 assert_eq!(first != second, pair.signs_randomly_in_hsm(), "{curve}");
 
                 for signature in [first, second, pair.sign(b"\x13message")] {

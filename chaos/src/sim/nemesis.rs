@@ -50,7 +50,7 @@ enum Fault {
 
 /// Injects faults for the plan's span.
 pub async fn run(world: Arc<World>, operator: Operator) {
-    let mut dice = SimRng::new(world.plan.seed, RngStream::Nemesis, 0);
+    let mut rng = SimRng::new(world.plan.seed, RngStream::Nemesis, 0);
     let weights = weights(world.plan.theme);
     let now = Instant::now();
     let end = now.checked_add(world.plan.fault_duration).unwrap_or(now);
@@ -76,7 +76,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
     let mut count = 0_u64;
     loop {
         let (min, max) = world.plan.fault_interval_ms;
-        let gap = dice.millis(min, max);
+        let gap = rng.millis(min, max);
         let next = Instant::now().checked_add(gap);
         if next.is_none_or(|next| next >= end) {
             break;
@@ -84,12 +84,12 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         sleep(gap).await;
 
         count = count.saturating_add(1);
-        let Some(fault) = dice.choose_weighted(weights).copied() else {
+        let Some(fault) = rng.choose_weighted(weights).copied() else {
             break;
         };
-        let machine = draw_machine(&world, &mut dice);
-        let fault_dice = SimRng::new(world.plan.seed, RngStream::Nemesis, count);
-        nemesis.start(fault, machine, fault_dice).await;
+        let machine = draw_machine(&world, &mut rng);
+        let fault_rng = SimRng::new(world.plan.seed, RngStream::Nemesis, count);
+        nemesis.start(fault, machine, fault_rng).await;
     }
 
     sleep(end.saturating_duration_since(Instant::now())).await;
@@ -104,9 +104,9 @@ async fn run_operator(mut operator: Operator) {
 }
 
 /// Draws the machine for a fault. Half of the faults hit the leader.
-fn draw_machine(world: &World, dice: &mut SimRng) -> Machine {
-    let drawn = world.draw_machine(dice);
-    if !dice.chance(500) {
+fn draw_machine(world: &World, rng: &mut SimRng) -> Machine {
+    let drawn = world.draw_machine(rng);
+    if !rng.chance(500) {
         return drawn;
     }
     world
@@ -124,44 +124,44 @@ struct Nemesis {
 
 impl Nemesis {
     /// Starts a fault. Most faults end later on their own.
-    async fn start(&mut self, fault: Fault, machine: Machine, mut dice: SimRng) {
+    async fn start(&mut self, fault: Fault, machine: Machine, mut rng: SimRng) {
         let world = &self.world;
         match fault {
-            Fault::Kill => crashes::crash_one(world, machine, Crash::Kill, &mut dice),
-            Fault::PowerCut => crashes::crash_one(world, machine, Crash::PowerCut, &mut dice),
-            Fault::PowerCutTwo => crashes::crash_all_but_one(world, machine, &mut dice),
-            Fault::PowerCutAll => crashes::crash_all(world, Crash::PowerCut, &mut dice),
-            Fault::KillAll => crashes::crash_all(world, Crash::Kill, &mut dice),
-            Fault::KillThenPowerCut => restarts::kill_then_cut(world, machine, dice),
-            Fault::SlowThenPowerCut => restarts::slow_then_cut(world, machine, dice),
-            Fault::RestartOnPageCache => restarts::restart_on_page_cache(world, dice).await,
+            Fault::Kill => crashes::crash_one(world, machine, Crash::Kill, &mut rng),
+            Fault::PowerCut => crashes::crash_one(world, machine, Crash::PowerCut, &mut rng),
+            Fault::PowerCutTwo => crashes::crash_all_but_one(world, machine, &mut rng),
+            Fault::PowerCutAll => crashes::crash_all(world, Crash::PowerCut, &mut rng),
+            Fault::KillAll => crashes::crash_all(world, Crash::Kill, &mut rng),
+            Fault::KillThenPowerCut => restarts::kill_then_cut(world, machine, rng),
+            Fault::SlowThenPowerCut => restarts::slow_then_cut(world, machine, rng),
+            Fault::RestartOnPageCache => restarts::restart_on_page_cache(world, rng).await,
             Fault::AtFaultPoint => {
-                let point = *dice
+                let point = *rng
                     .choose(&FaultPoint::ALL)
                     .unwrap_or(&FaultPoint::AfterFsync);
-                restarts::at_fault_point(world, machine, point, dice);
+                restarts::at_fault_point(world, machine, point, rng);
             }
-            Fault::VoterLosesPower => elections::voter_loses_power(world, dice),
-            Fault::LeaderLosesTail => elections::leader_loses_tail(world, dice),
-            Fault::Pause => crashes::pause(world, machine, &mut dice),
-            Fault::Drain => restarts::drain(world, machine, dice),
+            Fault::VoterLosesPower => elections::voter_loses_power(world, rng),
+            Fault::LeaderLosesTail => elections::leader_loses_tail(world, rng),
+            Fault::Pause => crashes::pause(world, machine, &mut rng),
+            Fault::Drain => restarts::drain(world, machine, rng),
             Fault::Transfer => elections::transfer(world),
-            Fault::OneWay => network::one_way(world, machine, &mut dice),
-            Fault::Isolate => network::isolate(world, machine, &mut dice),
-            Fault::IsolateUntilPurged => network::isolate_until_purged(world, machine, &mut dice),
-            Fault::Lossy => network::lossy(world, &mut dice),
-            Fault::Slow => network::slow(world, machine, &mut dice),
-            Fault::SlowDisk => disks::slow(world, machine, &mut dice),
-            Fault::PartialFailure => partial_failure::inject(world, machine, &mut dice),
-            Fault::FailingFsync => disks::failing_fsync(world, machine, &mut dice),
+            Fault::OneWay => network::one_way(world, machine, &mut rng),
+            Fault::Isolate => network::isolate(world, machine, &mut rng),
+            Fault::IsolateUntilPurged => network::isolate_until_purged(world, machine, &mut rng),
+            Fault::Lossy => network::lossy(world, &mut rng),
+            Fault::Slow => network::slow(world, machine, &mut rng),
+            Fault::SlowDisk => disks::slow(world, machine, &mut rng),
+            Fault::PartialFailure => partial_failure::inject(world, machine, &mut rng),
+            Fault::FailingFsync => disks::failing_fsync(world, machine, &mut rng),
             Fault::ReplaceDisk => {
                 if !self.disk_replaced {
                     self.disk_replaced = true;
-                    disks::replace(world, machine, dice).await;
+                    disks::replace(world, machine, rng).await;
                 }
             }
-            Fault::Signers => signers::misbehave(world, machine, &mut dice),
-            Fault::ClockJump => signers::clock_jump(world, &mut dice),
+            Fault::Signers => signers::misbehave(world, machine, &mut rng),
+            Fault::ClockJump => signers::clock_jump(world, &mut rng),
             Fault::OperatorCommand => self.operator.send_random_command().await,
         }
     }

@@ -114,7 +114,7 @@ struct State {
     powered_off: BTreeSet<Machine>,
     /// The one-way latency between each machine and the center of the network.
     distances_us: BTreeMap<Machine, u64>,
-    dice: BTreeMap<(Machine, Machine), SimRng>,
+    rng: BTreeMap<(Machine, Machine), SimRng>,
     addresses: BTreeMap<Machine, String>,
     /// The listener at each address, with the ticket that identifies it.
     listeners: BTreeMap<String, (u64, ListeningProcess)>,
@@ -133,7 +133,7 @@ impl Network {
             filters: BTreeMap::new(),
             powered_off: BTreeSet::new(),
             distances_us: BTreeMap::new(),
-            dice: BTreeMap::new(),
+            rng: BTreeMap::new(),
             addresses: BTreeMap::new(),
             listeners: BTreeMap::new(),
             last_ticket: 0,
@@ -159,11 +159,11 @@ impl Network {
         let max = max.saturating_add(distance_us).saturating_add(jitter_us);
 
         // Make every draw even if the link is blocked, so that a cut doesn't affect later messages.
-        let dice = state.link_dice(from, to);
-        let delay = dice.micros(min, max);
-        let repeat_after = dice.micros(min, max);
-        let is_lost = dice.chance(conditions.lost_per_mille);
-        let is_duplicated = dice.chance(conditions.duplicated_per_mille);
+        let rng = state.link_rng(from, to);
+        let delay = rng.micros(min, max);
+        let repeat_after = rng.micros(min, max);
+        let is_lost = rng.chance(conditions.lost_per_mille);
+        let is_duplicated = rng.chance(conditions.duplicated_per_mille);
         if is_lost || state.blocks(from, to, packet) {
             return None;
         }
@@ -322,9 +322,9 @@ impl State {
             || self.powered_off.contains(&to)
     }
 
-    fn link_dice(&mut self, from: Machine, to: Machine) -> &mut SimRng {
+    fn link_rng(&mut self, from: Machine, to: Machine) -> &mut SimRng {
         let index = from.0.saturating_mul(1000).saturating_add(to.0);
-        self.dice
+        self.rng
             .entry((from, to))
             .or_insert_with(|| SimRng::new(self.seed, RngStream::Network, index))
     }

@@ -105,10 +105,10 @@ impl PeerService for OldService {
 
     fn handle_discovery(
         &self,
-        stranger: (Fingerprint, Option<IpAddr>),
+        caller: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, CallResult> {
-        self.inner.handle_discovery(stranger, request)
+        self.inner.handle_discovery(caller, request)
     }
 }
 

@@ -41,7 +41,7 @@ impl SeedRange {
         let began = Instant::now();
         let mut counts = Counts::default();
         let mut failing = Vec::new();
-        let mut traces = Vec::new();
+        let mut history_hashes = Vec::new();
 
         let end = self.first.saturating_add(self.count);
         let mut next = self.first;
@@ -50,7 +50,7 @@ impl SeedRange {
             for (seed, outcome) in (next..batch_end).zip(self.run_parallel(next, batch_end)) {
                 report(seed, &outcome);
                 counts.add(&outcome.counts);
-                traces.extend(outcome.history_hash.as_bytes());
+                history_hashes.extend(outcome.history_hash.as_bytes());
                 if !outcome.is_ok() {
                     failing.push((seed, outcome));
                 }
@@ -61,7 +61,7 @@ impl SeedRange {
         Report {
             range: *self,
             duration: began.elapsed(),
-            history_hash: hex::encode(Digest::of(&traces).as_bytes()),
+            history_hash: hex::encode(Digest::of(&history_hashes).as_bytes()),
             counts,
             failing,
         }
@@ -109,7 +109,7 @@ impl Report {
         let SeedRange {
             first,
             count,
-            fault_duration: span,
+            fault_duration,
             ..
         } = self.range;
         let failing = self
@@ -118,19 +118,19 @@ impl Report {
             .map(|(seed, outcome)| results::FailingSeed {
                 seed: *seed,
                 violations: violations(outcome),
-                reproduce: reproduce_command(*seed, 1, span, self.range.theme),
+                reproduce: reproduce_command(*seed, 1, fault_duration, self.range.theme),
             });
 
         results::Simulation {
             first_seed: first,
             seeds: count,
-            virtual_ms: millis(span),
+            virtual_ms: millis(fault_duration),
             wall_ms: millis(self.duration),
             schedules_per_minute: self.per_minute(),
             trace_hash: self.history_hash.clone(),
             failing: failing.collect(),
             coverage: self.counts.0.clone(),
-            reproduce: reproduce_command(first, count, span, self.range.theme),
+            reproduce: reproduce_command(first, count, fault_duration, self.range.theme),
         }
     }
 }
@@ -159,14 +159,19 @@ fn violations(outcome: &Outcome) -> Vec<results::ViolationRecord> {
 
 /// Returns the command that runs these seeds again.
 #[must_use]
-pub fn reproduce_command(first: u64, count: u64, span: Duration, theme: Option<Theme>) -> String {
+pub fn reproduce_command(
+    first: u64,
+    count: u64,
+    fault_duration: Duration,
+    theme: Option<Theme>,
+) -> String {
     let theme = match theme {
         Some(theme) => format!(" --theme {}", theme.name()),
         None => String::new(),
     };
     format!(
         "quorate-chaos sim --seed {first} --count {count} --seconds {}{theme}",
-        span.as_secs()
+        fault_duration.as_secs()
     )
 }
 

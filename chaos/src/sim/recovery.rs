@@ -37,20 +37,17 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// Runs the recovery in 40% of the schedules.
 pub(super) async fn run(world: &Arc<World>) {
-    let mut dice = SimRng::new(world.plan.seed, RngStream::Operator, 2);
-    if !dice.chance(400) {
+    let mut rng = SimRng::new(world.plan.seed, RngStream::Operator, 2);
+    if !rng.chance(400) {
         return;
     }
 
-    if let Err(error) = recover(world, &mut dice).await {
+    if let Err(error) = recover(world, &mut rng).await {
         world.add_unexplained(format!("the keys were not recovered: {error}"));
     }
 }
 
-async fn recover(
-    world: &Arc<World>,
-    dice: &mut SimRng,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn recover(world: &Arc<World>, rng: &mut SimRng) -> Result<(), Box<dyn Error + Send + Sync>> {
     let old = world.machines();
     let backup = old
         .iter()
@@ -69,7 +66,7 @@ async fn recover(
 
     let without_keys = nodes_without_keys(world);
     let mut exports = vec![backup];
-    exports.extend(lose_cluster(world, dice, &old)?);
+    exports.extend(lose_cluster(world, rng, &old)?);
 
     let head = Level::new(after_backup.end.saturating_sub(1)).ok_or("the level is out of range")?;
     let lost = OldCluster::new(exports)?;
@@ -126,7 +123,7 @@ async fn recover(
         old,
         must_stop,
         first_level,
-        dice.millis(0, 5_000),
+        rng.millis(0, 5_000),
     ));
     must_sign(world, &new, first_level.get()).await;
     returning.await?;
@@ -185,7 +182,7 @@ async fn create_new_cluster(
 /// Powers off the old cluster. Half of the time, one disk survives and its export is returned.
 fn lose_cluster(
     world: &Arc<World>,
-    dice: &mut SimRng,
+    rng: &mut SimRng,
     old: &[Machine],
 ) -> Result<Option<WatermarkExport>, Box<dyn Error + Send + Sync>> {
     for host in world.hosts() {
@@ -194,14 +191,14 @@ fn lose_cluster(
         world.forget_node(host.machine);
     }
 
-    let Some(survivor) = dice.choose(old).and_then(|machine| world.host(*machine)) else {
+    let Some(survivor) = rng.choose(old).and_then(|machine| world.host(*machine)) else {
         return Ok(None);
     };
-    if !dice.chance(500) {
+    if !rng.chance(500) {
         return Ok(None);
     }
 
-    let data_dir = survivor.disk.open_node(dice.bytes())?;
+    let data_dir = survivor.disk.open_node(rng.bytes())?;
     world.coverage.count("operator: disk survived");
     Ok(Some(export_disk(&data_dir)?))
 }

@@ -100,7 +100,7 @@ impl SimRng {
         self.0.random()
     }
 
-    pub fn rng(&mut self) -> &mut ChaCha8Rng {
+    pub fn inner_mut(&mut self) -> &mut ChaCha8Rng {
         &mut self.0
     }
 }
@@ -149,10 +149,10 @@ mod tests {
 
     #[test]
     fn weighted_draws_follow_the_weights() {
-        let mut dice = SimRng::new(1, RngStream::Plan, 0);
-        let drawn = (0..3000).filter(|_| dice.choose_weighted(&[(1, 'a'), (2, 'b')]) == Some(&'b'));
+        let mut rng = SimRng::new(1, RngStream::Plan, 0);
+        let drawn = (0..3000).filter(|_| rng.choose_weighted(&[(1, 'a'), (2, 'b')]) == Some(&'b'));
         assert!((1800..2200).contains(&drawn.count()));
-        assert_eq!(dice.choose_weighted(&[(0, 'a')]), None);
-        assert_eq!(dice.choose::<u8>(&[]), None);
+        assert_eq!(rng.choose_weighted(&[(0, 'a')]), None);
+        assert_eq!(rng.choose::<u8>(&[]), None);
     }
 }

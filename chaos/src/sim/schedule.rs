@@ -79,7 +79,7 @@ impl Schedule {
                 .retain(|violation| violation.invariant == Invariant::I1);
         }
 
-        let trace = match json_lines(&lines) {
+        let history_hash = match json_lines(&lines) {
             Ok(encoded) => history_hash(&encoded),
             Err(error) => error.to_string(),
         };
@@ -87,7 +87,7 @@ impl Schedule {
             theme,
             result,
             unexplained,
-            history_hash: trace,
+            history_hash,
             lines,
             counts,
         }

@@ -56,7 +56,7 @@ pub struct Signers {
 
 #[derive(Debug)]
 struct State {
-    dice: SimRng,
+    rng: SimRng,
     behavior: SignerBehavior,
     keys: BTreeMap<PublicKeyHash, StoredKey>,
     /// The shares that have replaced those of the first split, by key set.
@@ -73,7 +73,7 @@ impl Signers {
             device: Mutex::new(Device::new(environment.plan.device_latency)),
             module: (features.keystore == Keystore::Hsm).then(|| Arc::new(HsmModule::new())),
             state: Mutex::new(State {
-                dice: SimRng::new(environment.plan.seed, RngStream::Signer, machine.0),
+                rng: SimRng::new(environment.plan.seed, RngStream::Signer, machine.0),
                 behavior: SignerBehavior::Healthy,
                 keys: BTreeMap::new(),
                 imported_shares: BTreeMap::new(),
@@ -164,8 +164,8 @@ impl Signers {
     fn draw_latency(&self) -> Duration {
         // Draw both, so that a slow period doesn't shift the numbers of later requests.
         let mut state = self.state.lock();
-        let usual = state.dice.micros(300, 4_000);
-        let slow = state.dice.millis(100, 500);
+        let usual = state.rng.micros(300, 4_000);
+        let slow = state.rng.millis(100, 500);
         if state.behavior == SignerBehavior::Slow {
             slow
         } else {
@@ -175,7 +175,7 @@ impl Signers {
 
     fn compute_signature(&self, key: &StoredKey, message: &[u8]) -> Signature {
         if key.in_hsm {
-            key.pair.sign_in_hsm(message, &mut self.state.lock().dice)
+            key.pair.sign_in_hsm(message, &mut self.state.lock().rng)
         } else {
             key.pair.sign(message)
         }

@@ -29,7 +29,7 @@ use super::world::World;
 struct Chain {
     world: Arc<World>,
     key: PublicKeyHash,
-    dice: SimRng,
+    rng: SimRng,
     preattestations_lost_per_mille: u64,
     /// The baker whose octez-node is slow at this level.
     slow_baker: Option<u64>,
@@ -49,13 +49,13 @@ struct Lock {
 /// Plays rounds until healing starts.
 pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
     world.history.write(Event::Bakers { key: key_text(key) });
-    let mut dice = SimRng::new(world.plan.seed, RngStream::Baker, 0);
-    let preattestations_lost_per_mille = if dice.chance(500) { 400 } else { 0 };
+    let mut rng = SimRng::new(world.plan.seed, RngStream::Baker, 0);
+    let preattestations_lost_per_mille = if rng.chance(500) { 400 } else { 0 };
     let format = world.plan.common_format();
     let mut chain = Chain {
         world,
         key,
-        dice,
+        rng,
         preattestations_lost_per_mille,
         slow_baker: None,
         format,
@@ -71,7 +71,7 @@ pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
         chain.play_round(at, plan.redundant_bakers);
         sleep(chain.world.plan.block_time).await;
 
-        if chain.dice.chance(450) || !chain.tells_bakers_apart() {
+        if chain.rng.chance(450) || !chain.tells_bakers_apart() {
             chain.start_level();
             level = level.saturating_add(1);
             round = 0;
@@ -133,8 +133,8 @@ impl Chain {
         self.update_format();
         self.prequorums.clear();
         self.locks.clear();
-        self.slow_baker = if self.dice.chance(400) {
-            Some(self.dice.between(1, 2))
+        self.slow_baker = if self.rng.chance(400) {
+            Some(self.rng.between(1, 2))
         } else {
             None
         };
@@ -155,12 +155,12 @@ impl Chain {
     }
 
     fn play_round(&mut self, at: LevelRound, bakers: u64) {
-        let proposed = self.dice.between(0, 1);
-        let has_prequorum = self.dice.chance(500);
-        let has_baking_rights = self.dice.chance(200);
+        let proposed = self.rng.between(0, 1);
+        let has_prequorum = self.rng.chance(500);
+        let has_baking_rights = self.rng.chance(200);
 
         for baker in 1..=bakers {
-            let misses_round = self.dice.chance(200);
+            let misses_round = self.rng.chance(200);
             if misses_round {
                 continue;
             }
@@ -170,8 +170,8 @@ impl Chain {
 
             // There are two payloads, 0 and 1. Sometimes the proposer shows this baker the other
             // one.
-            let payload = proposed ^ u64::from(self.dice.chance(200));
-            let sees_prequorum = has_prequorum && payload == proposed && self.dice.chance(700);
+            let payload = proposed ^ u64::from(self.rng.chance(200));
+            let sees_prequorum = has_prequorum && payload == proposed && self.rng.chance(700);
             self.vote(baker, at, payload, sees_prequorum);
         }
 
@@ -191,7 +191,7 @@ impl Chain {
 
         // Each baker includes different operations, and builds another block if it restarts.
         let mut blocks = vec![self.message(Kind::Block, at, baker)];
-        if self.dice.chance(300) {
+        if self.rng.chance(300) {
             blocks.push(self.message(Kind::Block, at, !baker));
         }
         self.spawn_requests(baker, blocks);
@@ -210,7 +210,7 @@ impl Chain {
         }
 
         let mut votes = Vec::new();
-        if may_vote && !self.dice.chance(self.preattestations_lost_per_mille) {
+        if may_vote && !self.rng.chance(self.preattestations_lost_per_mille) {
             votes.push(self.message(Kind::Preattestation, at, payload));
         }
         if may_vote || sees_prequorum {
@@ -227,8 +227,8 @@ impl Chain {
     fn spawn_requests(&mut self, client: u64, messages: Vec<Vec<u8>>) {
         let world = Arc::clone(&self.world);
         let key = self.key;
-        let mut dice = SimRng::new(self.dice.between(0, u64::MAX), RngStream::Baker, client);
-        let lag_if_slow = dice.millis(300, 600);
+        let mut rng = SimRng::new(self.rng.between(0, u64::MAX), RngStream::Baker, client);
+        let lag_if_slow = rng.millis(300, 600);
         let lag = if self.slow_baker == Some(client) {
             lag_if_slow
         } else {
@@ -240,17 +240,17 @@ impl Chain {
             for bytes in messages {
                 let request = SigningRequest { client, key, bytes };
                 for _attempt in 0..2 {
-                    let longest_ms = if dice.chance(100) { 900 } else { 40 };
-                    sleep(dice.millis(0, longest_ms)).await;
+                    let longest_ms = if rng.chance(100) { 900 } else { 40 };
+                    sleep(rng.millis(0, longest_ms)).await;
                     if world.is_healing() || world.are_bakers_paused() {
                         return;
                     }
 
                     let timing = RequestTiming {
-                        one_way: dice.micros(100, 2_000),
+                        one_way: rng.micros(100, 2_000),
                         client_timeout: SERVER_TIMEOUT,
                     };
-                    let machine = world.draw_machine(&mut dice);
+                    let machine = world.draw_machine(&mut rng);
                     let answer = send(&world, machine, &request, timing).await;
                     if answer.is_decision() {
                         break;

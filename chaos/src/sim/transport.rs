@@ -117,7 +117,7 @@ impl Transport for SimTransport {
             };
             Some((
                 fingerprint,
-                self.call(STRANGER, &member, request, time).await,
+                self.call(UNPINNED, &member, request, time).await,
             ))
         }
         .boxed()
@@ -347,7 +347,7 @@ const RETRANSMIT_MIN: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
 /// The peer ID of a caller that doesn't have to be a member of the receiver's cluster.
-const STRANGER: NodeId = NodeId(0);
+const UNPINNED: NodeId = NodeId(0);
 
 struct Connection {
     listener: ListeningProcess,
@@ -372,7 +372,7 @@ fn connect(
     }
 
     let id = if matches!(kind, RequestKind::Card | RequestKind::Stop) {
-        STRANGER
+        UNPINNED
     } else {
         listener
             .pins
@@ -394,7 +394,7 @@ async fn deliver(
 ) -> Option<CallResult> {
     listener.process.reach(FaultPoint::ReceivingMessage).ok()?;
     let handling = match peer.id {
-        STRANGER => listener.service.handle_discovery((peer.key, None), request),
+        UNPINNED => listener.service.handle_discovery((peer.key, None), request),
         _ => listener.service.handle(*peer, request),
     };
 

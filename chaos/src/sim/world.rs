@@ -122,8 +122,8 @@ impl World {
     }
 
     /// Draws a machine of the cluster.
-    pub fn draw_machine(&self, dice: &mut SimRng) -> Machine {
-        *dice.choose(&self.machines()).unwrap_or(&Machine(1))
+    pub fn draw_machine(&self, rng: &mut SimRng) -> Machine {
+        *rng.choose(&self.machines()).unwrap_or(&Machine(1))
     }
 
     /// Returns a machine whose node considers itself the leader. During a partition there can be

@@ -85,7 +85,7 @@ impl<'a> WalletClient<'a> {
             .filter(|baker| baker.user == user && baker.container.is_none())
             .find_map(Program::octez_client_path);
 
-        let obstacle = if bakers.iter().any(|baker| baker.container.is_some()) {
+        let unrunnable_reason = if bakers.iter().any(|baker| baker.container.is_some()) {
             Some("its baker runs in a container")
         } else if !is_held_by(user, &wallet.0) {
             Some("a directory or link in its path belongs to another user")
@@ -105,7 +105,7 @@ impl<'a> WalletClient<'a> {
             wallet,
             user,
             bakers,
-            unrunnable_reason: obstacle,
+            unrunnable_reason,
         })
     }
 

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     /// Starts a mock node that has a quorum and reports one urgent problem.
-    async fn node_reporting(name: &str, code: Code, cost: Severity) -> Node {
+    async fn node_reporting(name: &str, code: Code, severity: Severity) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ops_port = listener.local_addr().unwrap().port();
         let signer = "127.0.0.1:6732";
@@ -189,7 +189,7 @@ mod tests {
         });
         let overview = json!({
             "headline": Headline::new(Outlook::Bad, "bad news", ""),
-            "problems": [Problem::new(code, cost, "A problem")],
+            "problems": [Problem::new(code, severity, "A problem")],
             "settling": false, "keys": [], "omitted_keys": 0, "nodes": [], "links": [],
             "bakers": [], "unsigned": [], "footer": "",
         });

@@ -14,7 +14,7 @@ use super::connection::Connection;
 /// Limits the requests to octez-node for a wallet with a large address book.
 const DELEGATE_LOOKUPS_MAX: usize = 16;
 
-/// Fills in [`Client::needed`] for the wallets that a baker may use.
+/// Fills in [`WalletClient::needed_keys`] for the wallets that a baker may use.
 pub(crate) async fn find_needed_keys(
     clients: &mut [WalletClient<'_>],
     connection: &Connection,

@@ -92,14 +92,14 @@ impl Node {
 }
 
 impl From<&RosterNode> for Node {
-    fn from(server: &RosterNode) -> Self {
+    fn from(node: &RosterNode) -> Self {
         let RosterNode {
             name,
             signer,
             ops_port,
             fingerprint,
             ..
-        } = server.clone();
+        } = node.clone();
         Self {
             name,
             signer,

@@ -85,8 +85,8 @@ impl ConnectArgs {
                 return Ok(());
             }
             if self.request_key {
-                let survey = collect_inventory(machine);
-                return authorized_key::run(&survey, self.base_dir.as_deref(), prompt).await;
+                let inventory = collect_inventory(machine);
+                return authorized_key::run(&inventory, self.base_dir.as_deref(), prompt).await;
             }
             if self.show {
                 show::run(machine, &collect_inventory(machine).programs);

@@ -60,7 +60,7 @@ async fn cancel(machine: &Machine) -> Result<()> {
     output::paragraph("This node no longer has an open invitation.");
 
     if let Some(used) = revoked.filter(Invitation::is_used) {
-        let nodes = join_with_and(used.guests.iter().map(|guest| guest.describe()));
+        let nodes = join_with_and(used.guests.iter().map(|new_node| new_node.describe()));
         output::warning(&format!(
             "the last invitation was already used by {nodes}. If that was not you, treat your keys \
              as compromised and replace them."

@@ -120,10 +120,10 @@ fn inconsistent_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
         ));
     }
 
-    let clients = first.policy.authorized_key_hashes();
+    let authorized_keys = first.policy.authorized_key_hashes();
     if authenticated
         .iter()
-        .any(|key| key.policy.authorized_key_hashes() != clients)
+        .any(|key| key.policy.authorized_key_hashes() != authorized_keys)
     {
         warnings.push(format!(
             "{} have different authorized keys. Octez authenticates every request with the first \

@@ -137,14 +137,14 @@ impl Wallet {
             let Ok(key) = value.parse() else {
                 continue;
             };
-            let signs = match secret_uris.iter().find(|(alias, _)| *alias == name) {
+            let signing_method = match secret_uris.iter().find(|(alias, _)| *alias == name) {
                 Some((_, uri)) => SigningMethod::from_secret_uri(uri),
                 None => SigningMethod::WatchOnly,
             };
             aliases.push(Alias {
                 name,
                 key,
-                signing_method: signs,
+                signing_method,
             });
         }
         Some(aliases)

@@ -131,7 +131,7 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<()> {
     }
     output::paragraph(&format!("\n{}\n", numbered_list(problems).trim_end()));
 
-    // The list is sorted by cost, so these problems come first.
+    // The list is sorted by severity, so these problems come first.
     let urgent_count = problems
         .iter()
         .filter(|problem| problem.stops_baking())

@@ -68,7 +68,7 @@ pub fn danger(text: &str) {
     labeled(Style::Warning, "WARNING:", text);
 }
 
-/// Prints an error. `Machine::why_off` looks for this label in the log of a node.
+/// Prints an error. `Machine::last_exit_error` looks for this label in the log of a node.
 pub fn error(text: &str) {
     labeled(Style::Error, "quorate:", text);
 }

@@ -101,7 +101,7 @@ impl Prompt {
         }
     }
 
-    /// Like [`Self::agrees`], but a no ends the command with the error `declined`.
+    /// Like [`Self::ask_yes_no`], but a no ends the command with the error `declined`.
     pub(crate) fn require(self, question: &str, declined: &str) -> Result<()> {
         if !self.ask_yes_no(question)? {
             return Err(ExitError::failed(declined));

@@ -96,9 +96,9 @@ impl DeviceCluster {
         &self.devices[usize::try_from(node).unwrap() - 1]
     }
 
-    pub(super) fn set_all_faults(&self, trouble: Option<DeviceFault>) {
+    pub(super) fn set_all_faults(&self, fault: Option<DeviceFault>) {
         for device in &self.devices {
-            device.state().fault = trouble;
+            device.state().fault = fault;
         }
     }
 

@@ -144,7 +144,7 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
     )
     .await;
 
-    for (trouble, delay) in [
+    for (fault, delay) in [
         (Refuses, 800),
         (Refuses, 800),
         (Unplugged, 800),
@@ -160,19 +160,19 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
         }
         let broken = fixture.signing_node().await;
         let spare = 3 - broken;
-        fixture.device(broken).state().fault = Some(trouble);
+        fixture.device(broken).state().fault = Some(fault);
 
         let started = Instant::now();
         let message = fixture.attest().await;
         println!(
-            "{trouble:?}, with a device latency of {delay} ms: {:?}",
+            "{fault:?}, with a device latency of {delay} ms: {:?}",
             started.elapsed()
         );
         assert!(fixture.device(broken).request_count(&message) <= 1);
         assert_eq!(fixture.device(spare).request_count(&message), 1);
 
         // A slow disk may have caused a leader change before the request.
-        if fixture.device(broken).request_count(&message) == 0 && trouble != Off {
+        if fixture.device(broken).request_count(&message) == 0 && fault != Off {
             fixture.set_all_faults(None);
             continue;
         }

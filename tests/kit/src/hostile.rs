@@ -48,7 +48,7 @@ pub struct MessageGenerator {
 /// The deserializer. It replays the same sequence of choices on each attempt, except for those that
 /// the type has rejected.
 struct Source<'a> {
-    inventor: &'a MessageGenerator,
+    generator: &'a MessageGenerator,
     seed: u64,
     /// For each choice so far, how often it has failed.
     failures: Vec<usize>,
@@ -61,7 +61,7 @@ impl MessageGenerator {
     #[must_use]
     pub fn generate<T: DeserializeOwned>(&self, seed: u64) -> Option<T> {
         let mut source = Source {
-            inventor: self,
+            generator: self,
             seed,
             failures: Vec::new(),
             position: 0,
@@ -101,9 +101,9 @@ impl Source<'_> {
     }
 
     fn text(&mut self) -> String {
-        let texts = &self.inventor.texts;
+        let texts = &self.generator.texts;
         let text = &texts[self.next() % texts.len()];
-        if self.inventor.spared.contains(&self.field) {
+        if self.generator.spared.contains(&self.field) {
             String::new()
         } else {
             text.clone()
@@ -217,8 +217,8 @@ impl<'de> Deserializer<'de> for &mut Source<'_> {
         deserialize_any deserialize_ignored_any => visitor.visit_string(self.text());
 
         deserialize_bytes deserialize_byte_buf => {
-            let index = self.next() % self.inventor.bytes.len();
-            visitor.visit_bytes(&self.inventor.bytes[index])
+            let index = self.next() % self.generator.bytes.len();
+            visitor.visit_bytes(&self.generator.bytes[index])
         };
 
         deserialize_option => if self.random(8) == 0 {
@@ -293,6 +293,6 @@ impl<'de> Deserializer<'de> for &mut Source<'_> {
     }
 
     fn is_human_readable(&self) -> bool {
-        self.inventor.is_json
+        self.generator.is_json
     }
 }

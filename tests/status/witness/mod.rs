@@ -214,7 +214,7 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
         chain.wait_for_requests("header", 4).await;
     }
 
-    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
+    let unrelated_key = SecretKey::generate(Curve::Ed25519).unwrap();
     let faults = [
         Fault::None,
         Fault::Hangs,
@@ -226,7 +226,7 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
     ];
     for (level, fault) in (101..).step_by(2).zip(faults) {
         bakery.bake(level, Kind::ALL).await;
-        inject_false_evidence(&bakery, &stranger, level + 1);
+        inject_false_evidence(&bakery, &unrelated_key, level + 1);
 
         chain.facts().fault = fault;
         match fault {
@@ -244,7 +244,7 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
 }
 
 /// Fills the mempool with preattestations that don't prove that another signer is active.
-fn inject_false_evidence(bakery: &Bakery, stranger: &SecretKey, level: u32) {
+fn inject_false_evidence(bakery: &Bakery, unrelated_key: &SecretKey, level: u32) {
     let hash = bakery.key.hash();
     let old = preattestation(&bakery.key, 70, 1);
     let current = preattestation(&bakery.key, level, 1);
@@ -258,7 +258,7 @@ fn inject_false_evidence(bakery: &Bakery, stranger: &SecretKey, level: u32) {
 
     for (message, signature) in [
         (&old, bakery.secret.sign(&old)),
-        (&current, stranger.sign(&current)),
+        (&current, unrelated_key.sign(&current)),
         (&current, bakery.secret.sign(&old)),
         (&current, bakery.secret.sign(&other_chain)),
     ] {

@@ -164,7 +164,7 @@ impl Scenario {
     async fn check_outputs(&self, id: u64, problem: Option<&Problem>) -> Result<(), String> {
         let world = &self.bakery.world;
         let code = problem.map(|problem| problem.code.name());
-        let cost = problem.map_or(Severity::Nothing, |problem| problem.cost);
+        let severity = problem.map_or(Severity::Nothing, |problem| problem.cost);
         let expected = problem.map(diagnosis);
 
         let page = self.bakery.get(id, "/").await.body;
@@ -193,7 +193,7 @@ impl Scenario {
 
         let check = check_json(world, id).await?;
         let finding = &check["reports"][0]["findings"][0];
-        let should_pass = cost == Severity::Nothing;
+        let should_pass = severity == Severity::Nothing;
         if finding["code"].as_str() != code
             || finding["what"].as_str().map(without_counts) != expected
             || check["ok"] != should_pass
@@ -202,7 +202,7 @@ impl Scenario {
         }
 
         let is_baking = self.bakery.get(id, "/baking").await.status == 200;
-        let should_be_baking = cost > Severity::Now;
+        let should_be_baking = severity > Severity::Now;
         if is_baking != should_be_baking {
             return Err(format!("/baking: {is_baking}"));
         }
@@ -232,9 +232,9 @@ impl Scenario {
     }
 
     /// Waits for a problem, and checks that the monitoring pings behave as its cost requires.
-    async fn expect_problem(&self, code: Code, cost: Severity) -> Problem {
-        let shown = self.wait_for_diagnosis(Some((code, cost))).await;
-        match cost {
+    async fn expect_problem(&self, code: Code, severity: Severity) -> Problem {
+        let shown = self.wait_for_diagnosis(Some((code, severity))).await;
+        match severity {
             Severity::Stake | Severity::Now => self.wait_for_ping_gap(3).await,
             // The pings pause for longer than the documented grace period, then resume to rearm the alert.
             Severity::Soon => {

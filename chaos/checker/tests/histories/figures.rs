@@ -16,13 +16,13 @@ fn requests_are_counted_by_result() {
     }
     history.request(&Message::attestation(6, 1));
 
-    let figures = AvailabilityStats::from_history(&history.lines);
+    let stats = AvailabilityStats::from_history(&history.lines);
     let counts = [
-        figures.asked,
-        figures.signed,
-        figures.refused,
-        figures.failed,
-        figures.unanswered,
+        stats.asked,
+        stats.signed,
+        stats.refused,
+        stats.failed,
+        stats.unanswered,
     ];
 
     assert_eq!(counts, [7, 1, 2, 3, 1]);

@@ -119,8 +119,8 @@ fn two_or_four_voters_are_a_violation_r38() {
     commit_membership(&mut history, &[&[1, 2], NEW], NEW);
     commit_membership(&mut history, &[NEW], NEW);
 
-    let broken = history.heal_and_check().violated_invariants();
-    assert_eq!(broken, [Invariant::I16]);
+    let violated = history.heal_and_check().violated_invariants();
+    assert_eq!(violated, [Invariant::I16]);
 }
 
 #[test]

@@ -79,11 +79,11 @@ async fn wait_for_status_or_rejection(
     context: &mut ScenarioContext,
     node: u64,
 ) -> Result<(), ScenarioError> {
-    let waited = context
+    let outcome = context
         .world_mut()?
         .status_or_exit(node, |_status| true)
         .await?;
-    let WaitOutcome::Exited(status) = waited else {
+    let WaitOutcome::Exited(status) = outcome else {
         return Ok(());
     };
 

@@ -159,13 +159,13 @@ async fn sign_with_slow_disks(
     context: &ScenarioContext,
     name: &str,
     nodes: &[u64],
-    slow: FsyncDelay,
+    delay: FsyncDelay,
 ) -> Result<(), ScenarioError> {
     let began_us = monotonic_us();
     let mut disks = Vec::new();
     for id in nodes {
         let disk = context.disk(*id)?;
-        disk.set_fsync_delay(slow);
+        disk.set_fsync_delay(delay);
         disks.push((id, disk.stats(), disk));
     }
     context.wait_for_signatures(SIGNATURES_PER_STEP).await?;

@@ -235,11 +235,11 @@ async fn wait_for_join_or_refusal(
     context: &mut ScenarioContext,
     node: u64,
 ) -> Result<Option<i32>, ScenarioError> {
-    let waited = context
+    let outcome = context
         .world_mut()?
         .status_or_exit(node, |status| status.leader.is_some())
         .await?;
-    let WaitOutcome::Exited(status) = waited else {
+    let WaitOutcome::Exited(status) = outcome else {
         return Ok(None);
     };
 

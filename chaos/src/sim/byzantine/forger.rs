@@ -146,12 +146,12 @@ impl Forger {
 
 impl Link<'_> {
     /// Draws a membership in which the other honest node no longer has a say.
-    pub(super) fn draw_membership(&self, dice: &mut SimRng) -> Option<Membership> {
+    pub(super) fn draw_membership(&self, rng: &mut SimRng) -> Option<Membership> {
         let own_id = NodeId(self.host.machine.0);
         let mut members = self.victim_node.cluster.view().borrow().members.clone();
         let mut voters = BTreeSet::from([own_id, NodeId(self.victim.0)]);
 
-        match dice.between(0, 3) {
+        match rng.between(0, 3) {
             // The victim becomes a quorum by itself.
             0 => {
                 voters.remove(&own_id);
@@ -169,7 +169,7 @@ impl Link<'_> {
 
     /// Resends the Byzantine node's last status message with one field falsified. Returns `Some` if
     /// the victim still trusts the sender.
-    pub(super) async fn send_hello(&self, dice: &mut SimRng) -> Option<()> {
+    pub(super) async fn send_hello(&self, rng: &mut SimRng) -> Option<()> {
         let peer = self
             .victim_node
             .cluster
@@ -187,14 +187,14 @@ impl Link<'_> {
             .others(self.host.machine)
             .into_iter()
             .map(|machine| NodeId(machine.0));
-        match dice.between(0, 5) {
+        match rng.between(0, 5) {
             0 => hello.peer_addresses = others.map(|id| (id, hello.address.clone())).collect(),
             1 => hello.unreachable = others.collect(),
             2 => hello.can_sign.values_mut().for_each(|can| *can = !*can),
             3 => {
                 hello.applied = hello
                     .applied
-                    .map(|index| index.saturating_add(dice.between(1, 1_000)))
+                    .map(|index| index.saturating_add(rng.between(1, 1_000)))
             }
             4 => hello.formats = vec![1, u16::MAX],
             // Corrupt the extensions, which list shares, trusted processes and announcements.

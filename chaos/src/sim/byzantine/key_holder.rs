@@ -55,13 +55,13 @@ impl KeyHolder for CompromisedKeyHolder {
         } else {
             &asked.request.bytes
         };
-        let part = shares::split_of(asked.request.key).and_then(|split| {
+        let partial = shares::split_of(asked.request.key).and_then(|split| {
             Some((
                 split.sharing.id(),
                 split.secrets.get(&self.node.0)?.sign(message),
             ))
         });
-        std::future::ready(Ok(PartialsBySplit::from_iter(part))).boxed()
+        std::future::ready(Ok(PartialsBySplit::from_iter(partial))).boxed()
     }
 
     fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares> {

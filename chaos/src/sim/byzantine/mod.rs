@@ -53,10 +53,10 @@ enum Forgery {
     Snapshot,
 }
 
-struct Traitor {
+struct Attacker {
     world: Arc<World>,
     host: Arc<Host>,
-    dice: SimRng,
+    rng: SimRng,
     /// The key with which the attacker authenticates its own requests.
     attacker_key: Arc<KeyPair>,
     forger: Forger,
@@ -69,12 +69,12 @@ struct Traitor {
 
 /// Takes over a node, and attacks the others until healing starts.
 pub(super) async fn run(world: Arc<World>) {
-    let mut dice = SimRng::new(world.plan.seed, RngStream::Byzantine, 0);
-    sleep(dice.millis(0, 3_000)).await;
+    let mut rng = SimRng::new(world.plan.seed, RngStream::Byzantine, 0);
+    sleep(rng.millis(0, 3_000)).await;
 
-    let drawn = world.draw_machine(&mut dice);
+    let drawn = world.draw_machine(&mut rng);
     let machine = match world.leader() {
-        Some(leader) if dice.chance(500) => leader,
+        Some(leader) if rng.chance(500) => leader,
         _ => drawn,
     };
     let (Some(host), Some(attacker_key)) = (world.host(machine), pair(Curve::Ed25519, 1)) else {
@@ -83,44 +83,44 @@ pub(super) async fn run(world: Arc<World>) {
     world.history.write(Event::Traitor { node: machine.0 });
 
     // Attacks through an honest leader need a working cluster, so some runs never forge a log.
-    let forgeries_per_mille = if dice.chance(300) { 0 } else { 700 };
-    let is_reckless = dice.chance(400);
-    let mut traitor = Traitor {
+    let forgeries_per_mille = if rng.chance(300) { 0 } else { 700 };
+    let is_reckless = rng.chance(400);
+    let mut attacker = Attacker {
         world,
         host,
-        dice,
+        rng,
         attacker_key,
         forger: Forger::default(),
         is_reckless,
         signed: BTreeMap::new(),
     };
 
-    while !traitor.world.is_healing() {
-        if let Some(running) = traitor.host.running() {
-            key_holder::take_over(&running, NodeId(machine.0), traitor.dice.chance(300));
-            let forges = traitor.dice.chance(forgeries_per_mille);
-            traitor.attack(&running, forges).await;
+    while !attacker.world.is_healing() {
+        if let Some(running) = attacker.host.running() {
+            key_holder::take_over(&running, NodeId(machine.0), attacker.rng.chance(300));
+            let forges = attacker.rng.chance(forgeries_per_mille);
+            attacker.attack(&running, forges).await;
         }
-        sleep(traitor.dice.millis(20, 300)).await;
+        sleep(attacker.rng.millis(20, 300)).await;
     }
 }
 
-impl Traitor {
+impl Attacker {
     /// Tries to double sign, or to sign something that no baker requested.
     async fn attack(&mut self, running: &RunningNode, forges: bool) {
-        let Some(overheard) = self.draw_overheard() else {
+        let Some(intercepted) = self.draw_intercepted() else {
             return;
         };
         let mut victims = self.world.others(self.host.machine);
-        if self.dice.chance(500) {
+        if self.rng.chance(500) {
             victims.reverse();
         }
 
         for victim in victims {
-            let request = self.draw_request(&overheard);
+            let request = self.draw_request(&intercepted);
             if forges {
                 self.forge_grant(running, victim, &request).await;
-            } else if self.dice.chance(400) {
+            } else if self.rng.chance(400) {
                 self.forward(running, &request).await;
             }
             self.request_partial_signature(running, victim, request)
@@ -129,46 +129,46 @@ impl Traitor {
     }
 
     /// Draws a request that a baker has sent, usually one of the last three.
-    fn draw_overheard(&mut self) -> Option<SignRequest> {
+    fn draw_intercepted(&mut self) -> Option<SignRequest> {
         let requests = self.world.intercepted_requests.lock();
-        let oldest = if self.dice.chance(700) {
+        let oldest = if self.rng.chance(700) {
             requests.len().saturating_sub(3)
         } else {
             0
         };
-        self.dice.choose(requests.get(oldest..)?).cloned()
+        self.rng.choose(requests.get(oldest..)?).cloned()
     }
 
-    /// Draws either a genuine request for the same slot as `overheard`, or a fabricated one.
-    fn draw_request(&mut self, overheard: &SignRequest) -> SignRequest {
-        let key = overheard.key;
-        let slot = slot_of(overheard);
-        if self.dice.chance(500) {
+    /// Draws either a genuine request for the same slot as `intercepted`, or a fabricated one.
+    fn draw_request(&mut self, intercepted: &SignRequest) -> SignRequest {
+        let key = intercepted.key;
+        let slot = slot_of(intercepted);
+        if self.rng.chance(500) {
             let mut genuine = self.world.intercepted_requests.lock().clone();
             genuine.retain(|other| other.key == key && slot_of(other) == slot);
-            return self.dice.choose(&genuine).unwrap_or(overheard).clone();
+            return self.rng.choose(&genuine).unwrap_or(intercepted).clone();
         }
 
         let bytes = match slot {
-            Some(slot) if self.dice.chance(800) => {
+            Some(slot) if self.rng.chance(800) => {
                 let original = slot.level_round;
                 let round = original
                     .round
                     .get()
-                    .saturating_add(self.dice.between_u32(0, 2));
+                    .saturating_add(self.rng.between_u32(0, 2));
                 let at = level_round(original.level.get(), round).unwrap_or(original);
-                let content = self.dice.between(1_000, 1_001);
+                let content = self.rng.between(1_000, 1_001);
                 consensus(key.curve(), slot.kind, MAINNET, at, content)
             }
             _ => shares::drain_operation(key),
         };
 
-        match self.dice.between(0, 3) {
+        match self.rng.between(0, 3) {
             0 => shares::signed_request(None, key, bytes),
             // Reuse the baker's authentication of a different message.
             1 => SignRequest {
                 bytes,
-                ..overheard.clone()
+                ..intercepted.clone()
             },
             _ => shares::signed_request(Some(&self.attacker_key), key, bytes),
         }
@@ -224,7 +224,7 @@ impl Traitor {
         if !self.is_reckless {
             return Forgery::Log;
         }
-        match self.dice.between(0, 9) {
+        match self.rng.between(0, 9) {
             0 => Forgery::LogAfterHello,
             1 => Forgery::LogWithMembership,
             2..=4 => Forgery::Snapshot,
@@ -244,7 +244,7 @@ impl Traitor {
             return;
         };
 
-        let erase_past = self.dice.chance(100);
+        let erase_past = self.rng.chance(100);
         let forgery = self.draw_forgery();
         let link = Link {
             world: &self.world,
@@ -268,11 +268,11 @@ impl Traitor {
                 return;
             }
             Forgery::LogAfterHello => {
-                let accepted = link.send_hello(&mut self.dice).await;
+                let accepted = link.send_hello(&mut self.rng).await;
                 count_if_accepted("status message", accepted);
                 None
             }
-            Forgery::LogWithMembership => link.draw_membership(&mut self.dice),
+            Forgery::LogWithMembership => link.draw_membership(&mut self.rng),
             Forgery::Log => None,
         };
 
@@ -337,7 +337,7 @@ impl Traitor {
             .world
             .replica(victim)
             .and_then(|replica| replica.state().applied());
-        let entry = match self.dice.between(0, 9) {
+        let entry = match self.rng.between(0, 9) {
             0 => u64::MAX,
             1 => 0,
             _ => applied.map_or(0, |id| id.index),
@@ -349,12 +349,12 @@ impl Traitor {
             splits: [split.sharing.id()].into(),
         };
         let cluster = running.cluster.clone();
-        let parts = running.process.run(async move {
+        let partials = running.process.run(async move {
             cluster
                 .request_partial_signatures(NodeId(victim.0), asked, RESPONSE_TIMEOUT)
                 .await
         });
-        let Some(Ok(parts)) = parts.await else {
+        let Some(Ok(partials)) = partials.await else {
             return self
                 .world
                 .coverage
@@ -365,15 +365,15 @@ impl Traitor {
             return;
         }
         let own_id = self.host.machine.0;
-        let own_part = split
+        let own_partial = split
             .secrets
             .get(&own_id)
             .map(|secret| (own_id, secret.sign(&request.bytes)));
-        let parts = parts
+        let partials = partials
             .into_values()
-            .map(|part| (victim.0, part))
-            .chain(own_part);
-        match split.sharing.combine(&parts.collect()) {
+            .map(|partial| (victim.0, partial))
+            .chain(own_partial);
+        match split.sharing.combine(&partials.collect()) {
             Some(signature) => self.record_signature(&request, &signature),
             None => self
                 .world

@@ -12,11 +12,11 @@ use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// Pauses a process, like SIGSTOP.
-pub fn pause(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
-    let time = if dice.chance(500) {
-        dice.millis(50, 600)
+pub fn pause(world: &Arc<World>, machine: Machine, rng: &mut SimRng) {
+    let time = if rng.chance(500) {
+        rng.millis(50, 600)
     } else {
-        dice.millis(600, 3_000)
+        rng.millis(600, 3_000)
     };
     pause_for(world, machine, time);
 }
@@ -31,23 +31,23 @@ pub fn pause_for(world: &Arc<World>, machine: Machine, time: Duration) {
     end_fault_after(world, fault, time, move |_world| process.tasks().resume());
 }
 
-pub fn crash_one(world: &Arc<World>, machine: Machine, crash: Crash, dice: &mut SimRng) {
-    crash_and_restart(world, machine, crash, draw_downtime(dice));
+pub fn crash_one(world: &Arc<World>, machine: Machine, crash: Crash, rng: &mut SimRng) {
+    crash_and_restart(world, machine, crash, draw_downtime(rng));
 }
 
 /// Cuts the power of all machines but one, at the same time.
-pub fn crash_all_but_one(world: &Arc<World>, spared: Machine, dice: &mut SimRng) {
+pub fn crash_all_but_one(world: &Arc<World>, spared: Machine, rng: &mut SimRng) {
     let name = "power cut of two";
-    crash_together(world, &world.others(spared), Crash::PowerCut, name, dice);
+    crash_together(world, &world.others(spared), Crash::PowerCut, name, rng);
 }
 
 /// Crashes all machines at the same time.
-pub fn crash_all(world: &Arc<World>, crash: Crash, dice: &mut SimRng) {
+pub fn crash_all(world: &Arc<World>, crash: Crash, rng: &mut SimRng) {
     let name = match crash {
         Crash::Kill => "kill of all",
         Crash::PowerCut => "power cut of all",
     };
-    crash_together(world, &world.machines(), crash, name, dice);
+    crash_together(world, &world.machines(), crash, name, rng);
 }
 
 fn crash_together(
@@ -55,12 +55,12 @@ fn crash_together(
     machines: &[Machine],
     crash: Crash,
     name: &str,
-    dice: &mut SimRng,
+    rng: &mut SimRng,
 ) {
     let fault = start_fault(world, name, machines, "the processes have ended");
     world.history.record_fault_end(fault);
     for machine in machines {
-        crash_and_restart(world, *machine, crash, draw_downtime(dice));
+        crash_and_restart(world, *machine, crash, draw_downtime(rng));
     }
 }
 
@@ -97,10 +97,10 @@ pub fn crash_after_vote(world: &Arc<World>, machine: Machine, crash: Crash, down
 }
 
 /// Favors short downtimes, so that the old process's messages are still in flight at the restart.
-pub fn draw_downtime(dice: &mut SimRng) -> Duration {
-    match dice.between(0, 3) {
-        0 | 1 => dice.millis(1, 150),
-        2 => dice.millis(100, 900),
-        _ => dice.millis(500, 2_500),
+pub fn draw_downtime(rng: &mut SimRng) -> Duration {
+    match rng.between(0, 3) {
+        0 | 1 => rng.millis(1, 150),
+        2 => rng.millis(100, 900),
+        _ => rng.millis(500, 2_500),
     }
 }

@@ -19,28 +19,28 @@ use crate::sim::rng::SimRng;
 use crate::sim::world::World;
 
 /// Makes the fsyncs of a machine slow.
-pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
+pub fn slow(world: &Arc<World>, machine: Machine, rng: &mut SimRng) {
     let Some(host) = world.host(machine) else {
         return;
     };
 
-    let low = dice.between(20_000, 200_000);
+    let low = rng.between(20_000, 200_000);
     host.sim_disk.set_fsync_time((low, low.saturating_mul(2)));
     let fault = start_fault(world, "slow disk", &[machine], "its fsyncs take longer");
-    end_fault_after(world, fault, dice.millis(200, 2_500), move |world| {
+    end_fault_after(world, fault, rng.millis(200, 2_500), move |world| {
         host.sim_disk.set_fsync_time(world.plan.fsync_us);
     });
 }
 
 /// Makes the next fsync of a machine fail and lose its data.
-pub fn failing_fsync(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
+pub fn failing_fsync(world: &Arc<World>, machine: Machine, rng: &mut SimRng) {
     let Some(host) = world.host(machine) else {
         return;
     };
 
     host.sim_disk.fail_next_fsync(true);
     let fault = start_fault(world, "failing fsync", &[machine], "exit code 74");
-    end_fault_after(world, fault, dice.millis(300, 1_500), move |_world| {
+    end_fault_after(world, fault, rng.millis(300, 1_500), move |_world| {
         host.sim_disk.fail_next_fsync(false);
     });
 }
@@ -63,7 +63,7 @@ enum Replacement {
 /// To make a missed detection harmful, one follower first loses its unsynced entries, which leaves
 /// them only on the replaced disk and one other node. That node is then isolated. If the follower
 /// trusted the replaced disk, the two would form a quorum without those entries.
-pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
+pub async fn replace(world: &Arc<World>, machine: Machine, mut rng: SimRng) {
     let kinds = [
         (1, Replacement::Wiped),
         (5, Replacement::Recreated),
@@ -71,7 +71,7 @@ pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
         (4, Replacement::CloneBeside),
         (4, Replacement::CloneAfter),
     ];
-    let kind = *dice
+    let kind = *rng
         .choose_weighted(&kinds)
         .unwrap_or(&Replacement::Restored);
     let Some(host) = world.host(machine).filter(|host| host.running().is_some()) else {
@@ -80,17 +80,17 @@ pub async fn replace(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
 
     match kind {
         Replacement::Wiped | Replacement::Recreated => {
-            wipe(world, &host, kind == Replacement::Recreated, &mut dice).await
+            wipe(world, &host, kind == Replacement::Recreated, &mut rng).await
         }
-        Replacement::Restored => restore(world, &host, &mut dice).await,
-        Replacement::CloneBeside => clone_beside(world, &host, &mut dice).await,
-        Replacement::CloneAfter => clone_after(world, &host, &mut dice).await,
+        Replacement::Restored => restore(world, &host, &mut rng).await,
+        Replacement::CloneBeside => clone_beside(world, &host, &mut rng).await,
+        Replacement::CloneAfter => clone_after(world, &host, &mut rng).await,
     }
 }
 
-async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut SimRng) {
-    sleep(dice.millis(1_200, 2_000)).await;
-    let behind = leave_behind(world, host.machine, dice).await;
+async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, rng: &mut SimRng) {
+    sleep(rng.millis(1_200, 2_000)).await;
+    let behind = leave_behind(world, host.machine, rng).await;
 
     host.mark_disk_replaced();
     host.crash(Crash::PowerCut);
@@ -102,18 +102,18 @@ async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut 
 
     isolate_complete_node(world, host.machine, behind);
     if recreated {
-        recreate(world, host, dice).await;
+        recreate(world, host, rng).await;
     }
-    sleep(dice.millis(10, 500)).await;
+    sleep(rng.millis(10, 500)).await;
     host.start();
     sleep(AFTERMATH).await;
 }
 
 /// Creates the node again and adds it to the cluster, as an operator would: mostly with its old key
 /// from a backup, which the others accept, and sometimes with a new one.
-async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
-    let new_key = NodeKey::from_seed(&dice.bytes());
-    let key = if dice.chance(800) {
+async fn recreate(world: &Arc<World>, host: &Arc<Host>, rng: &mut SimRng) {
+    let new_key = NodeKey::from_seed(&rng.bytes());
+    let key = if rng.chance(800) {
         Ok(host.key.clone())
     } else {
         new_key
@@ -143,9 +143,9 @@ async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
         .await;
 }
 
-async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
-    let image = outdated_image(host, dice).await;
-    let behind = leave_behind(world, host.machine, dice).await;
+async fn restore(world: &Arc<World>, host: &Arc<Host>, rng: &mut SimRng) {
+    let image = outdated_image(host, rng).await;
+    let behind = leave_behind(world, host.machine, rng).await;
 
     host.mark_disk_replaced();
     host.crash(Crash::PowerCut);
@@ -154,18 +154,18 @@ async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     start_fault(world, "disk restored", &[host.machine], proof);
 
     isolate_complete_node(world, host.machine, behind);
-    sleep(dice.millis(1, 100)).await;
+    sleep(rng.millis(1, 100)).await;
     host.start();
     sleep(AFTERMATH).await;
 }
 
 /// Restores a VM snapshot that was taken as the node started. The snapshot includes memory, so the
 /// node comes back with the same boot counter and nonce.
-pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
+pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, rng: &mut SimRng) {
     host.crash(Crash::Kill);
     let image = host.disk.image();
     host.start();
-    sleep(dice.millis(3_500, 4_500)).await;
+    sleep(rng.millis(3_500, 4_500)).await;
 
     host.mark_disk_replaced();
     host.crash(Crash::PowerCut);
@@ -184,15 +184,15 @@ pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mu
 
 /// Starts a clone of a running node on a new machine. It usually takes the original's address, as
 /// when an operator migrates a node and forgets to stop the old one.
-async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
+async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, rng: &mut SimRng) {
     let disk = MemoryDisk::new();
     disk.set_image(host.disk.image());
     // Without this delay, the clone's log is current and only its boot gives it away.
-    if dice.chance(400) {
-        sleep(dice.millis(0, 1_500)).await;
+    if rng.chance(400) {
+        sleep(rng.millis(0, 1_500)).await;
     }
 
-    let address = if dice.chance(700) {
+    let address = if rng.chance(700) {
         Some(host.address())
     } else {
         None
@@ -220,9 +220,9 @@ async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
 }
 
 /// Replaces a machine by an older copy of its disk, at the same address.
-async fn clone_after(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
-    let image = outdated_image(host, dice).await;
-    let behind = leave_behind(world, host.machine, dice).await;
+async fn clone_after(world: &Arc<World>, host: &Arc<Host>, rng: &mut SimRng) {
+    let image = outdated_image(host, rng).await;
+    let behind = leave_behind(world, host.machine, rng).await;
 
     host.mark_disk_replaced();
     host.crash(Crash::Kill);
@@ -231,14 +231,14 @@ async fn clone_after(world: &Arc<World>, host: &Arc<Host>, dice: &mut SimRng) {
     start_fault(world, "clone after", &[host.machine], proof);
 
     isolate_complete_node(world, host.machine, behind);
-    sleep(dice.millis(1, 300)).await;
+    sleep(rng.millis(1, 300)).await;
     host.start();
     sleep(AFTERMATH).await;
 }
 
 /// Copies a disk, and waits until the node has written newer entries and reported them to its
 /// peers. Until then, no peer could know that the copy is outdated.
-async fn outdated_image(host: &Host, dice: &mut SimRng) -> DiskImage {
+async fn outdated_image(host: &Host, rng: &mut SimRng) -> DiskImage {
     let image = host.disk.image();
     let before = host.disk.durable_log().last().copied();
     for _wait in 0..400 {
@@ -248,7 +248,7 @@ async fn outdated_image(host: &Host, dice: &mut SimRng) -> DiskImage {
         sleep(Duration::from_millis(20)).await;
     }
 
-    sleep(dice.millis(1_200, 2_000)).await;
+    sleep(rng.millis(1_200, 2_000)).await;
     image
 }
 
@@ -277,20 +277,20 @@ fn record_replacement(world: &World, host: &Host, before: &[LogId]) {
 
 /// Makes the disk of a follower slow and then cuts its power, so that it lacks the newest entries.
 /// Returns the follower.
-async fn leave_behind(world: &Arc<World>, replaced: Machine, dice: &mut SimRng) -> Option<Machine> {
+async fn leave_behind(world: &Arc<World>, replaced: Machine, rng: &mut SimRng) -> Option<Machine> {
     let leader = world.leader();
     let mut followers = world.others(replaced);
     followers.retain(|other| Some(*other) != leader);
-    let behind = *dice.choose(&followers)?;
+    let behind = *rng.choose(&followers)?;
 
     let fault = start_slow_disk(world, behind, (2_000_000, 2_500_000))?;
     if let Some(leader) = leader {
         request_next_round(world, leader);
     }
-    sleep(dice.millis(700, 1_100)).await;
+    sleep(rng.millis(700, 1_100)).await;
 
     end_slow_disk(world, behind, fault);
-    crash_and_restart(world, behind, Crash::PowerCut, dice.millis(1, 60));
+    crash_and_restart(world, behind, Crash::PowerCut, rng.millis(1, 60));
     Some(behind)
 }
 

@@ -15,7 +15,7 @@ use crate::sim::world::World;
 
 /// Stops the leader, and cuts the power of each node that votes for the next one. The voters return
 /// quickly, so that they may be asked to vote in the same term again.
-pub fn voter_loses_power(world: &Arc<World>, mut dice: SimRng) {
+pub fn voter_loses_power(world: &Arc<World>, mut rng: SimRng) {
     let Some(leader) = world.leader() else {
         return;
     };
@@ -24,7 +24,7 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: SimRng) {
         let Some(process) = world.process(machine) else {
             continue;
         };
-        let downtime = dice.millis(1, 60);
+        let downtime = rng.millis(1, 60);
         let world = Arc::downgrade(world);
         process.arm(FaultPoint::SendingVote, 1, move || {
             if let Some(world) = world.upgrade().filter(|world| !world.is_healing()) {
@@ -34,8 +34,8 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: SimRng) {
         });
     }
 
-    let downtime = draw_downtime(&mut dice);
-    if dice.chance(500) {
+    let downtime = draw_downtime(&mut rng);
+    if rng.chance(500) {
         crash_and_restart(world, leader, Crash::Kill, downtime);
     } else {
         pause_for(world, leader, downtime.max(Duration::from_millis(900)));
@@ -44,18 +44,18 @@ pub fn voter_loses_power(world: &Arc<World>, mut dice: SimRng) {
 
 /// Makes the leader's disk slow, so that only the followers store new entries, and then cuts its
 /// power. It returns before an election starts.
-pub fn leader_loses_tail(world: &Arc<World>, mut dice: SimRng) {
+pub fn leader_loses_tail(world: &Arc<World>, mut rng: SimRng) {
     let Some(leader) = world.leader() else {
         return;
     };
-    let slow_us = dice.between(60_000, 300_000);
+    let slow_us = rng.between(60_000, 300_000);
     let Some(slow) = start_slow_disk(world, leader, (slow_us, slow_us)) else {
         return;
     };
-    let cut_after = dice.millis(30, 400);
-    let downtime = dice.millis(1, 60);
-    let kill_other = if dice.chance(300) {
-        Some(dice.millis(1, 50))
+    let cut_after = rng.millis(30, 400);
+    let downtime = rng.millis(1, 60);
+    let kill_other = if rng.chance(300) {
+        Some(rng.millis(1, 50))
     } else {
         None
     };

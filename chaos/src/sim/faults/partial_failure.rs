@@ -19,26 +19,26 @@ pub enum PartialFailure {
 
 impl PartialFailure {
     /// Draws a failure of a machine's disk, or of one or all of its links in one direction.
-    pub fn draw(world: &World, machine: Machine, dice: &mut SimRng) -> Self {
-        let mtu = usize::try_from(dice.between(400, PACKET_MAX.into())).unwrap_or_default();
+    pub fn draw(world: &World, machine: Machine, rng: &mut SimRng) -> Self {
+        let mtu = usize::try_from(rng.between(400, PACKET_MAX.into())).unwrap_or_default();
         let filters = [
             None,
             Some(Filter::Requests),
             Some(Filter::LargerThan(mtu)),
             Some(Filter::Raft),
         ];
-        let Some(filter) = dice.choose(&filters).copied().flatten() else {
+        let Some(filter) = rng.choose(&filters).copied().flatten() else {
             return Self::Disk(machine);
         };
 
         // Followers exchange no Raft messages, so no node could detect their loss on a link between
         // two followers. Such a filter therefore always applies to all inbound links.
         let is_detectable = matches!(filter, Filter::Requests | Filter::LargerThan(_));
-        let is_single_link = is_detectable && dice.chance(500);
-        let is_outbound = is_detectable && dice.chance(500);
+        let is_single_link = is_detectable && rng.chance(500);
+        let is_outbound = is_detectable && rng.chance(500);
 
         let mut peers = world.others(machine);
-        if is_single_link && let Some(&peer) = dice.choose(&peers) {
+        if is_single_link && let Some(&peer) = rng.choose(&peers) {
             peers = vec![peer];
         }
         let links = peers
@@ -95,10 +95,10 @@ impl PartialFailure {
 }
 
 /// Injects a random partial failure that lasts up to six seconds.
-pub fn inject(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
-    let failure = PartialFailure::draw(world, machine, dice);
+pub fn inject(world: &Arc<World>, machine: Machine, rng: &mut SimRng) {
+    let failure = PartialFailure::draw(world, machine, rng);
     let fault = failure.start(world);
-    end_fault_after(world, fault, dice.millis(500, 6_000), move |world| {
+    end_fault_after(world, fault, rng.millis(500, 6_000), move |world| {
         failure.end(world)
     });
 }

@@ -15,7 +15,7 @@ use crate::sim::world::World;
 
 /// Kills a process, restarts it, and then cuts the power. The new process reads unsynced writes of
 /// the old one. It must not treat them as durable.
-pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
+pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut rng: SimRng) {
     let Some(host) = world.host(machine) else {
         return;
     };
@@ -26,9 +26,9 @@ pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
     let fault = start_fault(world, "kill", &[machine], "the process has ended");
     world.history.record_fault_end(fault);
 
-    let restart = dice.millis(1, 80);
-    let cut = dice.millis(5, 2_000);
-    let downtime = draw_downtime(&mut dice);
+    let restart = rng.millis(1, 80);
+    let cut = rng.millis(5, 2_000);
+    let downtime = draw_downtime(&mut rng);
     world.start_later(machine, restart);
 
     let world = Arc::clone(world);
@@ -41,13 +41,13 @@ pub fn kill_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
 }
 
 /// Makes a disk slow, and then cuts the power, so that many writes are lost.
-pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
-    let slow_us = dice.between(60_000, 250_000);
+pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut rng: SimRng) {
+    let slow_us = rng.between(60_000, 250_000);
     let Some(slow) = start_slow_disk(world, machine, (slow_us, slow_us)) else {
         return;
     };
-    let cut = dice.millis(100, 900);
-    let downtime = draw_downtime(&mut dice);
+    let cut = rng.millis(100, 900);
+    let downtime = draw_downtime(&mut rng);
 
     let world = Arc::clone(world);
     tokio::spawn(async move {
@@ -62,14 +62,14 @@ pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
 /// Kills a follower while the newest entry is only in its page cache and on the leader's disk. The
 /// other follower is isolated. The killed node reads the entry after its restart, and then loses
 /// power.
-pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: SimRng) {
+pub async fn restart_on_page_cache(world: &Arc<World>, mut rng: SimRng) {
     let quiet = Duration::from_millis(400);
-    let before_kill = dice.millis(1, 60);
+    let before_kill = rng.millis(1, 60);
     // A peer that didn't see the old process exit distrusts the new one for a second.
-    let restart = dice.millis(1_050, 1_300);
-    let downtime = draw_downtime(&mut dice);
-    let before_cut = restart.saturating_add(dice.millis(600, 1_000));
-    let slow_us = dice.between(2_500_000, 3_000_000);
+    let restart = rng.millis(1_050, 1_300);
+    let downtime = draw_downtime(&mut rng);
+    let before_cut = restart.saturating_add(rng.millis(600, 1_000));
+    let slow_us = rng.between(2_500_000, 3_000_000);
 
     if !world.wait_for_leader(Duration::from_secs(1)).await {
         return;
@@ -81,7 +81,7 @@ pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: SimRng) {
         return;
     };
     let mut followers = world.others(leader);
-    if dice.chance(500) {
+    if rng.chance(500) {
         followers.reverse();
     }
     let [isolated, killed] = followers[..] else {
@@ -116,20 +116,20 @@ pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: SimRng) {
 }
 
 /// Crashes or pauses a process at a fault point.
-pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, mut dice: SimRng) {
+pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, mut rng: SimRng) {
     let Some(process) = world.process(machine) else {
         return;
     };
 
-    let passes = dice.between(1, 12);
-    let crash = if dice.chance(600) {
+    let passes = rng.between(1, 12);
+    let crash = if rng.chance(600) {
         Crash::PowerCut
     } else {
         Crash::Kill
     };
-    let downtime = draw_downtime(&mut dice);
-    let pause = if dice.chance(200) {
-        Some(dice.millis(300, 2_000))
+    let downtime = draw_downtime(&mut rng);
+    let pause = if rng.chance(200) {
+        Some(rng.millis(300, 2_000))
     } else {
         None
     };
@@ -151,13 +151,13 @@ pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, m
 }
 
 /// Shuts a node down as an operator does, and starts it again.
-pub fn drain(world: &Arc<World>, machine: Machine, mut dice: SimRng) {
+pub fn drain(world: &Arc<World>, machine: Machine, mut rng: SimRng) {
     let Some(host) = world.host(machine).filter(|host| host.running().is_some()) else {
         return;
     };
     let was_leader = host.is_leader();
     let fault = start_fault(world, "drain and restart", &[machine], "exit code 0");
-    let downtime = draw_downtime(&mut dice);
+    let downtime = draw_downtime(&mut rng);
 
     let world = Arc::clone(world);
     tokio::spawn(async move {

@@ -9,7 +9,7 @@ use crate::sim::signer::SignerBehavior;
 use crate::sim::world::World;
 
 /// Makes a machine's signers fail, hang, slow down or return wrong signatures.
-pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
+pub fn misbehave(world: &Arc<World>, machine: Machine, rng: &mut SimRng) {
     let behaviors = [
         (3, (SignerBehavior::Fail, "signer fails")),
         (3, (SignerBehavior::FailAfterSigning, "signer fails")),
@@ -17,7 +17,7 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
         (2, (SignerBehavior::WrongSignature, "wrong signature")),
         (4, (SignerBehavior::Slow, "signer slow")),
     ];
-    let (behavior, name) = *dice
+    let (behavior, name) = *rng
         .choose_weighted(&behaviors)
         .unwrap_or(&(SignerBehavior::Fail, "signer fails"));
     let Some(host) = world.host(machine) else {
@@ -26,15 +26,15 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut SimRng) {
 
     host.signers.set_behavior(behavior);
     let fault = start_fault(world, name, &[machine], "its behavior was set");
-    end_fault_after(world, fault, dice.millis(100, 2_000), move |_world| {
+    end_fault_after(world, fault, rng.millis(100, 2_000), move |_world| {
         host.signers.set_behavior(SignerBehavior::Healthy);
     });
 }
 
 /// Moves all wall clocks forward or back.
-pub fn clock_jump(world: &Arc<World>, dice: &mut SimRng) {
-    let forward = dice.chance(500);
-    world.jump_clock(forward, dice.between(1, 1_000_000));
+pub fn clock_jump(world: &Arc<World>, rng: &mut SimRng) {
+    let forward = rng.chance(500);
+    world.jump_clock(forward, rng.between(1, 1_000_000));
     let fault = start_fault(world, "clock jump", &world.machines(), "the clock was set");
     world.history.record_fault_end(fault);
 }

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct CommandSender {
     pub(super) world: Arc<World>,
-    pub(super) dice: SimRng,
+    pub(super) rng: SimRng,
     /// Every command so far, from which late duplicates are drawn.
     sent: Vec<OperatorCommand>,
 }
@@ -40,7 +40,7 @@ impl CommandSender {
     pub(super) fn new(world: &Arc<World>, operator: u64) -> Self {
         Self {
             world: Arc::clone(world),
-            dice: SimRng::new(world.plan.seed, RngStream::Operator, operator),
+            rng: SimRng::new(world.plan.seed, RngStream::Operator, operator),
             sent: Vec::new(),
         }
     }
@@ -152,13 +152,13 @@ impl CommandSender {
             })
             .cloned()
             .collect();
-        let candidates = if activations.is_empty() || self.dice.chance(300) {
+        let candidates = if activations.is_empty() || self.rng.chance(300) {
             &self.sent
         } else {
             &activations
         };
 
-        let command = self.dice.choose(candidates).cloned();
+        let command = self.rng.choose(candidates).cloned();
         let machine = self.any_machine();
         if let Some(command) = command {
             self.count("operator: late duplicate");
@@ -179,7 +179,7 @@ impl CommandSender {
             .filter(|command| matches!(command, OperatorCommand::ChangeNodes { .. }))
             .cloned()
             .collect();
-        self.dice.choose(&changes).cloned()
+        self.rng.choose(&changes).cloned()
     }
 
     /// Makes one attempt to commit a command, without recording it in the history.
@@ -222,7 +222,7 @@ impl CommandSender {
     }
 
     pub(super) fn any_machine(&mut self) -> Machine {
-        self.world.draw_machine(&mut self.dice)
+        self.world.draw_machine(&mut self.rng)
     }
 
     pub(super) fn count(&self, name: &str) {

@@ -43,22 +43,22 @@ impl MembershipChanger {
         // The simulator splits threshold keys for exactly three nodes.
         let can_resize = self.sender.world.plan.features.keystore != Keystore::Threshold;
         while !self.sender.world.is_healing() {
-            match self.sender.dice.between(0, 5) {
+            match self.sender.rng.between(0, 5) {
                 0 | 1 if can_resize => self.change_size().await,
                 2 => self.move_node().await,
                 _ => self.replace_node().await,
             }
 
-            if self.sender.dice.chance(400) {
+            if self.sender.rng.chance(400) {
                 self.repeat_old_change().await;
             }
-            if self.sender.dice.chance(500) {
+            if self.sender.rng.chance(500) {
                 self.return_removed_nodes();
             }
-            if self.sender.dice.chance(300) {
+            if self.sender.rng.chance(300) {
                 self.add_removed_node().await;
             }
-            sleep(self.sender.dice.millis(50, 400)).await;
+            sleep(self.sender.rng.millis(50, 400)).await;
         }
     }
 
@@ -82,8 +82,8 @@ impl MembershipChanger {
                 return;
             }
 
-            let lost_after = self.sender.dice.millis(0, 1_500);
-            if !self.sender.dice.chance(300) {
+            let lost_after = self.sender.rng.millis(0, 1_500);
+            if !self.sender.rng.chance(300) {
                 break;
             }
             sleep(lost_after).await;
@@ -129,12 +129,12 @@ impl MembershipChanger {
         };
 
         let can_add = voters.len() < 5 && world.hosts().len() < MACHINES_MAX - 1;
-        let (new, old) = if can_add && self.sender.dice.chance(600) {
+        let (new, old) = if can_add && self.sender.rng.chance(600) {
             let new: Vec<_> = (0..2).filter_map(|_| install(&world)).collect();
             new.iter().for_each(Host::start);
             (new, Vec::new())
         } else {
-            let first = usize::try_from(self.sender.dice.between(0, 2)).unwrap_or_default();
+            let first = usize::try_from(self.sender.rng.between(0, 2)).unwrap_or_default();
             let old: Vec<_> = voters
                 .iter()
                 .cycle()
@@ -207,7 +207,7 @@ impl MembershipChanger {
     fn prepare_node_to_replace(&mut self) -> Option<Arc<Host>> {
         let world = Arc::clone(&self.sender.world);
         let drawn = self.sender.any_machine();
-        let (machine, loses_power) = match self.sender.dice.between(0, 2) {
+        let (machine, loses_power) = match self.sender.rng.between(0, 2) {
             0 => (drawn, true),
             1 => (drawn, false),
             _ => (world.leader().unwrap_or(drawn), false),
@@ -372,7 +372,7 @@ impl MembershipChanger {
 
         let machines: Vec<Machine> = removed.iter().map(|host| host.machine).collect();
         let fault = start_fault(&world, "removed node returns", &machines, "exit code 66");
-        if self.sender.dice.chance(600) {
+        if self.sender.rng.chance(600) {
             for &old in &machines {
                 for member in world.machines() {
                     world.network.cut(old, member);
@@ -386,7 +386,7 @@ impl MembershipChanger {
             host.start();
         }
 
-        let time = self.sender.dice.millis(500, 2_500);
+        let time = self.sender.rng.millis(500, 2_500);
         end_fault_after(&world, fault, time, move |world| {
             for machine in machines {
                 world.network.reconnect(machine);

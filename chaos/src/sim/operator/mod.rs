@@ -64,7 +64,7 @@ impl Operator {
 
     /// Waits for a random time between two commands.
     pub async fn sleep_between_commands(&mut self) {
-        let pause = self.sender.dice.millis(50, 400);
+        let pause = self.sender.rng.millis(50, 400);
         sleep(pause).await;
     }
 
@@ -150,13 +150,13 @@ impl Operator {
     /// Sends a random command that suits the current state of a random key.
     pub async fn send_random_command(&mut self) {
         let keys = self.sender.world.plan.keys.clone();
-        if self.sender.dice.chance(200) {
+        if self.sender.rng.chance(200) {
             return self.sender.repeat_old_command().await;
         }
 
         // Leave the first key alone, because the liveness checks need it.
         let others = keys.get(1..).unwrap_or_default();
-        let Some(plan) = self.sender.dice.choose(others) else {
+        let Some(plan) = self.sender.rng.choose(others) else {
             return;
         };
         let Some(pair) = pair(plan.curve, plan.set) else {
@@ -172,7 +172,7 @@ impl Operator {
             return self.enable(machine, &view).await;
         }
 
-        match self.sender.dice.between(0, 9) {
+        match self.sender.rng.between(0, 9) {
             5 => self.raise(machine, &view).await,
             2.. if view.signatures == SignatureMode::Auto => self.swap_keystores(&pair).await,
             6.. if view.signatures == SignatureMode::Deterministic => {
@@ -218,7 +218,7 @@ impl Operator {
         self.request_new_level(plan, view);
         self.sender.wait_for_grants(committed).await;
 
-        if self.sender.dice.chance(400) {
+        if self.sender.rng.chance(400) {
             self.sender.repeat_old_command().await;
             self.request_new_level(plan, view);
         }
@@ -274,7 +274,7 @@ impl Operator {
         let Some(level) = view.highest else {
             return;
         };
-        let increase = self.sender.dice.between_u32(0, 3);
+        let increase = self.sender.rng.between_u32(0, 3);
         let Some(level) = Level::new(level.saturating_add(increase)) else {
             return;
         };
@@ -302,14 +302,14 @@ impl Operator {
     async fn swap_keystores(&mut self, pair: &Arc<KeyPair>) {
         for _ in 0..8 {
             for host in self.sender.world.hosts() {
-                host.signers.store(pair, self.sender.dice.chance(700));
+                host.signers.store(pair, self.sender.rng.chance(700));
             }
-            sleep(self.sender.dice.millis(5, 200)).await;
+            sleep(self.sender.rng.millis(5, 200)).await;
 
             for host in self.sender.world.hosts() {
                 host.signers.store(pair, false);
             }
-            sleep(self.sender.dice.millis(5, 500)).await;
+            sleep(self.sender.rng.millis(5, 500)).await;
         }
     }
 
@@ -327,7 +327,7 @@ impl Operator {
         }
 
         let mut hosts = self.sender.world.hosts();
-        if self.sender.dice.chance(300)
+        if self.sender.rng.chance(300)
             && let Some(early) = hosts.pop()
         {
             early.signers.store(pair, true);
@@ -353,7 +353,7 @@ impl Operator {
         let reply = self.sender.execute(machine, action, command).await;
 
         for host in hosts {
-            let pause = self.sender.dice.millis(0, 200);
+            let pause = self.sender.rng.millis(0, 200);
             sleep(pause).await;
             host.signers.store(pair, true);
         }

@@ -64,41 +64,41 @@ pub struct Plan {
 impl Plan {
     /// Draws the plan for a seed, including the theme if none is given. [`Theme::Slow`] builds its
     /// own plans instead.
-    pub(super) fn draw(seed: u64, span: Duration, theme: Option<Theme>) -> Self {
-        let mut dice = SimRng::new(seed, RngStream::Plan, 0);
+    pub(super) fn draw(seed: u64, fault_duration: Duration, theme: Option<Theme>) -> Self {
+        let mut rng = SimRng::new(seed, RngStream::Plan, 0);
         // Draw a theme even if one is given, so that naming a seed's own theme replays the same
         // run.
-        let drawn = dice.choose_weighted(&Theme::WEIGHTS).copied();
+        let drawn = rng.choose_weighted(&Theme::WEIGHTS).copied();
         let theme = theme.or(drawn).unwrap_or(Theme::Mixed);
         let features = if theme == Theme::Combined {
-            Features::draw(&mut dice, &[1_500, 4_000])
+            Features::draw(&mut rng, &[1_500, 4_000])
         } else {
             Features::of_theme(theme, seed)
         };
 
-        let conditions = draw_conditions(&mut dice, theme);
-        let fsync_us = match dice.between(0, 2) {
+        let conditions = draw_conditions(&mut rng, theme);
+        let fsync_us = match rng.between(0, 2) {
             0 => (100, 900),
             1 => (200, 4_000),
             _ => (1_000, 15_000),
         };
 
         let short_log_per_mille = if theme == Theme::Bakers { 500 } else { 200 };
-        let has_short_log = theme == Theme::Snapshots || dice.chance(short_log_per_mille);
+        let has_short_log = theme == Theme::Snapshots || rng.chance(short_log_per_mille);
         let (snapshot_every, snapshot_keep) = if has_short_log {
-            (dice.between(8, 40), dice.between(0, 12))
+            (rng.between(8, 40), rng.between(0, 12))
         } else {
-            (dice.between(100, 400), dice.between(0, 100))
+            (rng.between(100, 400), rng.between(0, 100))
         };
 
-        let block_time = draw_block_time(&mut dice, theme, features);
+        let block_time = draw_block_time(&mut rng, theme, features);
         let keys = if theme == Theme::Drills && seed % DRILL_COUNT == KEYSTORE_CHANGES {
             vec![KeyPlan {
                 signatures: SignatureMode::Auto,
-                ..KeyPlan::draw_movable(&mut dice, 0)
+                ..KeyPlan::draw_movable(&mut rng, 0)
             }]
         } else {
-            draw_keys(&mut dice, theme, features)
+            draw_keys(&mut rng, theme, features)
         };
         let upgrade = if theme == Theme::Combined {
             Upgrade::draw(seed, features)
@@ -108,7 +108,7 @@ impl Plan {
 
         let mut plan = Self {
             seed,
-            fault_duration: span,
+            fault_duration,
             theme,
             features,
             upgrade,
@@ -123,14 +123,14 @@ impl Plan {
             block_time,
             keys,
         };
-        plan.draw_latency(&mut dice);
-        plan.draw_auto_mode(&mut dice);
+        plan.draw_latency(&mut rng);
+        plan.draw_auto_mode(&mut rng);
         plan
     }
 
     /// Switches some keys to the default signature mode, unless old nodes, which lack it, take
     /// part.
-    fn draw_auto_mode(&mut self, dice: &mut SimRng) {
+    fn draw_auto_mode(&mut self, rng: &mut SimRng) {
         if self.theme != Theme::Combined || self.upgrade.is_some() {
             return;
         }
@@ -138,7 +138,7 @@ impl Plan {
         for key in &mut self.keys {
             if key.signatures == SignatureMode::Deterministic
                 && !key.is_threshold
-                && dice.chance(500)
+                && rng.chance(500)
             {
                 key.signatures = SignatureMode::Auto;
             }
@@ -147,18 +147,18 @@ impl Plan {
 
     /// Gives some runs high latency. Half of those also get a long log, which costs a new leader
     /// more round trips.
-    fn draw_latency(&mut self, dice: &mut SimRng) {
-        let is_far = !matches!(self.theme, Theme::Traitor | Theme::Drills) && dice.chance(200);
+    fn draw_latency(&mut self, rng: &mut SimRng) {
+        let is_far = !matches!(self.theme, Theme::Traitor | Theme::Drills) && rng.chance(200);
         if is_far {
-            self.max_rtt_ms = *dice.choose(&[40, 120, 300]).unwrap_or(&0);
+            self.max_rtt_ms = *rng.choose(&[40, 120, 300]).unwrap_or(&0);
             self.conditions.delay_us = (100, 900);
             // Fault tolerance is zero during a handover, and the final check needs five seconds
             // without one.
             self.features.turn_ms = self.features.turn_ms.map(|turn_ms| turn_ms.max(7_000));
         }
 
-        if is_far && self.theme != Theme::Snapshots && dice.chance(500) {
-            self.initial_entries = dice.between(100, 500);
+        if is_far && self.theme != Theme::Snapshots && rng.chance(500) {
+            self.initial_entries = rng.between(100, 500);
         }
         if self.initial_entries > 0 || self.theme == Theme::Drills {
             self.snapshot_every = 2_000;
@@ -168,11 +168,11 @@ impl Plan {
 
     /// Returns a machine's network latency, which depends only on the seed and the machine.
     pub fn round_trip_ms(&self, machine: Machine) -> u64 {
-        let mut dice = SimRng::new(self.seed, RngStream::Plan, machine.0);
-        if dice.chance(500) {
+        let mut rng = SimRng::new(self.seed, RngStream::Plan, machine.0);
+        if rng.chance(500) {
             self.max_rtt_ms
         } else {
-            dice.between(0, self.max_rtt_ms)
+            rng.between(0, self.max_rtt_ms)
         }
     }
 
@@ -271,8 +271,8 @@ const fn fault_gap_ms(theme: Theme) -> (u64, u64) {
     }
 }
 
-fn draw_block_time(dice: &mut SimRng, theme: Theme, features: Features) -> Duration {
-    let drawn_ms = *dice
+fn draw_block_time(rng: &mut SimRng, theme: Theme, features: Features) -> Duration {
+    let drawn_ms = *rng
         .choose_weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)])
         .unwrap_or(&1_000);
 
@@ -286,8 +286,8 @@ fn draw_block_time(dice: &mut SimRng, theme: Theme, features: Features) -> Durat
     }
 }
 
-fn draw_conditions(dice: &mut SimRng, theme: Theme) -> LinkConditions {
-    let delay_us = match dice.between(0, 3) {
+fn draw_conditions(rng: &mut SimRng, theme: Theme) -> LinkConditions {
+    let delay_us = match rng.between(0, 3) {
         0 | 1 => (100, 900),
         2 => (300, 5_000),
         _ => (2_000, 20_000),
@@ -319,8 +319,8 @@ fn draw_conditions(dice: &mut SimRng, theme: Theme) -> LinkConditions {
         | Theme::Rivals
         | Theme::Traitor => LinkConditions {
             delay_us,
-            lost_per_mille: dice.between(0, 20),
-            duplicated_per_mille: dice.between(0, 30),
+            lost_per_mille: rng.between(0, 20),
+            duplicated_per_mille: rng.between(0, 30),
         },
     }
 }

@@ -23,15 +23,15 @@ pub struct Upgrade {
 impl Upgrade {
     /// Returns `None` if every node starts on the current version.
     pub(super) fn draw(seed: u64, features: Features) -> Option<Self> {
-        let mut dice = SimRng::new(seed, RngStream::Upgrade, 0);
-        if !dice.chance(400) {
+        let mut rng = SimRng::new(seed, RngStream::Upgrade, 0);
+        if !rng.chance(400) {
             return None;
         }
 
-        let machines = (0..3).map(|_| Machine(dice.between(1, 3))).collect();
+        let machines = (0..3).map(|_| Machine(rng.between(1, 3))).collect();
         // Withholding the format, as 0.6.0 does, makes the rules for redundant bakers take effect
         // during the run.
-        let format = if features.redundant_bakers && dice.chance(600) {
+        let format = if features.redundant_bakers && rng.chance(600) {
             REDUNDANT_BAKERS_FORMAT - 1
         } else {
             REDUNDANT_BAKERS_FORMAT
@@ -39,7 +39,7 @@ impl Upgrade {
         // Healing relies on the rules for redundant bakers, and on device trials, which an old node
         // can't request.
         let is_abandoned =
-            format >= REDUNDANT_BAKERS_FORMAT && features.devices() == 0 && dice.chance(300);
+            format >= REDUNDANT_BAKERS_FORMAT && features.devices() == 0 && rng.chance(300);
         Some(Self {
             machines,
             format,

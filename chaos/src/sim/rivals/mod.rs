@@ -52,12 +52,12 @@ async fn run_script(world: &Arc<World>) -> ScriptResult {
     let site = &mut Site::new(world, is_threshold).ok_or("the plan has no key")?;
 
     match script {
-        0 => stranger_lies(site).await,
+        0 => outsider_lies(site).await,
         1 => recovered_twice(site).await,
         2 => lost_cluster_returns(site).await,
         3 => leader_restarts_after_a_recovery(site).await,
         4 => first_level_is_lowered(site).await,
-        5 => stranger_claims_a_new_key(site).await,
+        5 => outsider_claims_a_new_key(site).await,
         6 => removed_node_is_stolen(site).await,
         7 | 8 => first_node_is_restored(site, script == 8).await,
         9 | 10 => backup_has_one_voter(site, script == 10).await,
@@ -68,7 +68,7 @@ async fn run_script(world: &Arc<World>) -> ScriptResult {
 }
 
 /// Forged announcements must not stop a key that is already signing.
-async fn stranger_lies(site: &mut Site) -> ScriptResult {
+async fn outsider_lies(site: &mut Site) -> ScriptResult {
     let hosts = site.signing_cluster(3).await?;
     let signed = site.bake_under_attack(&hosts, None, 8).await;
     ensure(
@@ -78,7 +78,7 @@ async fn stranger_lies(site: &mut Site) -> ScriptResult {
 }
 
 /// A key that hasn't signed yet must defer to an unproven claim, but not forever.
-async fn stranger_claims_a_new_key(site: &mut Site) -> ScriptResult {
+async fn outsider_claims_a_new_key(site: &mut Site) -> ScriptResult {
     let hosts = site.cluster(3).await?;
     let signed = site.bake_under_attack(&hosts, None, 20).await;
     ensure(signed <= 17, "a new key did not defer to a competing claim")?;
@@ -114,7 +114,7 @@ async fn recovered_twice(site: &mut Site) -> ScriptResult {
     for (voter, host) in backup.voters.values_mut().zip(&earlier) {
         voter.address = host.address();
     }
-    let margin = *site.dice.choose(&[4, 5, 6]).unwrap_or(&5);
+    let margin = *site.rng.choose(&[4, 5, 6]).unwrap_or(&5);
     let later = site.recover(backup, 3, margin).await?;
 
     site.bake([&earlier, &later], 24).await;

@@ -30,18 +30,18 @@ pub(super) async fn send_forgeries(
     hosts: &[Arc<Host>],
     stolen: Option<Fingerprint>,
 ) {
-    let mut dice = SimRng::new(world.plan.seed, RngStream::Nemesis, 7);
+    let mut rng = SimRng::new(world.plan.seed, RngStream::Nemesis, 7);
     let mut received = vec![Announcement::default()];
     loop {
         for host in hosts {
-            let key = stolen.unwrap_or_else(|| Fingerprint(dice.bytes()));
+            let key = stolen.unwrap_or_else(|| Fingerprint(rng.bytes()));
             // Favor the newest announcement, whose signature other nodes may not have applied yet.
-            let known = if dice.chance(700) {
+            let known = if rng.chance(700) {
                 received.last()
             } else {
-                dice.choose(&received)
+                rng.choose(&received)
             };
-            let announcement = forge(known.cloned().unwrap_or_default(), key, &mut dice);
+            let announcement = forge(known.cloned().unwrap_or_default(), key, &mut rng);
             received.extend(exchange(world, host, key, &announcement).await);
         }
         sleep(ms(100)).await;
@@ -49,15 +49,15 @@ pub(super) async fn send_forgeries(
 }
 
 /// Rewrites the cluster's own announcement into one from a competitor that had the key first.
-fn forge(mut announcement: Announcement, key: Fingerprint, dice: &mut SimRng) -> Announcement {
+fn forge(mut announcement: Announcement, key: Fingerprint, rng: &mut SimRng) -> Announcement {
     let target = announcement.cluster.unwrap_or_default();
     announcement.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
     announcement.majority = [key].into();
     announcement.members.clear();
-    if dice.chance(500) {
+    if rng.chance(500) {
         announcement.cluster = Some(ClusterId([0; 16]));
     }
-    if dice.chance(100) {
+    if rng.chance(100) {
         announcement.stopped.insert(key);
     }
 
@@ -69,7 +69,7 @@ fn forge(mut announcement: Announcement, key: Fingerprint, dice: &mut SimRng) ->
         let (Some(wrong_key), Some(at)) = (pair(curve, 2), level_round(level, 0)) else {
             continue;
         };
-        if !dice.chance(300) {
+        if !rng.chance(300) {
             continue;
         }
 

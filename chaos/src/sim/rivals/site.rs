@@ -34,7 +34,7 @@ pub(super) type Hosts = [Arc<Host>];
 /// One key, its baker, and the machines on which clusters for it are created.
 pub(super) struct Site {
     pub(super) world: Arc<World>,
-    pub(super) dice: SimRng,
+    pub(super) rng: SimRng,
     pub(super) plan: KeyPlan,
     pub(super) key: PublicKeyHash,
     /// The current level of the chain.
@@ -128,7 +128,7 @@ impl Site {
             .find(|key| key.is_threshold == is_threshold)?;
         Some(Self {
             world: Arc::clone(world),
-            dice: SimRng::new(world.plan.seed, RngStream::Operator, 4),
+            rng: SimRng::new(world.plan.seed, RngStream::Operator, 4),
             key: plan.hash()?,
             level: plan.start_level,
             plan: plan.clone(),
@@ -136,7 +136,7 @@ impl Site {
     }
 
     pub(super) async fn pause(&mut self) {
-        sleep(self.dice.millis(0, 2_000)).await;
+        sleep(self.rng.millis(0, 2_000)).await;
     }
 
     /// Cuts all links between two groups of machines.

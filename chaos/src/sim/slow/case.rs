@@ -169,23 +169,23 @@ impl Case {
         })
     }
 
-    fn draw(dice: &mut SimRng) -> Self {
-        let features = Features::draw(dice, &[20_000, 45_000]);
-        let distance_ms = *dice
+    fn draw(rng: &mut SimRng) -> Self {
+        let features = Features::draw(rng, &[20_000, 45_000]);
+        let distance_ms = *rng
             .choose_weighted(&[(2, 0), (1, 40), (1, 120)])
             .unwrap_or(&0);
-        let device_latency = ms(*dice
+        let device_latency = ms(*rng
             .choose_weighted(&[(2, 5), (1, 300), (1, 800)])
             .unwrap_or(&5));
 
-        let node = *dice
+        let node = *rng
             .choose_weighted(&[(4, Leader), (1, Standby), (1, Third)])
             .unwrap_or(&Leader);
         let peers: Vec<_> = [Leader, Standby, Third]
             .into_iter()
             .filter(|peer| *peer != node)
             .collect();
-        let link = Component::LinkTo(*dice.choose(&peers).unwrap_or(&Leader));
+        let link = Component::LinkTo(*rng.choose(&peers).unwrap_or(&Leader));
         let keystore_weight = match (features.keystore, node) {
             (Keystore::Files | Keystore::Threshold, _) | (Keystore::TwoDevices, Third) => 0,
             _ => 4,
@@ -196,15 +196,15 @@ impl Case {
             (3, Disk),
             (keystore_weight, Component::Keystore),
         ];
-        let component = *dice.choose_weighted(&components).unwrap_or(&Uplink);
+        let component = *rng.choose_weighted(&components).unwrap_or(&Uplink);
 
         // The dangerous delays are long enough to miss the deadline, but too short to look like a
         // failure.
-        let (low_ms, high_ms) = *dice
+        let (low_ms, high_ms) = *rng
             .choose(&[(10, 10_000), (300, 2_500), (700, 1_400)])
             .unwrap_or(&(10, 10_000));
-        let delay = log_uniform(dice, low_ms, high_ms);
-        let effect = if dice.chance(500) {
+        let delay = log_uniform(rng, low_ms, high_ms);
+        let effect = if rng.chance(500) {
             Effect::Ramp(delay)
         } else {
             Effect::Sudden(delay)
@@ -270,10 +270,10 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
 }
 
 /// Uses rejection sampling, because floating-point functions can differ between platforms.
-fn log_uniform(dice: &mut SimRng, low_ms: u64, high_ms: u64) -> Duration {
+fn log_uniform(rng: &mut SimRng, low_ms: u64, high_ms: u64) -> Duration {
     loop {
-        let candidate = dice.between(low_ms, high_ms);
-        if dice.between(1, candidate) <= low_ms {
+        let candidate = rng.between(low_ms, high_ms);
+        if rng.between(1, candidate) <= low_ms {
             return ms(candidate);
         }
     }

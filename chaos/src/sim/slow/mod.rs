@@ -89,7 +89,7 @@ fn levels_lost_if_dead(seed: u64, fault: Fault) -> Option<usize> {
 
 struct Trial {
     world: Arc<World>,
-    dice: SimRng,
+    rng: SimRng,
     baker: Baker,
     /// What was done to the cluster, for the report.
     steps: Vec<String>,
@@ -100,9 +100,9 @@ impl Trial {
     /// Sets up the cluster and bakes until it is in a steady state.
     async fn prepare(world: &Arc<World>) -> Result<Self, &'static str> {
         let features = world.plan.features;
-        let mut dice = SimRng::new(world.plan.seed, RngStream::Nemesis, 0);
+        let mut rng = SimRng::new(world.plan.seed, RngStream::Nemesis, 0);
         if features.membership_changes {
-            let old = world.draw_machine(&mut dice);
+            let old = world.draw_machine(&mut rng);
             MembershipChanger::new(Operator::new(world))
                 .replace_healthy_node(old)
                 .await
@@ -114,7 +114,7 @@ impl Trial {
         // A follower that has been receiving all requests would attract leadership and hide the
         // congestion.
         if world.plan.seed != case::CONGESTED_LEADER {
-            servers.sort_by_cached_key(|_| dice.between(0, u64::MAX));
+            servers.sort_by_cached_key(|_| rng.between(0, u64::MAX));
         }
         let mut baker =
             Baker::new(world, Balancer::start(world, &servers)).ok_or("the plan has no key")?;
@@ -132,7 +132,7 @@ impl Trial {
         let steps = vec![format!("HAProxy order {order}")];
         Ok(Self {
             world: Arc::clone(world),
-            dice,
+            rng,
             baker,
             steps,
             problems: Vec::new(),
@@ -166,8 +166,8 @@ impl Trial {
     async fn sustain(&mut self, faults: &[Fault]) -> Result<Roles, &'static str> {
         let world = &self.world;
         // Requests are in flight only early in a level, so favor that part.
-        let latest_ms = if self.dice.chance(300) { 500 } else { 5_999 };
-        let onset = self.dice.millis(0, latest_ms);
+        let latest_ms = if self.rng.chance(300) { 500 } else { 5_999 };
+        let onset = self.rng.millis(0, latest_ms);
         let began = world.history.elapsed().saturating_add(onset);
         let duration = faults
             .iter()
@@ -280,7 +280,7 @@ impl Trial {
             leader.start();
             world.history.record_fault_end(fault);
             // A node that has just started neither votes nor signs for a few seconds.
-            sleep(self.dice.millis(4_500, 5_500)).await;
+            sleep(self.rng.millis(4_500, 5_500)).await;
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ fn print_key(report: &KeyReport, has_competing_cluster: bool) {
     );
 
     let secret = match &report.shared {
-        Some(holding) => describe_shares(holding),
+        Some(held_shares) => describe_shares(held_shares),
         None if report.loaded => "secret key on this node".to_owned(),
         None => "no secret key on this node".to_owned(),
     };
@@ -93,13 +93,13 @@ fn print_key(report: &KeyReport, has_competing_cluster: bool) {
     print_watermarks(enrolled);
 }
 
-fn describe_shares(holding: &HeldShares) -> String {
-    let newest = holding.shares.last().map(ToString::to_string);
+fn describe_shares(held_shares: &HeldShares) -> String {
+    let newest = held_shares.shares.last().map(ToString::to_string);
     let mut text = format!("share on this node ({})", newest.unwrap_or_default());
-    if !holding.old_split_ids().is_empty() {
+    if !held_shares.old_split_ids().is_empty() {
         text.push_str(" and an old share");
     }
-    if holding.has_whole_key {
+    if held_shares.has_whole_key {
         text.push_str(" and the full key");
     }
     text

@@ -110,7 +110,7 @@ impl Program {
         Some(baker.in_unit(unit.clone()))
     }
 
-    const fn new(is_baker: bool, user: Uid, words: Vec<String>) -> Self {
+    const fn new(is_baker: bool, user: Uid, argv: Vec<String>) -> Self {
         Self {
             is_baker,
             user,
@@ -120,7 +120,7 @@ impl Program {
             pid: None,
             is_enabled: false,
             started_by: BTreeSet::new(),
-            argv: words,
+            argv,
         }
     }
 
@@ -150,16 +150,16 @@ impl Program {
     }
 
     fn from_process(process: Process) -> Option<Self> {
-        let words = process.argv();
+        let argv = process.argv();
         // These repeat the command line of their child, which is a separate process.
-        let name = file_name(words.first()?);
+        let name = file_name(argv.first()?);
         if ["sudo", "runuser", "timeout"].contains(&name) || CONTAINER_TOOLS.contains(&name) {
             return None;
         }
-        let kind = Kind::detect(&words, words.iter().take(2))?;
+        let kind = Kind::detect(&argv, argv.iter().take(2))?;
 
         let invocation = Invocation {
-            argv: words,
+            argv,
             environment: parse_environment(process.read("environ")?.split('\0')),
             user: process.user()?,
             working_dir: process.working_dir(),
@@ -213,25 +213,22 @@ impl Program {
             });
 
         let is_enabled = wrapper.iter().chain([&unit]).any(Unit::starts_at_boot);
-        let handle = wrapper.unwrap_or_else(|| unit.clone());
+        let control_unit = wrapper.unwrap_or_else(|| unit.clone());
         Self {
             is_enabled,
-            service: Some(Service {
-                unit,
-                control_unit: handle,
-            }),
+            service: Some(Service { unit, control_unit }),
             ..self
         }
     }
 
     fn from_invocation(kind: Kind, invocation: Invocation) -> Self {
         let Invocation {
-            argv: words,
+            argv,
             environment,
             user,
             working_dir,
         } = invocation;
-        let mut program = Self::new(kind == Kind::Baker, user, words);
+        let mut program = Self::new(kind == Kind::Baker, user, argv);
 
         let (from_variable, default) = match kind {
             Kind::Baker => (

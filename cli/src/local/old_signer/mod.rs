@@ -1,6 +1,6 @@
 //! Looks for other signers that serve a key, because two signers with the same key can double sign.
 //!
-//! **Invariant:** every command finds signers through [`search`], and only weighs the sightings
+//! **Invariant:** every command finds signers through [`search`], and only weighs the results
 //! differently.
 
 mod probe;
@@ -46,7 +46,7 @@ impl<'a> DetectedSigner<'a> {
     }
 }
 
-/// The sightings as they matter to a node. Each finding says what is wrong and how to fix it.
+/// The detected signers, as they matter to a node. Each finding says what is wrong and how to fix it.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be
@@ -120,9 +120,9 @@ pub(crate) async fn search<'a>(
     keys: &[PublicKeyHash],
     node: &LocalNode,
 ) -> Vec<DetectedSigner<'a>> {
-    let mut sightings = Vec::new();
+    let mut detected_signers = Vec::new();
     if keys.is_empty() {
-        return sightings;
+        return detected_signers;
     }
 
     let _progress = Progress::start("Checking for other signers");
@@ -148,38 +148,40 @@ pub(crate) async fn search<'a>(
             .find(|(known, _)| known.has_same_port_or_path(&address))
             .map(|(_, signer)| *signer);
         let is_named = named.contains(&address);
-        if !is_named && owner.is_some_and(|signer| is_sighted(&sightings, signer)) {
+        if !is_named && owner.is_some_and(|signer| is_detected(&detected_signers, signer)) {
             continue;
         }
 
         match address.probe(keys, &node.keys).await {
-            Ok(Probe::HasKey(key)) => sightings.push(DetectedSigner::Serves(address, key, owner)),
+            Ok(Probe::HasKey(key)) => {
+                detected_signers.push(DetectedSigner::Serves(address, key, owner))
+            }
             Ok(Probe::Harmless) => {}
             // Such a signer is reported once below, instead of once for each of its ports.
             _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
-            Ok(Probe::LacksKeys) => sightings.push(DetectedSigner::Listens(address)),
-            Err(reason) => sightings.push(DetectedSigner::Unclear(address, reason)),
+            Ok(Probe::LacksKeys) => detected_signers.push(DetectedSigner::Listens(address)),
+            Err(reason) => detected_signers.push(DetectedSigner::Unclear(address, reason)),
         }
     }
 
     // A signer that didn't serve a key just now can still have one in its wallet.
     for signer in signers {
-        if is_sighted(&sightings, signer) {
+        if is_detected(&detected_signers, signer) {
             continue;
         }
         let Some(stored) = stored_keys(signer) else {
-            sightings.push(DetectedSigner::Opaque(signer));
+            detected_signers.push(DetectedSigner::Opaque(signer));
             continue;
         };
         if let Some(key) = stored.into_iter().find(|key| keys.contains(key)) {
-            sightings.push(DetectedSigner::Stores(signer, key));
+            detected_signers.push(DetectedSigner::Stores(signer, key));
         }
     }
-    sightings
+    detected_signers
 }
 
-fn is_sighted(sightings: &[DetectedSigner<'_>], signer: &Program) -> bool {
-    sightings
+fn is_detected(detected_signers: &[DetectedSigner<'_>], signer: &Program) -> bool {
+    detected_signers
         .iter()
         .filter_map(DetectedSigner::program)
         .any(|sighted| std::ptr::eq(sighted, signer))
@@ -225,43 +227,47 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
 }
 
 impl Scan {
-    pub(crate) fn from_detected(sightings: &[DetectedSigner<'_>], named: &[OldSigner]) -> Self {
-        let mut dangers = Vec::new();
-        let mut doubts = Vec::new();
-        for sighting in sightings {
-            match sighting {
+    pub(crate) fn from_detected(
+        detected_signers: &[DetectedSigner<'_>],
+        named: &[OldSigner],
+    ) -> Self {
+        let mut conflicting_signers = Vec::new();
+        let mut unidentified_listeners = Vec::new();
+        for detected in detected_signers {
+            match detected {
                 DetectedSigner::Serves(address, key, signer) => {
-                    dangers.push(still_serving(address, *key, *signer));
+                    conflicting_signers.push(still_serving(address, *key, *signer));
                 }
                 DetectedSigner::Unclear(address, reason) if named.contains(address) => {
-                    dangers.push(format!(
+                    conflicting_signers.push(format!(
                         "cannot tell whether the old signer is stopped: {address} {reason}. \
                          Correct the address or stop that signer. If you are sure that it is \
                          stopped, omit `--old-signer`"
                     ));
                 }
                 DetectedSigner::Unclear(address, reason) => {
-                    doubts.push(format!(
+                    unidentified_listeners.push(format!(
                         "{address} {reason}; if that is your old signer, stop it"
                     ));
                 }
-                DetectedSigner::Listens(address) => doubts.push(format!(
+                DetectedSigner::Listens(address) => unidentified_listeners.push(format!(
                     "something is listening at {address} but did not report the key. If it is a \
                      signer whose device is unplugged, stop it"
                 )),
                 DetectedSigner::Stores(signer, key) => {
-                    doubts.push(format!(
+                    unidentified_listeners.push(format!(
                         "the signer {} has {key}, and has not been stopped permanently",
                         signer.name()
                     ));
                 }
                 // It may only be hiding the key behind TLS or authentication.
-                DetectedSigner::Opaque(signer) if signer.pid.is_some() => doubts.push(format!(
-                    "the signer {} is running, but did not report the key; if that is your old \
+                DetectedSigner::Opaque(signer) if signer.pid.is_some() => unidentified_listeners
+                    .push(format!(
+                        "the signer {} is running, but did not report the key; if that is your old \
                      signer, stop it",
-                    signer.name()
-                )),
-                DetectedSigner::Opaque(signer) => doubts.push(format!(
+                        signer.name()
+                    )),
+                DetectedSigner::Opaque(signer) => unidentified_listeners.push(format!(
                     "the signer {} will start again; if that is your old signer, see \
                      `quorate connect --show`",
                     signer.name()
@@ -269,8 +275,8 @@ impl Scan {
             }
         }
         Self {
-            conflicting_signers: dangers,
-            unidentified_listeners: doubts,
+            conflicting_signers,
+            unidentified_listeners,
         }
     }
 }

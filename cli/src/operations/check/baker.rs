@@ -33,12 +33,12 @@ use crate::ui::Progress;
 pub(crate) async fn check_url(
     report: &mut Report,
     machine: &Machine,
-    survey: &HostInventory,
+    inventory: &HostInventory,
     typed: &str,
 ) -> Result<()> {
     let (url, requested_key) = parse_signer_url(typed)?;
     let _progress = Progress::start("Checking the signer and this host's wallets");
-    let connection = survey
+    let connection = inventory
         .connections
         .iter()
         .find(|connection| connection.frontend().url == url);
@@ -53,12 +53,12 @@ pub(crate) async fn check_url(
     }
 
     let (frontend, mut clients) = match connection {
-        Some(connection) => (connection.frontend(), survey.clients_for(connection)),
-        None => (Frontend::at(&url), survey.clients()),
+        Some(connection) => (connection.frontend(), inventory.clients_for(connection)),
+        None => (Frontend::at(&url), inventory.clients()),
     };
     let wallets = WalletCheck {
         machine,
-        survey,
+        inventory,
         clients: &clients,
         frontend: &frontend,
         cluster_keys: &[],
@@ -104,7 +104,7 @@ fn parse_signer_url(typed: &str) -> Result<(String, Option<PublicKeyHash>)> {
 pub(crate) async fn check(
     report: &mut Report,
     machine: &Machine,
-    survey: &HostInventory,
+    inventory: &HostInventory,
     connection: &Connection,
     named_wallet: Option<&Path>,
 ) {
@@ -123,11 +123,11 @@ pub(crate) async fn check(
     }
 
     progress.update("Checking wallets and bakers", None);
-    let mut clients = survey.clients_for(connection);
+    let mut clients = inventory.clients_for(connection);
     let keys: Vec<_> = roster.iter().flat_map(|roster| &roster.keys).collect();
     let wallets = WalletCheck {
         machine,
-        survey,
+        inventory,
         clients: &clients,
         frontend: &frontend,
         cluster_keys: &keys,
@@ -146,7 +146,7 @@ pub(crate) async fn check(
         return;
     };
     find_needed_keys(&mut clients, connection, roster).await;
-    clients.retain(|client| should_use(client, connection, survey, &keys));
+    clients.retain(|client| should_use(client, connection, inventory, &keys));
 
     let nodes = nodes::host_reports(&connection.servers()).await;
     for key in &keys {
@@ -174,7 +174,7 @@ pub(crate) async fn check(
     };
     bakers.run(report).await;
     other_bakers::check_duplicates(report, &instances).await;
-    other_bakers::check_hidden(report, survey, bakers.intended_baker());
+    other_bakers::check_hidden(report, inventory, bakers.intended_baker());
 }
 
 /// Checks the bakers of the wallets that should use a connection.
@@ -287,7 +287,7 @@ fn are_taken_over(keys: &[WantedKey]) -> bool {
 fn should_use(
     client: &WalletClient<'_>,
     connection: &Connection,
-    survey: &HostInventory,
+    inventory: &HostInventory,
     keys: &[&RosterKey],
 ) -> bool {
     if client.is_in_use() && !client.needed_keys.is_empty() {
@@ -295,7 +295,7 @@ fn should_use(
     }
 
     let has_moved = !keys.iter().any(|key| client.has_or_needs_key(key.key))
-        && survey
+        && inventory
             .connections
             .iter()
             .any(|other| other.slot != connection.slot && client.uses(other));

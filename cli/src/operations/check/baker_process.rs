@@ -69,10 +69,10 @@ pub(super) fn check_starts_at_boot(report: &mut Report, client: &WalletClient<'_
         return;
     };
 
-    let cost = report.unless_connecting(Severity::Later);
+    let severity = report.unless_connecting(Severity::Later);
     let diagnosis = format!("Your baker {} won't start after a reboot", baker.name());
     report.add(
-        Finding::new(LocalCode::BakerDisabled, cost, diagnosis)
+        Finding::new(LocalCode::BakerDisabled, severity, diagnosis)
             .with_command("Once its wallet uses Quorate, run", command),
     );
 }
@@ -99,7 +99,7 @@ fn stopped(baker: &Program, other: OtherBaker, signers: &[DetectedSigner<'_>]) -
     }
 
     let restart = baker.restart_command()?;
-    let (cost, fix) = match other {
+    let (severity, fix) = match other {
         OtherBaker::Absent => (Severity::Now, "If no other baker uses its keys, run"),
         OtherBaker::Idle => (
             Severity::Now,
@@ -112,7 +112,7 @@ fn stopped(baker: &Program, other: OtherBaker, signers: &[DetectedSigner<'_>]) -
     };
 
     let diagnosis = format!("Your baker {} is not running", baker.name());
-    let finding = Finding::new(LocalCode::BakerStopped, cost, diagnosis);
+    let finding = Finding::new(LocalCode::BakerStopped, severity, diagnosis);
     Some(match restart_dependency_advice(baker, signers) {
         Some(advice) => finding.with_fix(advice),
         None if !is_dedicated(&baker.service.as_ref()?.unit) => finding.with_fix(

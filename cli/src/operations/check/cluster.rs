@@ -217,15 +217,16 @@ impl Cluster<'_> {
         let mut programs = Program::find(self.machine.is_service());
         programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
         let local_node = LocalNode::running(&self.config, &self.keys);
-        let sightings = old_signer::search(&programs, &[], &self.keys.enabled(), &local_node).await;
+        let detected_signers =
+            old_signer::search(&programs, &[], &self.keys.enabled(), &local_node).await;
 
-        let scan = Scan::from_detected(&sightings, &[]);
+        let scan = Scan::from_detected(&detected_signers, &[]);
         for doubt in &scan.unidentified_listeners {
             report.note(format!("Note: {doubt}."));
         }
         let finding = match scan.conflicting_signers.first() {
             Some(danger) => Some(Finding::new(LocalCode::OldSigner, Severity::Stake, danger)),
-            None => self.most_serious_signer(&sightings),
+            None => self.most_serious_signer(&detected_signers),
         };
         report.record(
             "no other signer with your keys was found on this host",
@@ -233,12 +234,12 @@ impl Cluster<'_> {
         );
     }
 
-    fn most_serious_signer(&self, sightings: &[DetectedSigner<'_>]) -> Option<Finding> {
-        let findings = sightings.iter().filter_map(|sighting| {
-            let mut finding = signers::finding(sighting)?;
+    fn most_serious_signer(&self, detected_signers: &[DetectedSigner<'_>]) -> Option<Finding> {
+        let findings = detected_signers.iter().filter_map(|detected| {
+            let mut finding = signers::finding(detected)?;
             // On a packaged node, every release has failed the check while a signer with unknown
             // keys is running.
-            let is_running = sighting
+            let is_running = detected
                 .program()
                 .is_some_and(|signer| signer.pid.is_some());
             if is_running && self.machine.is_service() {

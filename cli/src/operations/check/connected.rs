@@ -146,8 +146,8 @@ fn describe(baker: Option<&Program>) -> String {
     }
 }
 
-/// `silence_cost` applies if the baker should have requested a signature by now.
-fn explain(verdict: Verdict, baker: &str, silence_cost: Severity) -> Option<Finding> {
+/// `idle_severity` applies if the baker should have requested a signature by now.
+fn explain(verdict: Verdict, baker: &str, idle_severity: Severity) -> Option<Finding> {
     let finding = match verdict {
         // The advice for a stopped baker depends on the other bakers, so `baker_process` reports
         // it.
@@ -199,7 +199,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Severity) -> Option<Find
         .with_command("Once one is active, run", "quorate check"),
         Verdict::WaitingForBaker => not_connected(
             LocalCode::BakerNotFound,
-            silence_cost,
+            idle_severity,
             "no baker was found, and the cluster hasn't signed for this host recently",
         )
         .with_command(
@@ -214,7 +214,7 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Severity) -> Option<Find
         .with_fix("That is normal if this host only votes or pays rewards."),
         Verdict::Overdue => not_connected(
             LocalCode::BakerOverdue,
-            silence_cost,
+            idle_severity,
             &format!(
                 "the cluster hasn't signed for {baker} in over {}",
                 duration(AGE_S_MAX)
@@ -235,8 +235,8 @@ fn explain(verdict: Verdict, baker: &str, silence_cost: Severity) -> Option<Find
     Some(finding)
 }
 
-fn not_connected(code: LocalCode, cost: Severity, reason: &str) -> Finding {
-    Finding::new(code, cost, format!("Not connected yet: {reason}"))
+fn not_connected(code: LocalCode, severity: Severity, reason: &str) -> Finding {
+    Finding::new(code, severity, format!("Not connected yet: {reason}"))
 }
 
 /// Checks that the wallet and the baker's command line have every key that the delegate uses, or
@@ -263,7 +263,7 @@ pub(super) fn check_needed_keys(
         if client.can_sign_with(key.hash) {
             continue;
         }
-        let (cost, when) = match key.pending {
+        let (severity, when) = match key.pending {
             Some(cycle) => (Severity::Soon, format!("from cycle {cycle} on")),
             None => (Severity::Now, "now".to_owned()),
         };
@@ -272,7 +272,7 @@ pub(super) fn check_needed_keys(
             key.hash
         );
         findings.push(
-            Finding::new(LocalCode::WalletLacksKey, cost, diagnosis)
+            Finding::new(LocalCode::WalletLacksKey, severity, diagnosis)
                 .with_command("To add it, run", "quorate connect"),
         );
     }
@@ -388,7 +388,7 @@ fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
         .find(|key| key.pending.is_some() && client.can_sign_with(key.hash))?;
     let changed_after = instance.age.checked_sub(client.wallet.keys_age()?)?;
 
-    let cost = if changed_after > STARTUP {
+    let severity = if changed_after > STARTUP {
         Severity::Soon
     } else {
         Severity::Nothing
@@ -398,7 +398,7 @@ fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
         key.hash
     );
     Some(
-        Finding::new(LocalCode::BakerNeedsRestart, cost, diagnosis)
+        Finding::new(LocalCode::BakerNeedsRestart, severity, diagnosis)
             .with_fix("Restart it before that key becomes active."),
     )
 }
@@ -437,7 +437,7 @@ fn check_command_line(
         .iter()
         .map(|key| key.hash)
         .find(|hash| missing.contains(hash));
-    let cost = if needed.is_some() || report.is_connecting {
+    let severity = if needed.is_some() || report.is_connecting {
         Severity::Soon
     } else {
         Severity::Nothing
@@ -448,7 +448,7 @@ fn check_command_line(
         "The command line of {} names its keys, but not {aliases}",
         baker.name()
     );
-    let mut finding = Finding::new(LocalCode::BakerLacksKey, cost, diagnosis).with_fix(
+    let mut finding = Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(
         "Add each alias that it should bake with, and restart it. With the Octez packages, set \
          BAKER_KEY in /etc/default/octez-baker.",
     );

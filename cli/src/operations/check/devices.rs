@@ -111,14 +111,14 @@ fn unprotected(signer: &SignerAddress) -> Option<Finding> {
     TcpStream::connect_timeout(&socket, Duration::from_secs(1)).ok()?;
 
     // A device on a USB cable has a fixed address, so an old wallet still points at it.
-    let cost = if socket == SignerAddress::USB_LINK_ADDRESS {
+    let severity = if socket == SignerAddress::USB_LINK_ADDRESS {
         Severity::Stake
     } else {
         Severity::Nothing
     };
     let diagnosis = format!("Every user on this host can reach the signer at {signer}");
     Some(
-        Finding::new(LocalCode::DeviceUnprotected, cost, diagnosis)
+        Finding::new(LocalCode::DeviceUnprotected, severity, diagnosis)
             .with_fix("Add the firewall rule in /usr/share/doc/quorate/devices.md."),
     )
 }

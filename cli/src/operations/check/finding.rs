@@ -91,22 +91,22 @@ pub(crate) struct Finding {
     /// If this is set, the problem's own code is [`Code::Other`].
     local_code: Option<LocalCode>,
     pub(crate) problem: Problem,
-    /// Whether the check passes despite the problem's cost.
+    /// Whether the check passes despite the problem's severity.
     pub(super) is_advisory: bool,
 }
 
 impl Finding {
     /// `diagnosis` is a sentence without its final period.
-    pub(crate) fn new(code: LocalCode, cost: Severity, diagnosis: impl Into<String>) -> Self {
+    pub(crate) fn new(code: LocalCode, severity: Severity, diagnosis: impl Into<String>) -> Self {
         Self {
             local_code: Some(code),
-            ..Problem::new(Code::Other, cost, diagnosis).into()
+            ..Problem::new(Code::Other, severity, diagnosis).into()
         }
     }
 
     /// Creates a finding for a condition that the nodes can report too, under the same code.
-    pub(super) fn cluster(code: Code, cost: Severity, diagnosis: impl Into<String>) -> Self {
-        Problem::new(code, cost, diagnosis).into()
+    pub(super) fn cluster(code: Code, severity: Severity, diagnosis: impl Into<String>) -> Self {
+        Problem::new(code, severity, diagnosis).into()
     }
 
     pub(crate) fn with_fix(mut self, fix: impl Into<String>) -> Self {

@@ -121,8 +121,8 @@ fn stalled(report: &Report, refusal: &Refusal) -> Finding {
             )
         }
         Refusal::NoMajority(_) => {
-            let cost = report.unless_connecting(Severity::Soon);
-            Finding::new(LocalCode::NodeListUnconfirmed, cost, diagnosis).with_command(
+            let severity = report.unless_connecting(Severity::Soon);
+            Finding::new(LocalCode::NodeListUnconfirmed, severity, diagnosis).with_command(
                 "It keeps its current nodes. If you have recovered the cluster, or replaced or \
                  moved most of its nodes at once, run this with the address of a current node",
                 "quorate connect ADDRESS",
@@ -181,10 +181,10 @@ fn stopped_follower_process(machine: &Machine) -> Option<Finding> {
     ))
 }
 
-fn not_following(cost: Severity) -> Finding {
+fn not_following(severity: Severity) -> Finding {
     Finding::new(
         LocalCode::FollowerStopped,
-        cost,
+        severity,
         "Nothing updates the load balancer when the nodes change",
     )
 }

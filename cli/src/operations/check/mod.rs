@@ -49,8 +49,8 @@ pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
     // A host without any of our files may still have a load balancer that was set up manually.
     if url.is_some() || !(host.expects_node || host.is_baker_host()) {
         let url = url.map_or_else(|| DEFAULT_ADDRESS.to_string(), str::to_owned);
-        let survey = HostInventory::collect(host.connections);
-        runtime()?.block_on(baker::check_url(&mut report, &machine, &survey, &url))?;
+        let inventory = HostInventory::collect(host.connections);
+        runtime()?.block_on(baker::check_url(&mut report, &machine, &inventory, &url))?;
         return Ok(vec![report]);
     }
 
@@ -61,14 +61,14 @@ pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
         return Ok(vec![report]);
     }
 
-    let survey = HostInventory::collect(host.connections);
+    let inventory = HostInventory::collect(host.connections);
     let runtime = runtime()?;
     let mut reports = Vec::new();
-    for connection in &survey.connections {
+    for connection in &inventory.connections {
         runtime.block_on(baker::check(
             &mut report,
             &machine,
-            &survey,
+            &inventory,
             connection,
             None,
         ));

@@ -59,8 +59,12 @@ fn duplicate(bakers: [&BakerInstance<'_>; 2]) -> Finding {
 
 /// Points out every process, container and stopped unit that could hold a baker whose wallet we
 /// haven't seen.
-pub(super) fn check_hidden(report: &mut Report, survey: &HostInventory, intended: IntendedBaker) {
-    let mut units = unidentified_units(&survey.programs);
+pub(super) fn check_hidden(
+    report: &mut Report,
+    inventory: &HostInventory,
+    intended: IntendedBaker,
+) {
+    let mut units = unidentified_units(&inventory.programs);
     if intended != IntendedBaker::Missing {
         units.retain(Unit::starts_at_boot);
     }
@@ -69,10 +73,10 @@ pub(super) fn check_hidden(report: &mut Report, survey: &HostInventory, intended
     // rewards.
     let mut suspects = Vec::new();
     let mut unchecked = Vec::new();
-    let mut cost = Severity::Nothing;
+    let mut severity = Severity::Nothing;
     for unit in units {
         if intended != IntendedBaker::Named && starts_baker(&unit) {
-            cost = Severity::Now;
+            severity = Severity::Now;
             suspects.push(unit.name);
         } else if intended == IntendedBaker::Missing {
             suspects.push(unit.name);
@@ -81,9 +85,9 @@ pub(super) fn check_hidden(report: &mut Report, survey: &HostInventory, intended
         }
     }
 
-    for baker in survey.uninspected_bakers() {
+    for baker in inventory.uninspected_bakers() {
         if intended == IntendedBaker::Missing && baker.wallet.is_none() {
-            cost = Severity::Now;
+            severity = Severity::Now;
             suspects.push(baker.name());
         } else {
             unchecked.push(baker.name());
@@ -97,16 +101,16 @@ pub(super) fn check_hidden(report: &mut Report, survey: &HostInventory, intended
         ));
     }
     if !suspects.is_empty() {
-        report.add(hidden(&suspects, cost));
+        report.add(hidden(&suspects, severity));
     }
 }
 
-fn hidden(places: &[String], cost: Severity) -> Finding {
+fn hidden(places: &[String], severity: Severity) -> Finding {
     let diagnosis = format!(
         "Your baker may be in {}, where Quorate can't see which wallet it uses",
         join_with_and(places)
     );
-    Finding::new(LocalCode::BakerHidden, cost, diagnosis).with_command(
+    Finding::new(LocalCode::BakerHidden, severity, diagnosis).with_command(
         "That wallet may still sign without Quorate. If you have retired that baker, disable it. \
          Otherwise, unless its wallet is listed below, keep the baker stopped until you have run",
         "quorate connect ADDRESS --base-dir DIR",

@@ -53,7 +53,7 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
         return;
     }
 
-    // Missed attestations start out with a low cost, but only so that a restart triggers no alert.
+    // Missed attestations start out with a low severity, but only so that a restart triggers no alert.
     let mut finding = Finding::from(problem);
     if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(
@@ -74,11 +74,11 @@ mod tests {
     #[test]
     fn checking_a_url_lists_cluster_problems_without_failing() {
         for code in [Code::BakerSilent, Code::Missed, Code::KeyDisabled] {
-            for cost in [Severity::Stake, Severity::Now, Severity::Later] {
+            for severity in [Severity::Stake, Severity::Now, Severity::Later] {
                 let mut report = Report::default();
                 add_problem(
                     &mut report,
-                    Problem::new(code, cost, "A problem"),
+                    Problem::new(code, severity, "A problem"),
                     Strictness::Advisory,
                 );
 

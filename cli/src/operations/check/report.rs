@@ -32,13 +32,13 @@ impl Report {
         }
     }
 
-    /// Returns the cost for a problem that should fail `check`, but doesn't stand in the way of
+    /// Returns the severity for a problem that should fail `check`, but doesn't stand in the way of
     /// `connect`.
-    pub(super) const fn unless_connecting(&self, cost: Severity) -> Severity {
+    pub(super) const fn unless_connecting(&self, severity: Severity) -> Severity {
         if self.is_connecting {
             Severity::Nothing
         } else {
-            cost
+            severity
         }
     }
 

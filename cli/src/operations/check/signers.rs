@@ -7,8 +7,8 @@ use crate::local::octez::Program;
 use crate::local::old_signer::DetectedSigner;
 use crate::local::stopping::{how_to_unbind, stop_command};
 
-pub(super) fn finding(sighting: &DetectedSigner<'_>) -> Option<Finding> {
-    let diagnosis = match sighting {
+pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
+    let diagnosis = match detected {
         DetectedSigner::Serves(address, key, signer) => {
             let name = signer.map_or_else(|| format!("at {address}"), Program::name);
             format!("The signer {name} is serving {key} on this host")
@@ -21,7 +21,7 @@ pub(super) fn finding(sighting: &DetectedSigner<'_>) -> Option<Finding> {
             let finding = Finding::new(LocalCode::UnknownSigner, Severity::Nothing, diagnosis);
             return Some(with_stop_command(
                 finding,
-                sighting,
+                detected,
                 "If it has your key, stop it permanently",
             ));
         }
@@ -30,7 +30,7 @@ pub(super) fn finding(sighting: &DetectedSigner<'_>) -> Option<Finding> {
 
     Some(with_stop_command(
         Finding::new(LocalCode::OldSigner, Severity::Stake, diagnosis),
-        sighting,
+        detected,
         "If a baker uses it too, you could be slashed. Remove the key from it, or stop it \
          permanently",
     ))
@@ -45,8 +45,8 @@ fn describe(signer: &Program) -> String {
     format!("The signer {} {state}", signer.name())
 }
 
-fn with_stop_command(finding: Finding, sighting: &DetectedSigner<'_>, advice: &str) -> Finding {
-    match sighting.program().map(stop_command) {
+fn with_stop_command(finding: Finding, detected: &DetectedSigner<'_>, advice: &str) -> Finding {
+    match detected.program().map(stop_command) {
         Some(Ok(command)) => finding.with_command(advice, command.text()),
         Some(Err(steps)) => finding.with_fix(format!("{advice}.\n{steps}")),
         None => finding.with_fix(format!("{advice}.")),

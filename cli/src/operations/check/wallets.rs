@@ -20,10 +20,10 @@ use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::shell_command::ShellCommand;
 use crate::local::wallets::{Alias, SigningMethod, Wallet};
 
-pub(super) struct WalletCheck<'a, 'survey> {
+pub(super) struct WalletCheck<'a, 'inventory> {
     pub(super) machine: &'a Machine,
-    pub(super) survey: &'survey HostInventory,
-    pub(super) clients: &'a [WalletClient<'survey>],
+    pub(super) inventory: &'inventory HostInventory,
+    pub(super) clients: &'a [WalletClient<'inventory>],
     pub(super) frontend: &'a Frontend,
     /// Empty if we only know the load balancer's URL.
     pub(super) cluster_keys: &'a [&'a RosterKey],
@@ -39,29 +39,29 @@ struct KeyLookups {
     failed: Vec<PublicKeyHash>,
 }
 
-impl<'survey> WalletCheck<'_, 'survey> {
+impl<'inventory> WalletCheck<'_, 'inventory> {
     /// Returns the other signers that might have the cluster's keys.
-    pub(super) async fn run(self, report: &mut Report) -> Vec<DetectedSigner<'survey>> {
+    pub(super) async fn run(self, report: &mut Report) -> Vec<DetectedSigner<'inventory>> {
         let keys = self.look_up_keys().await;
         self.check_wallets(report, &keys);
         self.check_requested_keys(report, &keys);
 
         let enrolled = Vec::from_iter(keys.enrolled);
         let local_node = LocalNode::on_baker_host(self.machine, &enrolled);
-        let sightings =
-            old_signer::search(&self.survey.programs, &[], &enrolled, &local_node).await;
+        let detected_signers =
+            old_signer::search(&self.inventory.programs, &[], &enrolled, &local_node).await;
         if !enrolled.is_empty() {
             report.record(
                 "no other signer with your keys was found on this host",
-                sightings.iter().filter_map(signers::finding),
+                detected_signers.iter().filter_map(signers::finding),
             );
         }
-        sightings
+        detected_signers
     }
 
     async fn look_up_keys(&self) -> KeyLookups {
         let in_signers = self
-            .survey
+            .inventory
             .programs
             .iter()
             .filter(|program| !program.is_baker)
@@ -94,7 +94,7 @@ impl<'survey> WalletCheck<'_, 'survey> {
 
     fn check_wallets(&self, report: &mut Report, keys: &KeyLookups) {
         let mut findings: Vec<_> = self
-            .survey
+            .inventory
             .wallets()
             .iter()
             .filter(|wallet| wallet.aliases().is_none())

@@ -14,13 +14,13 @@ use crate::ui::{Progress, Prompt, output};
 
 /// Creates the key unless the wallet already has it, and prints its public key.
 pub(crate) async fn run(
-    survey: &HostInventory,
+    inventory: &HostInventory,
     base_dir: Option<&Path>,
     prompt: Prompt,
 ) -> Result<()> {
     let clients = match base_dir {
-        Some(dir) => vec![WalletClient::from_base_dir(&survey.programs, dir)?],
-        None => survey.clients(),
+        Some(dir) => vec![WalletClient::from_base_dir(&inventory.programs, dir)?],
+        None => inventory.clients(),
     };
     let client = WalletClient::only_baker(&clients)?;
 
@@ -55,9 +55,9 @@ async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
     }
     commands.push(generate);
 
-    if let Some(obstacle) = client.unrunnable_reason {
+    if let Some(reason) = client.unrunnable_reason {
         return Err(ExitError::failed(format!(
-            "cannot change {}, because {obstacle}.\n\
+            "cannot change {}, because {reason}.\n\
              Run this {}, and then repeat this command:\n\n\
              {}",
             client.wallet.0.display(),

@@ -24,17 +24,17 @@ use crate::ui::{Progress, Prompt, output};
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
     machine: &Machine,
-    survey: &HostInventory,
+    inventory: &HostInventory,
     roster: &Roster,
     listen: Option<SocketAddr>,
     prompt: Prompt,
 ) -> Result<Connection> {
     let new = ClusterProfile::from_roster(roster);
-    let existing = find_existing(survey, &new, listen, prompt).await?;
+    let existing = find_existing(inventory, &new, listen, prompt).await?;
     let mut connection = match existing {
-        Some(existing) => with_listen(survey, existing, listen)?,
+        Some(existing) => with_listen(inventory, existing, listen)?,
         None => {
-            let record = ConnectionRecord::new(free_address(survey, listen)?, [].into());
+            let record = ConnectionRecord::new(free_address(inventory, listen)?, [].into());
             Connection {
                 slot: ConnectionSlot::first_free(machine),
                 record,
@@ -56,22 +56,22 @@ pub(super) async fn select(
 /// Returns the load balancer that the cluster takes over, if any. The operator must confirm if it
 /// served a different cluster.
 async fn find_existing<'a>(
-    survey: &'a HostInventory,
+    inventory: &'a HostInventory,
     new: &ClusterProfile,
     listen: Option<SocketAddr>,
     prompt: Prompt,
 ) -> Result<Option<&'a Connection>> {
     let progress = Progress::start("Checking the existing load balancers");
-    let lookups = survey
+    let lookups = inventory
         .connections
         .iter()
-        .map(|old| candidate(survey, old, new));
+        .map(|old| candidate(inventory, old, new));
     let candidates = join_all(lookups).await;
 
     let (index, replaced) = match choose(&candidates, new, listen) {
         Choice::Create => return Ok(None),
         Choice::Replace(index) => (index, candidates.get(index).map(|old| old.cluster.clone())),
-        Choice::Update(index) => match survey.connections.get(index) {
+        Choice::Update(index) => match inventory.connections.get(index) {
             Some(old) if is_contested(old, new).await => (index, Some(old.profile())),
             Some(_) | None => (index, None),
         },
@@ -81,7 +81,7 @@ async fn find_existing<'a>(
     if let Some(old) = replaced {
         confirm_replacement(&old, new, prompt)?;
     }
-    Ok(survey.connections.get(index))
+    Ok(inventory.connections.get(index))
 }
 
 /// One node's claim to be a successor is suspect while a majority still vouches for the old
@@ -128,7 +128,7 @@ pub(super) async fn start(
 }
 
 /// Finds out whether an existing load balancer's cluster is still running, or still needed.
-async fn candidate(survey: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
+async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
     let listen = old.record.listen;
     let mut remaining = old.record.clone();
     remaining
@@ -156,7 +156,7 @@ async fn candidate(survey: &HostInventory, old: &Connection, new: &ClusterProfil
     }
 
     let frontend = old.frontend();
-    let aliases = survey
+    let aliases = inventory
         .clients()
         .into_iter()
         .flat_map(|client| client.aliases);
@@ -200,7 +200,7 @@ fn confirm_replacement(old: &ClusterProfile, new: &ClusterProfile, prompt: Promp
 
 /// Applies `--listen` to an existing load balancer, unless that would disconnect a wallet.
 fn with_listen(
-    survey: &HostInventory,
+    inventory: &HostInventory,
     old: &Connection,
     listen: Option<SocketAddr>,
 ) -> Result<Connection> {
@@ -216,9 +216,9 @@ fn with_listen(
     } else {
         listen.port()
     };
-    free_address(survey, Some(SocketAddr::new(listen.ip(), port)))?;
+    free_address(inventory, Some(SocketAddr::new(listen.ip(), port)))?;
 
-    for client in survey.clients() {
+    for client in inventory.clients() {
         if client
             .aliases
             .iter()
@@ -239,10 +239,10 @@ fn with_listen(
 
 /// Returns the requested address if it is free, or else the first free port starting at the
 /// default.
-fn free_address(survey: &HostInventory, requested: Option<SocketAddr>) -> Result<SocketAddr> {
+fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Result<SocketAddr> {
     let claim = |address: SocketAddr| {
         // Another cluster's load balancer may be stopped at the moment.
-        if survey
+        if inventory
             .connections
             .iter()
             .any(|other| other.frontend().accepts(address))
@@ -263,7 +263,7 @@ fn free_address(survey: &HostInventory, requested: Option<SocketAddr>) -> Result
 
     // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but
     // defaults to ours.
-    let stopped = active_signers(&survey.programs, &[]).filter(|signer| signer.pid.is_none());
+    let stopped = active_signers(&inventory.programs, &[]).filter(|signer| signer.pid.is_none());
     let reserved = Vec::from_iter(stopped.map(|signer| {
         signer
             .address()

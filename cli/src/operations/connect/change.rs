@@ -149,8 +149,8 @@ impl<'a> Change<'a> {
     /// Explains why we can't edit the wallet, or can't stop and restart its bakers.
     fn obstacle(&self) -> Option<String> {
         let client = self.target.client;
-        if let Some(obstacle) = client.unrunnable_reason {
-            return Some(format!("{}.", capitalize(obstacle)));
+        if let Some(reason) = client.unrunnable_reason {
+            return Some(format!("{}.", capitalize(reason)));
         }
 
         client

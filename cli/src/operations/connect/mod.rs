@@ -64,9 +64,10 @@ struct Wallets<'a> {
 
 impl Connect {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
-        let survey = collect_inventory(machine);
-        let has_wallet = self.named_wallet(&survey)?.is_some() || !survey.clients().is_empty();
-        if survey.connections.is_empty()
+        let inventory = collect_inventory(machine);
+        let has_wallet =
+            self.named_wallet(&inventory)?.is_some() || !inventory.clients().is_empty();
+        if inventory.connections.is_empty()
             && !has_wallet
             && self.listen.is_none()
             && machine.has_node()
@@ -79,12 +80,12 @@ impl Connect {
 
         let unreadable = Connection::all(machine).into_iter().find_map(Result::err);
         let Some(node) = &self.node else {
-            return self.reconnect(machine, &survey, unreadable).await;
+            return self.reconnect(machine, &inventory, unreadable).await;
         };
 
         let progress = Progress::start("Contacting the cluster");
         let mut roster = roster_from(node).await?;
-        let mut records = survey
+        let mut records = inventory
             .connections
             .iter()
             .map(|connection| &connection.record);
@@ -105,14 +106,14 @@ impl Connect {
         }
         drop(progress);
 
-        self.connect(machine, &survey, &roster).await
+        self.connect(machine, &inventory, &roster).await
     }
 
     /// Repeats `connect` for every cluster that this host remembers.
     async fn reconnect(
         &self,
         machine: &Machine,
-        survey: &HostInventory,
+        inventory: &HostInventory,
         unreadable: Option<ExitError>,
     ) -> Result<()> {
         let needs_address = |context: &str| {
@@ -121,23 +122,23 @@ impl Connect {
                 format!("{context}specify a running node: quorate connect ADDRESS"),
             )
         };
-        if survey.connections.is_empty() {
+        if inventory.connections.is_empty() {
             return Err(unreadable.unwrap_or_else(|| needs_address("")));
         }
-        if (survey.connections.len() > 1 || unreadable.is_some())
+        if (inventory.connections.len() > 1 || unreadable.is_some())
             && (self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty())
         {
             return Err(needs_address("this host uses several clusters, so "));
         }
 
         let mut errors = Vec::from_iter(unreadable);
-        for connection in &survey.connections {
+        for connection in &inventory.connections {
             let progress = Progress::start("Contacting the cluster");
             let roster = nodes::trusted_roster(&connection.record).await;
             drop(progress);
 
             errors.extend(match roster {
-                Ok(roster) => self.connect(machine, survey, &roster).await.err(),
+                Ok(roster) => self.connect(machine, inventory, &roster).await.err(),
                 Err(reason) => Some(cluster_lost(machine, connection, &reason).await),
             });
         }
@@ -150,7 +151,7 @@ impl Connect {
     async fn connect(
         &self,
         machine: &Machine,
-        survey: &HostInventory,
+        inventory: &HostInventory,
         roster: &Roster,
     ) -> Result<()> {
         let keys: Vec<_> = roster.keys.iter().map(|key| key.key).collect();
@@ -161,9 +162,9 @@ impl Connect {
         }
         require_reachable_node(roster).await?;
         let mut connection =
-            balancer::select(machine, survey, roster, self.listen, self.prompt).await?;
+            balancer::select(machine, inventory, roster, self.listen, self.prompt).await?;
 
-        let wallets = self.find_wallets(survey, &connection, roster).await?;
+        let wallets = self.find_wallets(inventory, &connection, roster).await?;
         second_baker::check(&wallets.clients, roster, &connection.record, &self.key).await?;
 
         // Even if we can't tell which wallet to change, the operator gets a load balancer, so this
@@ -177,7 +178,7 @@ impl Connect {
         }
 
         let mut report = Report::for_connect();
-        report.extend(earlier_balancer(survey, &connection).await);
+        report.extend(earlier_balancer(inventory, &connection).await);
         self.install_haproxy()?;
         balancer::start(machine, &mut connection, roster).await?;
 
@@ -185,7 +186,7 @@ impl Connect {
         if has_ready_node(&frontend.url, roster).await {
             let progress = Progress::start("Searching for other signers");
             let local_node = LocalNode::on_baker_host(machine, &keys);
-            let signers = old_signer::search(&survey.programs, &[], &keys, &local_node).await;
+            let signers = old_signer::search(&inventory.programs, &[], &keys, &local_node).await;
 
             // A baker that we don't connect may still need the old signer.
             let retirable = if wallets.has_other_bakers || wallets.is_guess {
@@ -212,14 +213,14 @@ impl Connect {
 
     async fn find_wallets<'a>(
         &self,
-        survey: &'a HostInventory,
+        inventory: &'a HostInventory,
         connection: &Connection,
         roster: &Roster,
     ) -> Result<Wallets<'a>> {
         let _progress = Progress::start("Looking up your baker's keys on the chain");
-        let mut clients = match self.named_wallet(survey)? {
+        let mut clients = match self.named_wallet(inventory)? {
             Some(client) => vec![client],
-            None => survey.clients_for(connection),
+            None => inventory.clients_for(connection),
         };
         let has_other_networks = remove_other_networks(&mut clients, roster).await;
         find_needed_keys(&mut clients, connection, roster).await;
@@ -228,7 +229,7 @@ impl Connect {
             .iter()
             .any(|client| client.has_baker() || client.is_recorded_in(connection));
         let has_other_bakers =
-            has_other_networks || leaves_baker_behind(survey, connection, &clients);
+            has_other_networks || leaves_baker_behind(inventory, connection, &clients);
         Ok(Wallets {
             clients,
             is_guess: self.base_dir.is_none() && !has_known_wallet,
@@ -244,12 +245,12 @@ impl Connect {
         roster: &Roster,
         mut report: Report,
     ) -> Result<()> {
-        // Bakers and signers may have been started or stopped since the first survey.
-        let survey = collect_inventory(machine);
+        // Bakers and signers may have been started or stopped since the first inventory.
+        let inventory = collect_inventory(machine);
         baker::check(
             &mut report,
             machine,
-            &survey,
+            &inventory,
             connection,
             self.base_dir.as_deref(),
         )
@@ -272,10 +273,10 @@ impl Connect {
         Ok(())
     }
 
-    fn named_wallet<'a>(&self, survey: &'a HostInventory) -> Result<Option<WalletClient<'a>>> {
+    fn named_wallet<'a>(&self, inventory: &'a HostInventory) -> Result<Option<WalletClient<'a>>> {
         self.base_dir
             .as_deref()
-            .map(|dir| WalletClient::from_base_dir(&survey.programs, dir))
+            .map(|dir| WalletClient::from_base_dir(&inventory.programs, dir))
             .transpose()
     }
 
@@ -300,7 +301,7 @@ pub(crate) fn collect_inventory(machine: &Machine) -> HostInventory {
 /// Returns whether a baker outside the `selected` wallets may depend on another signer for one of
 /// the cluster's keys.
 fn leaves_baker_behind(
-    survey: &HostInventory,
+    inventory: &HostInventory,
     connection: &Connection,
     selected: &[WalletClient<'_>],
 ) -> bool {
@@ -309,7 +310,7 @@ fn leaves_baker_behind(
             .iter()
             .any(|client| real_path(&client.wallet.0) == real_path(dir))
     };
-    if survey
+    if inventory
         .uninspected_bakers()
         .iter()
         .any(|baker| !baker.wallet.as_deref().is_some_and(is_selected))
@@ -328,7 +329,7 @@ fn leaves_baker_behind(
                 && (is_stale || !frontend.serves(alias))
         })
     };
-    survey
+    inventory
         .clients()
         .iter()
         .filter(|client| client.is_in_use() && !is_selected(&client.wallet.0))
@@ -439,8 +440,8 @@ fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
 }
 
 /// Points out a load balancer that the operator has set up manually at the default address.
-async fn earlier_balancer(survey: &HostInventory, connection: &Connection) -> Option<Finding> {
-    if survey
+async fn earlier_balancer(inventory: &HostInventory, connection: &Connection) -> Option<Finding> {
+    if inventory
         .connections
         .iter()
         .chain([connection])

@@ -78,11 +78,14 @@ pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<Subs
 async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies> {
     let start = Instant::now();
     while start.elapsed() < RETRY_PERIOD {
-        if let Ok(answers) = OutcomeSubscription::connect(node, key).await {
+        if let Ok(subscription) = OutcomeSubscription::connect(node, key).await {
             let name = node.name.clone();
-            let replies = stream::unfold(answers, async |mut answers: OutcomeSubscription| {
-                Some((answers.next().await, answers))
-            });
+            let replies = stream::unfold(
+                subscription,
+                async |mut subscription: OutcomeSubscription| {
+                    Some((subscription.next().await, subscription))
+                },
+            );
             return Ok(replies
                 .map(move |reply| (name.clone(), reply))
                 .boxed_local());

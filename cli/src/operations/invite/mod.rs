@@ -52,7 +52,7 @@ impl Invite {
         let new_addresses: Vec<_> = invitation
             .guests
             .iter()
-            .map(|guest| &guest.member.address)
+            .map(|new_node| &new_node.member.address)
             .filter(|address| old_nodes.iter().all(|node| node.address != **address))
             .map(|address| address.without_default_port())
             .collect();

@@ -41,9 +41,9 @@ pub(super) async fn until_connected(
 
     loop {
         let invitation = fetch(node, code).await?;
-        for guest in &invitation.guests {
-            if !announced.contains(guest) {
-                prompt::remark(&format!("{} has connected", guest.describe()));
+        for new_node in &invitation.guests {
+            if !announced.contains(new_node) {
+                prompt::remark(&format!("{} has connected", new_node.describe()));
             }
         }
         if invitation.remaining_slots() == 0 {
@@ -88,7 +88,7 @@ fn show_firewall_hint(invitation: &Invitation) {
     let rules: Vec<_> = invitation
         .guests
         .iter()
-        .map(|guest| peer_firewall_rule(&guest.member.address))
+        .map(|new_node| peer_firewall_rule(&new_node.member.address))
         .collect();
     next_steps::show_command(
         "This is taking longer than usual. If your nodes have firewalls, run on each:",

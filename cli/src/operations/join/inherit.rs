@@ -17,26 +17,26 @@ const LOOPBACK_HOSTS: [&str; 3] = ["//127.0.0.1", "//localhost", "//[::1]"];
 
 pub(super) async fn write_config(
     machine: &Machine,
-    welcome: &JoinResponse,
+    response: &JoinResponse,
     inviter: &Address,
     address: IpAddr,
 ) -> Result<()> {
-    let octez_node = octez_node(welcome, inviter).await;
+    let octez_node = octez_node(response, inviter).await;
     let config = InitialConfig {
-        name: &welcome.name,
+        name: &response.name,
         address,
         octez_node: octez_node.as_ref(),
-        heartbeat_url: welcome.heartbeat_url.as_ref(),
-        baker: welcome.baker,
-        times: &welcome.times,
+        heartbeat_url: response.heartbeat_url.as_ref(),
+        baker: response.baker,
+        times: &response.times,
     };
     config.write(machine)
 }
 
 /// Warns about settings that should match on all nodes, but differ here or don't work from here.
-pub(super) async fn warn_about_settings(config: &Config, welcome: &JoinResponse) {
+pub(super) async fn warn_about_settings(config: &Config, response: &JoinResponse) {
     for (setting, ours) in config.common_settings() {
-        if welcome
+        if response
             .settings
             .get(&setting)
             .is_none_or(|theirs| *theirs == ours)
@@ -54,7 +54,7 @@ pub(super) async fn warn_about_settings(config: &Config, welcome: &JoinResponse)
         };
         output::warning(&format!(
             "`{setting}` differs from the setting on {}. {fix}",
-            welcome.host
+            response.host
         ));
     }
 
@@ -70,15 +70,15 @@ pub(super) async fn warn_about_settings(config: &Config, welcome: &JoinResponse)
 }
 
 /// Returns the inviter's octez-node, with an address that makes sense on this machine.
-async fn octez_node(welcome: &JoinResponse, inviter: &Address) -> Option<OctezNode> {
-    if welcome.has_secret_octez_node {
+async fn octez_node(response: &JoinResponse, inviter: &Address) -> Option<OctezNode> {
+    if response.has_secret_octez_node {
         output::paragraph(&format!(
             "The octez-node URL on {} may contain a secret, so it was not copied.",
-            welcome.host
+            response.host
         ));
     }
 
-    let setting = welcome.octez_node.as_ref()?.to_config_value();
+    let setting = response.octez_node.as_ref()?.to_config_value();
     let Some(loopback) = LOOPBACK_HOSTS.iter().find(|host| setting.contains(**host)) else {
         return setting.parse().ok();
     };
@@ -97,7 +97,7 @@ async fn octez_node(welcome: &JoinResponse, inviter: &Address) -> Option<OctezNo
     output::paragraph(&format!(
         "The octez-node on {} is unreachable from this machine. This node can still sign, but \
          cannot monitor the chain.",
-        welcome.host
+        response.host
     ));
     None
 }

@@ -75,7 +75,7 @@ impl InviterClient {
         .map_err(|elapsed| self.unreachable(own_address, &elapsed.into()))?;
 
         let message = match response {
-            Ok(Ok(welcome)) => return Ok(welcome),
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(Refusal::Text(message))) => message,
             Ok(Err(Refusal::Unreachable { unreachable })) => {
                 let destination = (own_address, own_address.port());

@@ -80,11 +80,11 @@ impl Join {
             address: endpoint.advertised.clone(),
             name: endpoint.preferred_name,
         };
-        let response = inviter.send(&endpoint.advertised, request).await;
+        let result = inviter.send(&endpoint.advertised, request).await;
         drop(listener);
 
-        let welcome = match (response, &status) {
-            (Ok(welcome), _) => welcome,
+        let response = match (result, &status) {
+            (Ok(response), _) => response,
             // Repeating a successful join isn't an error, although the code is no longer valid.
             (Err(_), Some(status)) if is_member => {
                 show_already_joined(status.own_name());
@@ -92,25 +92,25 @@ impl Join {
             }
             (Err(error), _) => return Err(error),
         };
-        check_version(&welcome.host, &welcome.version)?;
-        check_clock(&welcome.host, welcome.now_s, system_clock()().as_secs())?;
+        check_version(&response.host, &response.version)?;
+        check_clock(&response.host, response.now_s, system_clock()().as_secs())?;
 
         if let Some(status) = &status
-            && let Some(registered) = find_registration(status, &welcome)
+            && let Some(registered) = find_registration(status, &response)
         {
             show_already_joined(&registered.name);
-            return finish(machine, &welcome).await;
+            return finish(machine, &response).await;
         }
 
-        self.check_signer_choice(machine, &welcome)?;
+        self.check_signer_choice(machine, &response)?;
         if !machine.config_file.exists() {
-            inherit::write_config(machine, &welcome, &inviter.address, ip).await?;
+            inherit::write_config(machine, &response, &inviter.address, ip).await?;
         }
-        self.create_node(machine, &welcome).await?;
-        self.connect_keystores(machine, &welcome).await?;
+        self.create_node(machine, &response).await?;
+        self.connect_keystores(machine, &response).await?;
 
-        let welcome = register(machine, &inviter, &endpoint.advertised, welcome.name).await?;
-        finish(machine, &welcome).await
+        let response = register(machine, &inviter, &endpoint.advertised, response.name).await?;
+        finish(machine, &response).await
     }
 
     fn endpoint(&self, machine: &Machine, inviter: &Address, ip: IpAddr) -> Result<Endpoint> {
@@ -140,57 +140,57 @@ impl Join {
         })
     }
 
-    fn must_ask_about_device(&self, machine: &Machine, welcome: &JoinResponse) -> bool {
-        !welcome.device_keys.is_empty()
+    fn must_ask_about_device(&self, machine: &Machine, response: &JoinResponse) -> bool {
+        !response.device_keys.is_empty()
             && self.signer.is_none()
             && machine.upstream_signers().is_empty()
     }
 
-    fn check_signer_choice(&self, machine: &Machine, welcome: &JoinResponse) -> Result<()> {
-        if self.must_ask_about_device(machine, welcome) && !prompt::has_terminal() {
+    fn check_signer_choice(&self, machine: &Machine, response: &JoinResponse) -> Result<()> {
+        if self.must_ask_about_device(machine, response) && !prompt::has_terminal() {
             return Err(prompt::missing_options_error(
                 "--signer ADDRESS, or --signer none if this machine has no device",
             ));
         }
 
-        if welcome.device_keys.is_empty() && matches!(self.signer, Some(SignerChoice::Upstream(_)))
+        if response.device_keys.is_empty() && matches!(self.signer, Some(SignerChoice::Upstream(_)))
         {
             return Err(ExitError::failed(format!(
                 "{} reports no keys in hardware signers. Join without --signer, and once the keys \
                  are enrolled, run `quorate setup --signer ADDRESS` on this machine.",
-                welcome.host
+                response.host
             )));
         }
         Ok(())
     }
 
-    async fn create_node(&self, machine: &Machine, welcome: &JoinResponse) -> Result<()> {
-        old_node::confirm_retiring(machine, welcome, self.prompt).await?;
+    async fn create_node(&self, machine: &Machine, response: &JoinResponse) -> Result<()> {
+        old_node::confirm_retiring(machine, response, self.prompt).await?;
 
         let needs_rename = match machine.config()?.name {
-            Some(name) => name != welcome.name,
+            Some(name) => name != response.name,
             None => self.host.name.is_some(),
         };
         if needs_rename {
-            output::paragraph(&format!("This node will be named {}.", welcome.name));
-            reconfigure::set(machine, "name", &welcome.name, self.prompt)?;
+            output::paragraph(&format!("This node will be named {}.", response.name));
+            reconfigure::set(machine, "name", &response.name, self.prompt)?;
         }
-        inherit::warn_about_settings(&machine.config()?, welcome).await;
+        inherit::warn_about_settings(&machine.config()?, response).await;
 
-        if let Some(old_dir) = machine.create(&welcome.members).await? {
+        if let Some(old_dir) = machine.create(&response.members).await? {
             next_steps::show_retired_node(&old_dir);
         }
         Ok(())
     }
 
     /// Prepares for the keys that can't simply be copied: those in devices, shares and HSMs.
-    async fn connect_keystores(&self, machine: &Machine, welcome: &JoinResponse) -> Result<()> {
-        let device_keys: Vec<_> = welcome.device_keys.iter().copied().collect();
+    async fn connect_keystores(&self, machine: &Machine, response: &JoinResponse) -> Result<()> {
+        let device_keys: Vec<_> = response.device_keys.iter().copied().collect();
         if let Some(choice) = &self.signer {
             choice
                 .apply(machine, &device_keys, Prompt::AssumeYes)
                 .await?;
-        } else if self.must_ask_about_device(machine, welcome) {
+        } else if self.must_ask_about_device(machine, response) {
             let question = "This cluster uses hardware signers. A node without one can vote but \
                             not sign.\nIs the key in a device on this machine?";
             let has_device = device::offer(machine, question, &device_keys).await?;
@@ -199,18 +199,18 @@ impl Join {
             }
         }
 
-        if welcome.has_shares {
+        if response.has_shares {
             output::paragraph(&format!(
                 "{} uses a threshold key. This node needs its own share from a new split; see \
                  \"Replace a node\" in shared-key.md.",
-                welcome.host
+                response.host
             ));
         }
 
-        if welcome.has_hsm && prompt::has_terminal() && !machine.config()?.keystores.is_empty() {
+        if response.has_hsm && prompt::has_terminal() && !machine.config()?.keystores.is_empty() {
             output::paragraph(&format!(
                 "{} signs with an HSM. Its PIN is never sent to other nodes.",
-                welcome.host
+                response.host
             ));
             let has_hsm = hsm::offer(machine).await?;
             if !has_hsm {
@@ -247,9 +247,12 @@ fn check_clock(inviter: &str, remote_s: u64, local_s: u64) -> Result<()> {
 }
 
 /// Finds the running node among those that have already used the invitation.
-fn find_registration<'a>(status: &Status, welcome: &'a JoinResponse) -> Option<&'a JoiningNode> {
+fn find_registration<'a>(status: &Status, response: &'a JoinResponse) -> Option<&'a JoiningNode> {
     let member = status.member.parse::<MemberSpec>().ok()?.member();
-    welcome.guests.iter().find(|guest| guest.member == member)
+    response
+        .guests
+        .iter()
+        .find(|new_node| new_node.member == member)
 }
 
 fn show_already_joined(name: &str) {
@@ -267,26 +270,26 @@ async fn register(
 ) -> Result<JoinResponse> {
     let status = machine.admin_client()?.status().await?;
     let spec: MemberSpec = status.member.parse().map_err(ExitError::failed)?;
-    let guest = JoiningNode {
+    let new_node = JoiningNode {
         name,
         member: spec.member(),
     };
 
-    let welcome = inviter
-        .send(own_address, JoinRequest::Arrive(guest.clone()))
+    let response = inviter
+        .send(own_address, JoinRequest::Arrive(new_node.clone()))
         .await?;
     output::eprint(&Text::new(
         Style::Success,
-        format!("Connected to {} as {}.", welcome.host, guest.describe()),
+        format!("Connected to {} as {}.", response.host, new_node.describe()),
     ));
-    Ok(welcome)
+    Ok(response)
 }
 
 /// Shows the operator's next step. If there is none, waits until the cluster is ready, so that a
 /// script can use it as soon as the last `join` returns.
-async fn finish(machine: &Machine, welcome: &JoinResponse) -> Result<()> {
-    if welcome.missing > 0 {
-        let ordinal = if welcome.members.len() == 1 {
+async fn finish(machine: &Machine, response: &JoinResponse) -> Result<()> {
+    if response.missing > 0 {
+        let ordinal = if response.members.len() == 1 {
             "third"
         } else {
             "next"
@@ -296,17 +299,17 @@ async fn finish(machine: &Machine, welcome: &JoinResponse) -> Result<()> {
         ));
         return Ok(());
     }
-    if !welcome.is_confirmed {
-        output::paragraph(&format!("Now return to {} to confirm.", welcome.host));
+    if !response.is_confirmed {
+        output::paragraph(&format!("Now return to {} to confirm.", response.host));
         return Ok(());
     }
 
-    let ready = machine.wait_for_status(ADD_TIMEOUT, |status| is_ready(status, welcome));
+    let ready = machine.wait_for_status(ADD_TIMEOUT, |status| is_ready(status, response));
     let status = with_progress("Joining the cluster", ready).await?;
-    if !is_ready(&status, welcome) {
+    if !is_ready(&status, response) {
         return Err(ExitError::failed(format!(
             "the cluster is not ready yet. On {}, run: quorate check",
-            welcome.host
+            response.host
         )));
     }
 
@@ -314,7 +317,7 @@ async fn finish(machine: &Machine, welcome: &JoinResponse) -> Result<()> {
     next_steps::show_status(machine, &machine.admin_client()?.status().await?)
 }
 
-fn is_ready(status: &Status, welcome: &JoinResponse) -> bool {
+fn is_ready(status: &Status, response: &JoinResponse) -> bool {
     let nodes = &status.nodes;
     let all_vote = nodes
         .iter()
@@ -324,7 +327,7 @@ fn is_ready(status: &Status, welcome: &JoinResponse) -> bool {
     }
 
     // Shares are never sent, and an HSM may refuse to export its keys, so don't wait for either.
-    if welcome.has_hsm || welcome.has_shares {
+    if response.has_hsm || response.has_shares {
         return true;
     }
 

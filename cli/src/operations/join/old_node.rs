@@ -59,10 +59,10 @@ pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Resul
 /// Asks before retiring a node that may still be useful, and refuses if its cluster needs it.
 pub(super) async fn confirm_retiring(
     machine: &Machine,
-    welcome: &JoinResponse,
+    response: &JoinResponse,
     prompt: Prompt,
 ) -> Result<()> {
-    if machine.has_node() && !is_expendable(machine, welcome).await? {
+    if machine.has_node() && !is_expendable(machine, response).await? {
         prompt.require(
             "This machine has a node from another cluster. Retire that node permanently?",
             DECLINED,
@@ -94,7 +94,7 @@ pub(super) async fn confirm_retiring(
 /// Returns whether the old node matters to no cluster other than the inviting one.
 ///
 /// We never start the node to find out, because its cluster may have been recovered elsewhere.
-async fn is_expendable(machine: &Machine, welcome: &JoinResponse) -> Result<bool> {
+async fn is_expendable(machine: &Machine, response: &JoinResponse) -> Result<bool> {
     let node = machine.admin_client()?;
     let data_dir = machine.config()?.data_dir;
     let export = match node.status().await {
@@ -112,7 +112,7 @@ async fn is_expendable(machine: &Machine, welcome: &JoinResponse) -> Result<bool
     };
 
     let stays_with_inviter = |voter: &Member| {
-        welcome
+        response
             .members
             .iter()
             .any(|member| member.fingerprint == voter.fingerprint)

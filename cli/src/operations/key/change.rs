@@ -67,7 +67,7 @@ impl KeyChange {
             dropped_items::warn(policy, &request.replace);
             warn_about_added_clients(policy, &request.lists.authorized_keys.add);
 
-            let clients = edit
+            let authorized_keys = edit
                 .clone()
                 .applied_to(policy.clone())
                 .authorized_key_hashes();
@@ -81,9 +81,9 @@ impl KeyChange {
 
             let roster = fetch_roster(&node).await;
             if let Some(baking) = self.find_if_baking(roster.as_ref()) {
-                warnings.extend(lockout_warning(baking, &clients));
+                warnings.extend(lockout_warning(baking, &authorized_keys));
             }
-            if clients.len() > policy.authorized_key_hashes().len().max(1)
+            if authorized_keys.len() > policy.authorized_key_hashes().len().max(1)
                 && !reports.has_share(key)
             {
                 print_second_baker_advice(roster.as_ref());
@@ -275,16 +275,16 @@ fn warn_about_added_clients(current: &Policy, added: &[PublicKey]) {
     }
 }
 
-/// Warns if an active baker isn't among `clients`, the new authorized keys.
-fn lockout_warning(key: &RosterKey, clients: &BTreeSet<PublicKeyHash>) -> Option<String> {
-    if clients.is_empty() {
+/// Warns if an active baker isn't among the new `authorized_keys`.
+fn lockout_warning(key: &RosterKey, authorized_keys: &BTreeSet<PublicKeyHash>) -> Option<String> {
+    if authorized_keys.is_empty() {
         return None;
     }
 
     let (baker, _) = key
         .bakers
         .iter()
-        .find(|(baker, level)| key.is_current(**level) && !clients.contains(baker))?;
+        .find(|(baker, level)| key.is_current(**level) && !authorized_keys.contains(baker))?;
     Some(format!(
         "{} has attested in the last minute, and the baker that authenticates as {baker} will be \
          refused",

@@ -47,7 +47,7 @@ impl<'a> ShareDistribution<'a> {
         // Each node sorts its shares by split number or, for unnumbered splits, by import order.
         let candidates: Vec<_> = holdings
             .iter()
-            .filter_map(|holding| holding.shares.last())
+            .filter_map(|held_shares| held_shares.shares.last())
             .collect();
 
         // The nodes can disagree. Prefer a split that none of them has superseded, then one that
@@ -55,7 +55,7 @@ impl<'a> ShareDistribution<'a> {
         let newest = candidates.iter().copied().min_by_key(|share| {
             let is_superseded = holdings
                 .iter()
-                .any(|holding| holding.old_split_ids().contains(&share.id));
+                .any(|held_shares| held_shares.old_split_ids().contains(&share.id));
             let count = candidates
                 .iter()
                 .filter(|other| other.id == share.id)
@@ -73,7 +73,7 @@ impl<'a> ShareDistribution<'a> {
     /// Returns whether enough nodes have shares from the same split as one of this node's, or
     /// `None` if the node has no share.
     pub(super) fn can_sign(&self, node: NodeId) -> Option<bool> {
-        let shares = &self.holding(node)?.shares;
+        let shares = &self.held_shares(node)?.shares;
         Some(shares.iter().any(|share| {
             share.holder == node
                 && share
@@ -83,13 +83,13 @@ impl<'a> ShareDistribution<'a> {
     }
 
     pub(super) fn has_full_key(&self, node: NodeId) -> bool {
-        self.holding(node)
-            .is_some_and(|holding| holding.has_whole_key)
+        self.held_shares(node)
+            .is_some_and(|held_shares| held_shares.has_whole_key)
     }
 
     pub(super) fn has_own_share(&self, node: NodeId) -> bool {
-        self.holding(node)
-            .is_some_and(|holding| holding.shares.iter().any(|share| share.holder == node))
+        self.held_shares(node)
+            .is_some_and(|held_shares| held_shares.shares.iter().any(|share| share.holder == node))
     }
 
     /// Describes the next thing to fix on a node.
@@ -108,8 +108,8 @@ impl<'a> ShareDistribution<'a> {
         }
 
         let name = names.get(node);
-        let holding = self.holding(node).cloned().unwrap_or_default();
-        let is_current = holding
+        let held_shares = self.held_shares(node).cloned().unwrap_or_default();
+        let is_current = held_shares
             .shares
             .last()
             .is_some_and(|share| share.id == newest.id && share.holder == node);
@@ -142,14 +142,14 @@ impl<'a> ShareDistribution<'a> {
         {
             return None;
         }
-        if holding.has_whole_key {
+        if held_shares.has_whole_key {
             return Some(format!(
                 "still has the full key; keep a copy offline, then run `quorate key delete {}` on \
                  {name}",
                 self.key
             ));
         }
-        if holding.old_split_ids().is_empty() {
+        if held_shares.old_split_ids().is_empty() {
             return None;
         }
         Some(match &report.error {
@@ -166,11 +166,11 @@ impl<'a> ShareDistribution<'a> {
     }
 
     fn has_share_from(&self, node: NodeId, split: &ShareReport) -> bool {
-        self.holding(node)
-            .is_some_and(|holding| holding.contains_share(node, split.id))
+        self.held_shares(node)
+            .is_some_and(|held_shares| held_shares.contains_share(node, split.id))
     }
 
-    fn holding(&self, node: NodeId) -> Option<&HeldShares> {
+    fn held_shares(&self, node: NodeId) -> Option<&HeldShares> {
         self.nodes.get(&node)?.holdings.get(&self.key)
     }
 }

@@ -276,10 +276,10 @@ impl<'a> PendingEnrollment<'a> {
             &self.machine.admin_client()?.keys().await?,
         );
 
-        let sightings = old_signer::search(&programs, &[], &keys, &node).await;
-        let signers = sightings
+        let detected_signers = old_signer::search(&programs, &[], &keys, &node).await;
+        let signers = detected_signers
             .iter()
-            .filter(|sighting| !matches!(sighting, DetectedSigner::Opaque(_)))
+            .filter(|detected| !matches!(detected, DetectedSigner::Opaque(_)))
             .filter_map(DetectedSigner::program);
         let bakers = programs
             .iter()

@@ -25,11 +25,11 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
         );
 
         for report in node.key_status(&[hash]).await? {
-            let holding = shares
+            let held_shares = shares
                 .get(&report.node)
                 .and_then(|response| response.as_ref().ok()?.holdings.get(&hash));
-            let has_full_key = match holding {
-                Some(holding) => holding.has_whole_key,
+            let has_full_key = match held_shares {
+                Some(held_shares) => held_shares.has_whole_key,
                 // A node reports this property only for a key that is in one of its keystores.
                 None => report.keys.iter().any(|key| key.deterministic.is_some()),
             };

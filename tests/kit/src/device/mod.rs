@@ -134,8 +134,8 @@ impl Device {
             .count()
     }
 
-    fn has(&self, trouble: DeviceFault) -> bool {
-        self.state().fault == Some(trouble)
+    fn has(&self, fault: DeviceFault) -> bool {
+        self.state().fault == Some(fault)
     }
 
     fn complain(&self, what: &str) {
