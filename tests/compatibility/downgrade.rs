@@ -1,4 +1,5 @@
-//! R34: a node can return to 0.7.0 after a clean shutdown, and no version trusts a stale rollback guard.
+//! R34: a node can return to 0.7.0 after a clean shutdown, and no version trusts a stale rollback
+//! guard.
 
 use std::collections::BTreeMap;
 use std::fs;

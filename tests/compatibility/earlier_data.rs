@@ -147,8 +147,8 @@ async fn assert_watermarks_preserved(world: &World) {
     assert!(compared >= 4, "{}: {compared}", file.display());
 }
 
-/// Checks that the last message gets the same signature, another one is refused, and the next level is
-/// signed.
+/// Checks that the last message gets the same signature, another one is refused, and the next level
+/// is signed.
 async fn assert_signing_resumes(world: &World) {
     for report in world.cluster.key_reports(3).await.unwrap() {
         let key = report.public_key;

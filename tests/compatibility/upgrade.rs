@@ -1,4 +1,5 @@
-//! R34: the cluster keeps signing during a rolling upgrade, and new log formats wait for every voter.
+//! R34: the cluster keeps signing during a rolling upgrade, and new log formats wait for every
+//! voter.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};

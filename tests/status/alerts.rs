@@ -1,4 +1,5 @@
-//! Tests the monitoring configuration in `deploy/` against real Prometheus and Alertmanager servers.
+//! Tests the monitoring configuration in `deploy/` against real Prometheus and Alertmanager
+//! servers.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,6 +1,7 @@
 //! A container with its own systemd and network, for testing deployments.
 //!
-//! Its root file system is an overlay on the host's. Only changes in `/volumes` survive a power-off.
+//! Its root file system is an overlay on the host's. Only changes in `/volumes` survive a
+//! power-off.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -115,7 +116,8 @@ impl Machine {
             return;
         };
 
-        // Killing PID 1 of the namespace kills the rest, and `unshare` exits only after all of them.
+        // Killing PID 1 of the namespace kills the rest, and `unshare` exits only after all of
+        // them.
         let id = unshare.id().to_string();
         let killed = Command::new("pkill").args(["-KILL", "-P", &id]).status();
         if !killed.unwrap().success() {

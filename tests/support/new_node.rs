@@ -34,8 +34,8 @@ pub(crate) fn configure(id: u64, dir: &Path) -> NodeProcess {
 }
 
 impl NewNode {
-    /// Creates the node `id` in `dir`, and starts it with a copy of `keys`. With `join`, it will join
-    /// the cluster of these members.
+    /// Creates the node `id` in `dir`, and starts it with a copy of `keys`. With `join`, it will
+    /// join the cluster of these members.
     pub(crate) async fn start(id: u64, dir: &Path, keys: &Path, join: &[String]) -> Self {
         let process = configure(id, dir);
         let mut init = vec!["init"];

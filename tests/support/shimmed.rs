@@ -1,4 +1,5 @@
-//! A cluster that reaches its SoftHSM tokens through a PKCS#11 shim, so that tests can inject faults.
+//! A cluster that reaches its SoftHSM tokens through a PKCS#11 shim, so that tests can inject
+//! faults.
 
 use std::fs;
 use std::path::Path;

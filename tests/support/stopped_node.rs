@@ -1,4 +1,5 @@
-//! A fixture for offline commands: a node that is initialized but never started, with a SoftHSM token.
+//! A fixture for offline commands: a node that is initialized but never started, with a SoftHSM
+//! token.
 
 use std::collections::BTreeMap;
 use std::fs;

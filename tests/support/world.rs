@@ -1,7 +1,7 @@
 //! The main test fixture: a cluster of three real node processes in a temporary directory.
 //!
-//! Signatures requested through [`World`] pass through a [`Checker`], so each test that uses it also
-//! checks for double signing.
+//! Signatures requested through [`World`] pass through a [`Checker`], so each test that uses it
+//! also checks for double signing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -192,7 +192,8 @@ impl World {
         result.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Runs a `quorate` command. Returns whether it succeeded, and its stdout followed by its stderr.
+    /// Runs a `quorate` command. Returns whether it succeeded, and its stdout followed by its
+    /// stderr.
     pub(crate) async fn run_command(&self, id: u64, args: &[&str]) -> (bool, String) {
         let output = tokio::process::Command::new(quorate())
             .args(args)

@@ -1,8 +1,8 @@
 //! Decides whether a baker is connected.
 //!
-//! **Invariant:** a baker is connected only if it is running, and the cluster has signed a consensus
-//! message that no other running baker on this host could have requested. Processes and files can
-//! explain why that evidence is missing, but they never replace it.
+//! **Invariant:** a baker is connected only if it is running, and the cluster has signed a
+//! consensus message that no other running baker on this host could have requested. Processes and
+//! files can explain why that evidence is missing, but they never replace it.
 
 /// Older signatures prove nothing. Even the smallest baker has attestation rights several times in
 /// this period.

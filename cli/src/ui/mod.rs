@@ -2,8 +2,8 @@
 //!
 //! **Invariant:** text from outside this module can't emit a terminal code. Callers supply plain
 //! strings and name a [`Style`]. The strings are escaped before any styling is added, and nothing
-//! accepts text that is already styled. The status crate, which renders the overview for us, follows
-//! the same rule.
+//! accepts text that is already styled. The status crate, which renders the overview for us,
+//! follows the same rule.
 
 pub mod output;
 mod progress;

@@ -1,7 +1,8 @@
 //! Scripts written for a release keep working, with the same exit codes.
 //!
-//! `tests/invocations` contains one script per release. Running a script against its own release proves that the
-//! expectations are real, and `tests/scripts/check-released.sh` prevents later edits.
+//! `tests/invocations` contains one script per release. Running a script against its own release
+//! proves that the expectations are real, and `tests/scripts/check-released.sh` prevents later
+//! edits.
 
 use std::path::Path;
 use std::process::Command;

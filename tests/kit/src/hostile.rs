@@ -1,7 +1,7 @@
 //! Generates the messages that a compromised node might send.
 //!
-//! The generator is a serde `Deserializer` that makes up a value whenever a type asks for one, so new
-//! fields receive hostile text without any change here.
+//! The generator is a serde `Deserializer` that makes up a value whenever a type asks for one, so
+//! new fields receive hostile text without any change here.
 
 #![expect(
     clippy::arithmetic_side_effects,

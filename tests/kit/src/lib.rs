@@ -28,8 +28,9 @@ pub use self::requirements::{
 
 pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
 
-/// Runs the calling test in a network namespace of its own, so that it can listen on a well-known port without affecting
-/// other tests. Its mounts are private too. Skips the test if this user can't create namespaces.
+/// Runs the calling test in a network namespace of its own, so that it can listen on a well-known
+/// port without affecting other tests. Its mounts are private too. Skips the test if this user
+/// can't create namespaces.
 ///
 /// # Panics
 /// Panics if the test fails.
@@ -76,8 +77,9 @@ pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
     memchr::memmem::find(bytes, part).is_some()
 }
 
-/// Returns where to create node directories. This is `wanted`, unless it is on a tmpfs (which nodes refuse), contains
-/// whitespace, or leaves no room for the path of a Unix socket, which is limited to 107 bytes.
+/// Returns where to create node directories. This is `wanted`, unless it is on a tmpfs (which nodes
+/// refuse), contains whitespace, or leaves no room for the path of a Unix socket, which is limited
+/// to 107 bytes.
 pub fn node_base_dir(wanted: &Path) -> &Path {
     const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -93,7 +95,8 @@ pub fn node_base_dir(wanted: &Path) -> &Path {
     wanted
 }
 
-/// Copies a directory recursively, creating `to` if necessary. Skips sockets and other special files.
+/// Copies a directory recursively, creating `to` if necessary. Skips sockets and other special
+/// files.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {

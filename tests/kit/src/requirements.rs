@@ -1,10 +1,11 @@
 //! Lets a test state what it needs from the machine, such as root or SoftHSM.
 //!
-//! Such a test must also be marked `#[ignore = "needs ..."]`, so that plain `cargo test` passes on any machine. `run-tests`
-//! runs ignored tests too, and fails any test that has a requirement but lacks the attribute.
+//! Such a test must also be marked `#[ignore = "needs ..."]`, so that plain `cargo test` passes on
+//! any machine. `run-tests` runs ignored tests too, and fails any test that has a requirement but
+//! lacks the attribute.
 //!
-//! **Invariant:** a test with an unmet requirement is never reported as passed. It fails under `cargo test`, and `run-tests`
-//! reports it as skipped.
+//! **Invariant:** a test with an unmet requirement is never reported as passed. It fails under
+//! `cargo test`, and `run-tests` reports it as skipped.
 
 use std::env;
 use std::fmt::Display;
@@ -16,7 +17,8 @@ use std::process::{self, Command};
 /// The environment variable with the file in which `run-tests` collects a test's requirements.
 pub const NEEDS: &str = "QUORATE_NEEDS";
 
-/// The environment variable with the file in which `run-tests` collects the reasons for skipping a test.
+/// The environment variable with the file in which `run-tests` collects the reasons for skipping a
+/// test.
 pub const SKIPS: &str = "QUORATE_SKIPS";
 
 /// Programs that we expect on any development machine, so they are no reason to ignore a test.
@@ -65,7 +67,8 @@ pub fn command(program: &str) -> Command {
     Command::new(need(program))
 }
 
-/// Runs a command that downloads `what`. Ends the test if that fails or takes four minutes, as it does without a network.
+/// Runs a command that downloads `what`. Ends the test if that fails or takes four minutes, as it
+/// does without a network.
 pub fn download(what: &str, command: &Command) {
     let mut limited = Command::new("timeout");
     limited.args(["--kill-after=5", "240"]);
@@ -74,8 +77,9 @@ pub fn download(what: &str, command: &Command) {
     require(what, limited.status().is_ok_and(|status| status.success()));
 }
 
-/// Tells `run-tests` that the test was skipped, and returns `false` if `run-tests` didn't start it. This is for
-/// `quorate-chaos`, which continues with its other scenarios. Ordinary tests use [`require`].
+/// Tells `run-tests` that the test was skipped, and returns `false` if `run-tests` didn't start it.
+/// This is for `quorate-chaos`, which continues with its other scenarios. Ordinary tests use
+/// [`require`].
 #[must_use = "unless the skip was recorded, a successful exit counts as a pass"]
 pub fn record_skip(reason: &str) -> bool {
     println!("SKIP: {reason}");

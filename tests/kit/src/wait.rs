@@ -6,7 +6,8 @@ use std::{fmt, thread};
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// Calls `check` until it succeeds or `limit` has passed. A check that is in progress is never interrupted.
+/// Calls `check` until it succeeds or `limit` has passed. A check that is in progress is never
+/// interrupted.
 ///
 /// This uses tokio's clock, so it also works while time is paused.
 pub async fn wait_for<T, F>(
@@ -47,8 +48,8 @@ pub fn wait_for_blocking<R: CheckResult>(
     }
 }
 
-/// Returns `None` once the time is up. The pause grows with the time spent waiting, so that tests react promptly to
-/// quick events without spending much CPU time on slow ones.
+/// Returns `None` once the time is up. The pause grows with the time spent waiting, so that tests
+/// react promptly to quick events without spending much CPU time on slow ones.
 fn next_pause(elapsed: Duration, limit: Duration) -> Option<Duration> {
     let remaining = limit
         .checked_sub(elapsed)
@@ -86,7 +87,8 @@ impl<T> CheckResult for Result<T, String> {
     }
 }
 
-/// A condition wasn't met in time. Tests unwrap this error themselves, so that the panic points to their own line.
+/// A condition wasn't met in time. Tests unwrap this error themselves, so that the panic points to
+/// their own line.
 pub struct TimedOut(String);
 
 impl TimedOut {

@@ -1,4 +1,5 @@
-//! Tests the standalone mock signer. This file also makes `cargo test` build that binary, which the end-to-end tests run.
+//! Tests the standalone mock signer. This file also makes `cargo test` build that binary, which the
+//! end-to-end tests run.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpStream;

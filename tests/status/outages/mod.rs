@@ -36,8 +36,8 @@ const BASELINE_END: usize = 60;
 /// A scrape at which a new key still waits for its first level.
 const KEY_PENDING: usize = START + 6;
 
-/// The minutes by which each recording is stretched at `START`, and at `REPAIR`, or at `KEY_PENDING` if a key
-/// waits. The rules look at the last hour, and the recordings are shorter.
+/// The minutes by which each recording is stretched at `START`, and at `REPAIR`, or at
+/// `KEY_PENDING` if a key waits. The rules look at the last hour, and the recordings are shorter.
 const STRETCH_MINUTES: usize = 65;
 
 /// What happens to a cluster of three nodes with a baker and HAProxy.

@@ -313,8 +313,8 @@ impl Site {
         self.added.push(new);
     }
 
-    /// Puts node 1 on battery and makes node 2's power source unknown. Node 3 loses its key and runs
-    /// out of space for its audit log.
+    /// Puts node 1 on battery and makes node 2's power source unknown. Node 3 loses its key and
+    /// runs out of space for its audit log.
     async fn cause_small_faults(&self) {
         let [one, two, three] = self.cluster.nodes() else {
             panic!("not three nodes");

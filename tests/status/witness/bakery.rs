@@ -1,5 +1,5 @@
-//! The fixture for chain monitor tests: a cluster with one key, a mock octez-node, and a copy of the
-//! secret key for playing a second signer.
+//! The fixture for chain monitor tests: a cluster with one key, a mock octez-node, and a copy of
+//! the secret key for playing a second signer.
 
 use cli::dev::config::Plan;
 use cli::dev::message::consensus;

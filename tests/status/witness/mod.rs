@@ -266,7 +266,8 @@ fn inject_false_evidence(bakery: &Bakery, unrelated_key: &SecretKey, level: u32)
     }
 }
 
-/// A head that is far too low causes no refusals, and one that is far too high only delays detection.
+/// A head that is far too low causes no refusals, and one that is far too high only delays
+/// detection.
 #[tokio::test]
 async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     let bakery = Bakery::start(Curve::Ed25519, 114, "").await;

@@ -1,5 +1,5 @@
-//! Randomized trials of the chain monitor on a chain that advances in real time. `make test-witness`
-//! runs a hundred of each kind.
+//! Randomized trials of the chain monitor on a chain that advances in real time.
+//! `make test-witness` runs a hundred of each kind.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,8 +19,8 @@ use tokio::time::{Instant, interval, sleep};
 use super::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation, store_keys};
 use crate::support::world::{CHAIN, CURVES, World, plan};
 
-/// The variable that sets the number of runs. If set, the poll interval is five sixths of a level, as
-/// on Mainnet. Otherwise, polls are more frequent, so that the tests pass on a busy machine.
+/// The variable that sets the number of runs. If set, the poll interval is five sixths of a level,
+/// as on Mainnet. Otherwise, polls are more frequent, so that the tests pass on a busy machine.
 const RUNS: &str = "QUORATE_WITNESS_RUNS";
 
 /// Each key is a separate run, and this many run concurrently.
@@ -84,8 +84,8 @@ impl Runs {
         self.rng.borrow_mut().random_range(0..=last)
     }
 
-    /// Plays all rounds, and returns the sorted detection delays: the number of levels from the other
-    /// signer's first signature until the key was disabled.
+    /// Plays all rounds, and returns the sorted detection delays: the number of levels from the
+    /// other signer's first signature until the key was disabled.
     async fn play(&mut self, other: &Other) -> Vec<u32> {
         let mut delays = Vec::new();
         for round in 0..self.rounds {
@@ -111,7 +111,8 @@ impl Runs {
         delays
     }
 
-    /// Activates all keys, alternating between `enroll` and `enable`, and returns their first level.
+    /// Activates all keys, alternating between `enroll` and `enable`, and returns their first
+    /// level.
     async fn enable(&self, round: usize) -> u32 {
         let head = self.chain.head();
         for hash in &self.hashes() {
@@ -131,8 +132,8 @@ impl Runs {
         self.chain.facts().level + 30
     }
 
-    /// Advances the chain past the first level, or until all keys are disabled. Kills the leader at a
-    /// random level on the way.
+    /// Advances the chain past the first level, or until all keys are disabled. Kills the leader at
+    /// a random level on the way.
     async fn bake(&mut self, other: &Other, first: u32) -> Vec<Signed> {
         let is_alone = matches!(other, Other::Nobody);
         let head = first - 30;

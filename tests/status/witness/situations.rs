@@ -1,5 +1,5 @@
-//! Causes problems on real nodes, and checks that the status page, `cluster status`, `check` and the
-//! metrics agree on the most serious one. If it costs rewards, the monitoring pings must stop.
+//! Causes problems on real nodes, and checks that the status page, `cluster status`, `check` and
+//! the metrics agree on the most serious one. If it costs rewards, the monitoring pings must stop.
 
 use std::cell::Cell;
 use std::fs;
@@ -134,7 +134,8 @@ impl Scenario {
         Ok(status.map_err(|error| error.to_string())?.problems())
     }
 
-    /// Returns a node's first problem if it matches `cause`, the other nodes and all of its own output.
+    /// Returns a node's first problem if it matches `cause`, the other nodes and all of its own
+    /// output.
     async fn check_node(
         &self,
         id: u64,
@@ -236,7 +237,8 @@ impl Scenario {
         let shown = self.wait_for_diagnosis(Some((code, severity))).await;
         match severity {
             Severity::Stake | Severity::Now => self.wait_for_ping_gap(3).await,
-            // The pings pause for longer than the documented grace period, then resume to rearm the alert.
+            // The pings pause for longer than the documented grace period, then resume to rearm the
+            // alert.
             Severity::Soon => {
                 self.wait_for_ping_gap(7).await;
                 assert_eq!(self.bakery.get(1, "/baking").await.status, 200);

@@ -1,5 +1,5 @@
-//! The daily counts of signatures and misses, and the monitoring pings that stop when the baker needs
-//! attention.
+//! The daily counts of signatures and misses, and the monitoring pings that stop when the baker
+//! needs attention.
 
 use std::fs;
 
@@ -111,7 +111,8 @@ impl Bakery {
         assert_eq!(self.get(1, "/baking").await.status, 200);
     }
 
-    /// Waits until a node reports `reason`, then checks that no ping arrives for two simulated minutes.
+    /// Waits until a node reports `reason`, then checks that no ping arrives for two simulated
+    /// minutes.
     async fn assert_pings_stop(&self, id: u64, reason: &str) {
         let has_reason = |status: &status::Status| {
             let text = status.not_baking.as_ref();

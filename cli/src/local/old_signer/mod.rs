@@ -46,7 +46,8 @@ impl<'a> DetectedSigner<'a> {
     }
 }
 
-/// The detected signers, as they matter to a node. Each finding says what is wrong and how to fix it.
+/// The detected signers, as they matter to a node. Each finding says what is wrong and how to fix
+/// it.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be

@@ -126,8 +126,8 @@ impl Evidence<'_> {
             .instances
             .iter()
             .any(|other| instance.is_indistinguishable_from(other, key));
-        // The signature may also have been for a baker that has exited. The sign of that is a wallet
-        // whose watermark keeps rising without the cluster.
+        // The signature may also have been for a baker that has exited. The sign of that is a
+        // wallet whose watermark keeps rising without the cluster.
         let has_moved_on = instance.has_stale_keys()
             && age_s > 2 * BLOCK_TIME_S
             && instance.client.wallet.highest_requested_level(key.key)

@@ -53,7 +53,8 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
         return;
     }
 
-    // Missed attestations start out with a low severity, but only so that a restart triggers no alert.
+    // Missed attestations start out with a low severity, but only so that a restart triggers no
+    // alert.
     let mut finding = Finding::from(problem);
     if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(

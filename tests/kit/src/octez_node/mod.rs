@@ -1,4 +1,5 @@
-//! A mock octez-node for synchronous and async tests. It also accepts monitoring pings under `/ping/`.
+//! A mock octez-node for synchronous and async tests. It also accepts monitoring pings under
+//! `/ping/`.
 
 #![expect(
     clippy::arithmetic_side_effects,

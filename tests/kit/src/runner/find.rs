@@ -10,8 +10,9 @@ use crate::Result;
 use crate::plan::{self, Suite};
 use crate::process::Test;
 
-/// Builds and lists the tests in `suite` whose names contain one of the `filters`, or all of them without filters.
-/// `programs` is the directory of our binaries, and the fault-injection tests write to `results`.
+/// Builds and lists the tests in `suite` whose names contain one of the `filters`, or all of them
+/// without filters. `programs` is the directory of our binaries, and the fault-injection tests
+/// write to `results`.
 pub(crate) fn all(
     suite: Suite,
     filters: &[String],

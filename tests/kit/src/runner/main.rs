@@ -94,8 +94,8 @@ fn recreate_dir(dir: &Path) -> Result<()> {
     Ok(fs::create_dir_all(dir)?)
 }
 
-/// Removes temporary directories that killed tests left behind. Recent ones are kept, because a plain
-/// `cargo test` may still be using them.
+/// Removes temporary directories that killed tests left behind. Recent ones are kept, because a
+/// plain `cargo test` may still be using them.
 fn remove_leftovers(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let changed = entry.metadata().and_then(|found| found.modified());

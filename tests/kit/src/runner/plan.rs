@@ -1,5 +1,5 @@
-//! Divides the tests between `make test` and `make test-rest`, and describes their load for the scheduler. Each entry in a
-//! list is a prefix of test names.
+//! Divides the tests between `make test` and `make test-rest`, and describes their load for the
+//! scheduler. Each entry in a list is a prefix of test names.
 
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ const UNCOMMON_SOFTWARE: &[&str] = &[
     "e2e::cluster::power::",
 ];
 
-/// Slow tests that repeat a check with more seeds, faults or situations. `make test` keeps a sample of each group.
+/// Slow tests that repeat a check with more seeds, faults or situations. `make test` keeps a sample
+/// of each group.
 const VARIATIONS: &[&str] = &[
     MUTANTS,
     REPORT,

@@ -187,7 +187,8 @@ fn needs(log: &Path) -> PathBuf {
     log.with_extension("needs")
 }
 
-/// Joins the distinct lines of a file with commas, or returns `None` if the test didn't write the file.
+/// Joins the distinct lines of a file with commas, or returns `None` if the test didn't write the
+/// file.
 fn read_list(file: &Path) -> io::Result<Option<String>> {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
