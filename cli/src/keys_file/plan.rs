@@ -342,4 +342,50 @@ mod tests {
         let errors = keys_file::parse(&format!("{table}{table}")).unwrap_err();
         assert!(errors.contains("twice"), "{errors}");
     }
+
+    /// Returns the description and the warnings for a change to an enabled key's settings.
+    fn review(before: &str, after: &str) -> (String, String) {
+        let key = random_key();
+        let current = reports(&declare(&key, &format!("{MAINNET}\n{before}"))[0], true, 3);
+        let steps = plan(&current, &declare(&key, &format!("{MAINNET}\n{after}")));
+        check(&current, &steps).unwrap();
+
+        let warnings = keys_file::warnings::caused_by(&current, [&steps[0].command]);
+        (steps[0].description.join("\n"), warnings.join("\n"))
+    }
+
+    #[test]
+    fn allowing_transfers_warns_unless_requests_are_authenticated() {
+        let transfers = "operations = ['transaction']";
+        let (_, warnings) = review("", transfers);
+        assert!(warnings.contains("authentication is off"), "{warnings}");
+
+        let authenticated = format!("{transfers}\nauthorized_keys = ['{}']", random_key());
+        assert_eq!(review("", &authenticated).1, "");
+    }
+
+    #[test]
+    fn removing_a_kind_warns_that_the_baker_will_miss_it() {
+        let (_, warnings) = review("", "kinds = ['block', 'preattestation']");
+        assert!(warnings.contains("signing attestations"), "{warnings}");
+    }
+
+    #[test]
+    fn removing_the_ballot_operation_does_not_advise_adding_it_back() {
+        let ballots = "ballots = ['yay']";
+        let voting = format!("{ballots}\noperations = ['ballot']");
+        assert_eq!(review(&voting, ballots).1, "");
+        assert!(review("", ballots).1.contains("cannot vote"));
+    }
+
+    #[test]
+    fn an_edit_names_the_items_that_it_adds_and_removes() {
+        let (text, _) = review(
+            "operations = ['stake', 'unstake']",
+            "operations = ['stake', 'reveal']",
+        );
+        assert!(text.contains("stake, unstake -> stake, reveal"), "{text}");
+        assert!(text.contains("operations added: reveal"), "{text}");
+        assert!(text.contains("operations removed: unstake"), "{text}");
+    }
 }

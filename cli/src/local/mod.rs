@@ -42,3 +42,15 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
         .build()
         .map_err(|error| ExitError::io(format!("cannot start the async runtime: {error}")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_configuration_the_advice_is_to_use_a_node() {
+        let file = Path::new("/nonexistent/node.toml");
+        let error = with_node(file, async |_| Ok(())).unwrap_err();
+        assert!(error.message.contains("on a node"), "{error}");
+    }
+}

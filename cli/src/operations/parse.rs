@@ -148,3 +148,21 @@ fn has_public_key_prefix(word: &str) -> bool {
 fn is_valid_key(word: &str) -> bool {
     word.parse::<PublicKeyHash>().is_ok() || word.parse::<PublicKey>().is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_is_not_reported_as_a_mistyped_address() {
+        for error in [
+            key_hash("baker").unwrap_err(),
+            KeyRef::from_str("baker").unwrap_err(),
+        ] {
+            assert!(error.contains("expected a tz address"), "{error}");
+        }
+
+        let error = key_hash("tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx").unwrap_err();
+        assert!(error.contains("wrong checksum"), "{error}");
+    }
+}

@@ -97,6 +97,11 @@ impl Screen {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn last_line(&self) -> &str {
+        self.lines.last().map_or("", String::as_str)
+    }
+
     pub(crate) fn print(&self) {
         let text = self.lines.join("\n");
         suspend(|| Stream::Stdout.write(&format!("{}\n", text.trim_end())));

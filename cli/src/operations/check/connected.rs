@@ -455,3 +455,22 @@ fn check_command_line(
     finding.problem.key = needed;
     report.add(finding);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recent_signature_does_not_hide_that_no_baker_is_running() {
+        let verdict = judge(
+            BakerState::NotFound,
+            &[Signatures::ForThisHost { age_s: 39 }],
+        );
+        let finding = explain(verdict, "your baker", Severity::Now).unwrap();
+
+        assert!(finding.problem.what.contains("no running baker"));
+        assert!(finding.problem.next.contains("start it"));
+        assert_eq!(finding.to_json()["code"], "baker_unconfirmed");
+        assert!(!finding.fails_check());
+    }
+}

@@ -188,3 +188,17 @@ fn not_following(severity: Severity) -> Finding {
         "Nothing updates the load balancer when the nodes change",
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_majority_the_advice_is_to_start_the_nodes() {
+        let refusal = Refusal::NoMajority(vec!["n2 is unreachable".to_owned()]);
+        let problem = stalled(&Report::default(), &refusal).problem;
+
+        assert!(problem.next.contains("start them"), "{}", problem.next);
+        assert!(problem.commands.is_empty());
+    }
+}

@@ -197,3 +197,20 @@ pub(super) fn origin(url: &str) -> String {
 fn excerpt(body: &str) -> String {
     format!("{body:?}").chars().take(200).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wrong_address_gets_advice_that_cannot_create_a_second_cluster() {
+        for (url, command) in [
+            ("http://127.0.0.1", "quorate check http://127.0.0.1:6732"),
+            ("http://127.0.0.1:1", "quorate connect ADDRESS"),
+        ] {
+            let problem = probe(url, false).await.unwrap_err().problem;
+            assert_eq!(problem.commands, [command]);
+            assert!(!problem.next.contains("setup"), "{}", problem.next);
+        }
+    }
+}

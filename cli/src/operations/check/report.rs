@@ -204,4 +204,24 @@ mod tests {
         assert_eq!(json["findings"][1]["fails"], false);
         assert!(!json.to_string().contains("hunter2"), "{json}");
     }
+
+    #[test]
+    fn a_failed_check_ends_by_naming_the_problem_that_failed_it() {
+        let mut report = Report::default();
+        let mut advisory = Finding::new(LocalCode::ClusterAlert, Severity::Now, "An alert");
+        advisory.is_advisory = true;
+        report.add(advisory);
+
+        let mut screen = Screen::new();
+        report.render(&mut screen, false);
+        assert!(!screen.last_line().contains("failed"));
+
+        report.add(Finding::new(
+            LocalCode::BakerDisabled,
+            Severity::Later,
+            "A problem",
+        ));
+        report.render(&mut screen, false);
+        assert!(screen.last_line().contains("failed because of problem 2."));
+    }
 }

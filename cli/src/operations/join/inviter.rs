@@ -127,3 +127,14 @@ fn invalid_command(reason: &str) -> ExitError {
         format!("{reason}. Copy the whole command again."),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_omitted_code_is_reported_as_missing() {
+        let error = InviterClient::parse("10.0.0.1 ").map(drop).unwrap_err();
+        assert!(error.message.contains("code is missing"), "{error}");
+    }
+}
