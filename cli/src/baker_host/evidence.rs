@@ -56,6 +56,10 @@ pub(crate) enum Verdict {
     Unattributed {
         age_s: u64,
     },
+    /// The cluster has signed for this host, but no running baker was found.
+    NotRunning {
+        age_s: u64,
+    },
     /// The baker's container can't reach the load balancer.
     CutOff,
     /// The nodes are too old to provide the evidence.
@@ -110,6 +114,9 @@ fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
                 ..
             },
         ) => Verdict::NeedsRestart,
+        (Signatures::ForThisHost { age_s }, BakerState::NotFound) if age_s <= age_s_max => {
+            Verdict::NotRunning { age_s }
+        }
         (Signatures::ForThisHost { age_s } | Signatures::ForEitherBaker { age_s }, _)
             if age_s <= age_s_max =>
         {
@@ -152,7 +159,7 @@ mod tests {
             (
                 BakerState::NotFound,
                 signed(5),
-                Verdict::Unattributed { age_s: 5 },
+                Verdict::NotRunning { age_s: 5 },
             ),
             (BakerState::Stopped, signed(5), Verdict::Stopped),
             (

@@ -234,7 +234,7 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
 
     // No baker process runs here, so the signature passes the check but confirms no baker.
     site.run(5, "check")
-        .exits_with(0, "... Not confirmed: the cluster signed for this host ...");
+        .exits_with(0, "... Not confirmed: no running baker was found, ...");
 
     site.script(
         1,
@@ -292,7 +292,7 @@ fn a_second_cluster_gets_its_own_load_balancer() {
 
     assert!(site.signs(10, 8_012_371));
     site.run(5, "check")
-        .exits_with(1, "... http://10.0.0.10:6732 ... confirmed: the cluster signed for this host ... http://10.0.0.10:6733 ... Not connected yet: ...");
+        .exits_with(1, "... http://10.0.0.10:6732 ... confirmed: no running baker was found, ... http://10.0.0.10:6733 ... Not connected yet: ...");
 }
 
 #[test]

@@ -70,7 +70,13 @@ impl Evidence<'_> {
             .iter()
             .filter_map(|key| signatures(client, key, self.nodes))
             .collect();
-        let verdict = judge(state, &evidence);
+        let mut verdict = judge(state, &evidence);
+        // Advice to start a baker would be wrong if one is running, perhaps with another wallet.
+        if let Verdict::NotRunning { age_s } = verdict
+            && (baker.is_some() || !self.instances.is_empty())
+        {
+            verdict = Verdict::Unattributed { age_s };
+        }
         report.extend(explain(
             verdict,
             &describe(baker),
@@ -163,6 +169,19 @@ fn explain(verdict: Verdict, baker: &str, idle_severity: Severity) -> Option<Fin
         .with_fix(
             "A signature counts only if exactly one running baker could have requested it. Make \
              sure that your baker is running, and read its log.",
+        ),
+        Verdict::NotRunning { age_s } => Finding::new(
+            LocalCode::BakerUnconfirmed,
+            Severity::Nothing,
+            format!(
+                "Not confirmed: no running baker was found, although the cluster signed for this \
+                 host {} ago",
+                duration(age_s)
+            ),
+        )
+        .with_fix(
+            "If your baker has stopped, start it. If it runs where this command can't see it, \
+             read its log instead.",
         ),
         Verdict::CutOff => not_connected(
             LocalCode::BakerCutOff,
