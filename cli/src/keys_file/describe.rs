@@ -1,5 +1,6 @@
 //! Formats policies and policy changes, so that an operator can review them before confirming.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use rules::command::{Edit, Enrollment};
@@ -37,7 +38,7 @@ pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
     lines
 }
 
-/// Formats what an edit changes, as `old -> new`.
+/// Formats what an edit changes, as `old -> new`, followed by the items that it adds and removes.
 pub fn edit(current: &Policy, edit: &Edit) -> Vec<String> {
     let edited = edit.clone().applied_to(current.clone());
     let mut lines: Vec<String> = settings(current)
@@ -47,11 +48,45 @@ pub fn edit(current: &Policy, edit: &Edit) -> Vec<String> {
         .map(|((name, old), (_, new))| format!("  {name}: {old} -> {new}"))
         .collect();
 
+    lines.extend(
+        [
+            changed_items("kinds", &current.kinds, &edited.kinds),
+            changed_items("operations", &current.operations, &edited.operations),
+            changed_items("ballots", &current.ballots, &edited.ballots),
+            changed_items(
+                "authorized keys",
+                &current.authorized_key_hashes(),
+                &edited.authorized_key_hashes(),
+            ),
+        ]
+        .concat(),
+    );
+
     if edited.signatures != current.signatures {
         lines.push(
             "  each high watermark moves up one level, so a running baker will miss the next level"
                 .to_owned(),
         );
+    }
+    lines
+}
+
+fn changed_items<T: Display + Ord>(
+    name: &str,
+    old: &BTreeSet<T>,
+    new: &BTreeSet<T>,
+) -> Vec<String> {
+    // If no item stays, `old -> new` is already clear.
+    if old.is_disjoint(new) {
+        return Vec::new();
+    }
+
+    let mut lines = Vec::new();
+    if !new.is_subset(old) {
+        lines.push(format!("  {name} added: {}", list(new.difference(old))));
+    }
+    if !old.is_subset(new) {
+        lines.push(format!("  {name} removed: {}", list(old.difference(new))));
     }
     lines
 }

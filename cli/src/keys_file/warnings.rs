@@ -1,9 +1,10 @@
-//! Warns about key changes that are allowed, but would cost a baker signatures or rule out a
-//! downgrade.
+//! Warns about key changes that are allowed, but would cost a baker signatures, expose its funds
+//! or rule out a downgrade.
 
 use node::admin::KeyReports;
 use rules::command::{AUTO_MODE_FORMAT, OperatorCommand};
 use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
+use status::phrasing::join_with_and;
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
@@ -62,7 +63,11 @@ fn warnings_for(reports: &KeyReports, state: &State) -> Vec<String> {
     warnings.extend(missing_companion(&enabled));
     warnings.extend(inconsistent_authorized_keys(&enabled));
     warnings.extend(enabled.iter().copied().filter_map(duplicate_authorized_key));
-    warnings.extend(enabled.iter().copied().filter_map(incomplete_voting_policy));
+    for key in &enabled {
+        warnings.extend(incomplete_voting_policy(reports, key));
+        warnings.extend(unauthenticated_spending(reports, key));
+        warnings.extend(dropped_kinds(reports, key));
+    }
     warnings.extend(
         enabled
             .iter()
@@ -145,10 +150,48 @@ fn duplicate_authorized_key(key: &EnrolledKey) -> Option<String> {
     ))
 }
 
-fn incomplete_voting_policy(key: &EnrolledKey) -> Option<String> {
+fn unauthenticated_spending(reports: &KeyReports, key: &EnrolledKey) -> Option<String> {
+    let hash = key.public_key.hash();
+    // A threshold key signs no operations, whatever its policy says.
+    if !key.policy.authorized_keys.is_empty() || reports.has_share(hash) {
+        return None;
+    }
+
+    let operation = [OperationName::Transaction, OperationName::DrainDelegate]
+        .into_iter()
+        .find(|name| key.policy.operations.contains(name))?;
+    Some(format!(
+        "{hash} will allow `{operation}` while request authentication is off, so anyone who can \
+         reach a node can take your spendable balance. Give it an authorized key first (see \
+         funds.md)"
+    ))
+}
+
+fn dropped_kinds(reports: &KeyReports, key: &EnrolledKey) -> Option<String> {
+    let hash = key.public_key.hash();
+    let before = &reports.enrolled(hash)?.policy.kinds;
+    let dropped: Vec<_> = before
+        .difference(&key.policy.kinds)
+        .map(|kind| format!("{kind}s"))
+        .collect();
+    if dropped.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{hash} will stop signing {}, so a baker that uses this key will miss them",
+        join_with_and(dropped)
+    ))
+}
+
+fn incomplete_voting_policy(reports: &KeyReports, key: &EnrolledKey) -> Option<String> {
     let allows_operation = key.policy.operations.contains(&OperationName::Ballot);
     let allows_any_ballot = !key.policy.ballots.is_empty();
-    if allows_operation == allows_any_ballot {
+    // Removing the operation is the usual way to turn voting off.
+    let is_turned_off = !allows_operation
+        && reports
+            .enrolled(key.public_key.hash())
+            .is_some_and(|before| before.policy.operations.contains(&OperationName::Ballot));
+    if allows_operation == allows_any_ballot || is_turned_off {
         return None;
     }
     Some(format!(
