@@ -30,7 +30,8 @@ fn check_lists_the_most_severe_problem_first_r24() {
              quorate key edit $BAKER --operation * --ballot yay,nay,pass
         ... No alert is set up, ... quorate setup --heartbeat-url URL
         Last successful `quorate drill`: n1 never, n2 never and n3 never.
-        * other checks passed. `quorate check --all` lists them.";
+        * other checks passed. `quorate check --all` lists them.
+        The check failed because of ...";
     site.wait_for_problem(1, "check", "balancer", "n2 and n3");
     site.run(1, "check").exits_with(1, problems);
     site.wait_for_problem(2, "check", "balancer", "n2 and n3");

@@ -3,10 +3,12 @@
 use node::exit::ExitError;
 use node::input::without_secrets;
 use serde_json::{Value, json};
+use status::phrasing::join_with_and;
 use status::{Headline, Outlook, Severity};
 
 use super::finding::Finding;
 use crate::Result;
+use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Screen, Style, Text};
 
 /// The results for one cluster.
@@ -170,6 +172,19 @@ impl Report {
             let summary =
                 format!("{count}{other} checks passed. `quorate check --all` lists them.");
             screen.text(&Text::new(Style::Dim, summary));
+        }
+
+        // A problem's label doesn't show whether it fails the check.
+        let failing: Vec<_> = (1_usize..)
+            .zip(&self.findings)
+            .filter(|(_, finding)| finding.fails_check())
+            .map(|(number, _)| number)
+            .collect();
+        if !failing.is_empty() && !self.is_connecting {
+            let noun = singular_or_plural(failing.len(), "problem", "problems");
+            let numbers = join_with_and(failing);
+            let verdict = format!("The check failed because of {noun} {numbers}.");
+            screen.text(&Text::new(Style::Warning, verdict));
         }
     }
 }
