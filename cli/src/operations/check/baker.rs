@@ -20,7 +20,7 @@ use super::{authorization, baker_process, cluster, connected, load_balancer, rem
 use crate::Result;
 use crate::baker_host::client::{WalletClient, real_path};
 use crate::baker_host::connection::Connection;
-use crate::baker_host::frontend::Frontend;
+use crate::baker_host::frontend::{DEFAULT_ADDRESS, Frontend};
 use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::find_needed_keys;
@@ -29,14 +29,18 @@ use crate::local::machine::Machine;
 use crate::local::old_signer::DetectedSigner;
 use crate::ui::Progress;
 
-/// Checks the signer at a URL, which doesn't have to come from `quorate connect`.
+/// Checks the signer at a URL, which doesn't have to come from `quorate connect`. Without a URL,
+/// tries the default address.
 pub(crate) async fn check_url(
     report: &mut Report,
     machine: &Machine,
     inventory: &HostInventory,
-    typed: &str,
+    typed: Option<&str>,
 ) -> Result<()> {
-    let (url, requested_key) = parse_signer_url(typed)?;
+    let (url, requested_key) = match typed {
+        Some(typed) => parse_signer_url(typed)?,
+        None => (format!("http://{DEFAULT_ADDRESS}"), None),
+    };
     let _progress = Progress::start("Checking the signer and this host's wallets");
     let connection = inventory
         .connections
@@ -49,6 +53,10 @@ pub(crate) async fn check_url(
         remote_cluster::check(report, &connection.record, Strictness::Advisory).await;
     }
     if !load_balancer::check_frontend(report, &url, connection.is_some()).await {
+        // Someone who names an address has a cluster already, and must not create a second one.
+        if typed.is_none() {
+            report.note("If you don't have a cluster yet, run `quorate setup` on its first node.");
+        }
         return Ok(());
     }
 

@@ -15,6 +15,7 @@ use super::following;
 use super::ports::Reachability;
 use super::report::Report;
 use crate::baker_host::connection::Connection;
+use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::nodes::NoRoster;
 use crate::baker_host::services;
 use crate::local::http::get;
@@ -84,12 +85,19 @@ pub(super) async fn check_frontend(report: &mut Report, url: &str, is_managed: b
 pub(crate) async fn probe(url: &str, is_managed: bool) -> Result<(), Finding> {
     let origin = origin(url);
     let (fix, command) = if is_managed {
-        ("To start the load balancer, run", "quorate connect")
+        (
+            "To start the load balancer, run",
+            "quorate connect".to_owned(),
+        )
+    } else if lacks_port(url) {
+        (
+            "The address has no port, so port 80 was tried. To check Quorate's default port, run",
+            format!("quorate check {origin}:{}", DEFAULT_ADDRESS.port()),
+        )
     } else {
         (
-            "If you don't have a cluster yet, run `quorate setup` on its first node. Otherwise, \
-             start your load balancer, or create one by running this with a node's address",
-            "quorate connect ADDRESS",
+            "Start your load balancer, or create one by running this with a node's address",
+            "quorate connect ADDRESS".to_owned(),
         )
     };
 
@@ -98,7 +106,7 @@ pub(crate) async fn probe(url: &str, is_managed: bool) -> Result<(), Finding> {
         .map_err(|error| {
             let diagnosis = format!("No signer is responding at {origin} ({error})");
             Finding::new(LocalCode::BalancerDown, Severity::Now, diagnosis)
-                .with_command(fix, command)
+                .with_command(fix, command.as_str())
         })?;
 
     if (502..=504).contains(&response.status) {
@@ -192,6 +200,12 @@ pub(super) fn origin(url: &str) -> String {
     Url::parse(url)
         .map(|url| url.origin().ascii_serialization())
         .unwrap_or_default()
+}
+
+/// Inspects the text, because [`Url`] doesn't distinguish port 80 from no port.
+fn lacks_port(url: &str) -> bool {
+    url.strip_prefix("http://")
+        .is_some_and(|rest| !rest.contains(':') || rest.ends_with(']'))
 }
 
 fn excerpt(body: &str) -> String {

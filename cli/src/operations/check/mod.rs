@@ -25,7 +25,6 @@ use std::path::Path;
 use self::host::Host;
 use self::report::Report;
 use crate::Result;
-use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::inventory::HostInventory;
 use crate::local::machine::Machine;
 use crate::local::runtime;
@@ -48,9 +47,8 @@ pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
 
     // A host without any of our files may still have a load balancer that was set up manually.
     if url.is_some() || !(host.expects_node || host.is_baker_host()) {
-        let url = url.map_or_else(|| DEFAULT_ADDRESS.to_string(), str::to_owned);
         let inventory = HostInventory::collect(host.connections);
-        runtime()?.block_on(baker::check_url(&mut report, &machine, &inventory, &url))?;
+        runtime()?.block_on(baker::check_url(&mut report, &machine, &inventory, url))?;
         return Ok(vec![report]);
     }
 
