@@ -122,10 +122,10 @@ fn stalled(report: &Report, refusal: &Refusal) -> Finding {
         }
         Refusal::NoMajority(_) => {
             let severity = report.unless_connecting(Severity::Soon);
-            Finding::new(LocalCode::NodeListUnconfirmed, severity, diagnosis).with_command(
-                "It keeps its current nodes. If you have recovered the cluster, or replaced or \
-                 moved most of its nodes at once, run this with the address of a current node",
-                "quorate connect ADDRESS",
+            Finding::new(LocalCode::NodeListUnconfirmed, severity, diagnosis).with_fix(
+                "It keeps its current nodes. If they are down, start them. Only if you have \
+                 recovered the cluster, or replaced or moved most of its nodes at once, run \
+                 `quorate connect ADDRESS` with the address of a current node.",
             )
         }
     }

@@ -60,8 +60,10 @@ impl<'a> Reachability<'a> {
                 names(&self.down)
             );
             findings.push(
-                Finding::new(LocalCode::NodeUnreachable, Severity::Soon, diagnosis)
-                    .with_command("On a working node, run", "quorate status"),
+                Finding::new(LocalCode::NodeUnreachable, Severity::Soon, diagnosis).with_command(
+                    "Start each node that is down. For details, run this on a working node",
+                    "quorate status",
+                ),
             );
         }
 
