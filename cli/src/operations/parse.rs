@@ -36,7 +36,7 @@ impl FromStr for KeyRef {
         {
             return pasted_value(text).map(Self::Public);
         }
-        pasted_value(text).map(Self::Hash)
+        key_hash(text).map(Self::Hash)
     }
 }
 
@@ -121,7 +121,11 @@ pub(crate) fn pasted_value<T: FromStr<Err: Display>>(text: &str) -> Result<T, St
 }
 
 pub(crate) fn key_hash(text: &str) -> Result<PublicKeyHash, String> {
-    pasted_value(text)
+    let parsed = pasted_value(text);
+    if parsed.is_err() && !text.split(is_separator).any(looks_like_key) {
+        return Err("expected a tz address (tz1... to tz4...), not a wallet alias".to_owned());
+    }
+    parsed
 }
 
 pub(crate) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {

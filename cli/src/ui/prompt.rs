@@ -134,7 +134,7 @@ pub(crate) fn missing_options_error(options: &str) -> ExitError {
 /// Prints a remark about an answer.
 pub(crate) fn remark(text: &str) {
     for line in text.lines() {
-        output::note(&format!("  {line}"));
+        output::paragraph(&format!("  {line}"));
     }
 }
 

@@ -35,8 +35,11 @@ impl InviterClient {
 
         let address = Address::parse_user_input(words.next().unwrap_or_default(), PEERS_PORT)
             .map_err(invalid_command)?;
-        let code = words
-            .collect::<String>()
+        let typed: String = words.collect();
+        if typed.is_empty() {
+            return Err(invalid_command("the invitation code is missing"));
+        }
+        let code = typed
             .parse()
             .map_err(|error| invalid_command(&format!("the code {error}")))?;
         Ok(Self { address, code })
