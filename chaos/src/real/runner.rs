@@ -10,9 +10,9 @@ use tokio::time::{Instant, timeout};
 
 use super::context::ScenarioContext;
 use super::error::ScenarioError;
+use super::machine::NODES;
 use super::scenario::Scenario;
 use super::test_keys::TestKeys;
-use super::world::NODES;
 use crate::results::{Figures, Measurement, ScenarioOutcome, ScenarioResult, ViolationRecord};
 
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl ScenarioRunner {
             Err(error) => result = result.and(Err(error)),
         }
         if let Some(mismatch) = self.test_keys.find_wrong_threshold_signature(&lines) {
-            result = result.and(Err(ScenarioError::step(mismatch)));
+            result = result.and_then(|()| Err(ScenarioError::step(mismatch)));
         }
 
         let violations = violations(&lines);
