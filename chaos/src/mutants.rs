@@ -12,9 +12,9 @@ use std::time::Duration;
 use rules::mutant::{Mutant, activate};
 
 use crate::results::{MutantResult, Origin, Results, Tally, results_dir};
-use crate::sim::plan::Theme;
 use crate::sim::rivals;
 use crate::sim::schedule::{Outcome, Schedule};
+use crate::sim::theme::Theme;
 
 /// Which mutants to search for, and how long.
 #[derive(Clone, Debug)]
@@ -251,7 +251,7 @@ const fn first_seed(mutant: Mutant) -> u64 {
         Mutant::SlowLeaderStays => 13,
         Mutant::NoTrial => 14,
         Mutant::LastEntryDecidesMode | Mutant::KeystoreDecidesMode | Mutant::AnyKeystoreSigns => {
-            crate::sim::drills::KEYSTORE_CHANGES
+            crate::sim::theme::KEYSTORE_CHANGES
         }
         Mutant::NoCommitDelay | Mutant::RetryStartsOver => 15,
         _ => 1,

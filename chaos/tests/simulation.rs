@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use chaos::sim::coverage::Counts;
-use chaos::sim::plan::Theme;
+use chaos::sim::rivals;
 use chaos::sim::saved_seed::{self, SavedSeed};
 use chaos::sim::schedule::{Outcome, Schedule};
-use chaos::sim::{drills, rivals};
+use chaos::sim::theme::{DRILL_COUNT, Theme};
 use clap::ValueEnum as _;
 
 const SPAN: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ fn every_theme_upholds_all_invariants() {
 
 #[test]
 fn every_drill_reaches_its_expected_outcome() {
-    for seed in 1..=drills::COUNT {
+    for seed in 1..=DRILL_COUNT {
         let schedule = Schedule {
             seed,
             fault_duration: SPAN,

@@ -10,7 +10,7 @@ pub mod cluster;
 pub mod config;
 pub mod exit;
 pub mod facts;
-mod hello;
+pub mod hello;
 pub mod http;
 pub mod http_client;
 pub mod input;

@@ -8,7 +8,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rules::member::{DiskHealth, Fingerprint, Power};
+use rules::health::{DiskHealth, Power};
+use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::names::{Address, Version};
 use rules::{ClusterId, NodeId};

@@ -12,8 +12,6 @@ use tezos::{PublicKeyHash, Signature};
 use crate::NodeId;
 use crate::member::Member;
 
-pub use crate::fencing::FencingOrder;
-
 /// The maximum number of signatures on a fencing order. Several keys sign it because an old node
 /// can verify only the keys that it knows to be enrolled.
 pub const FENCING_SIGNATURES_MAX: usize = 8;

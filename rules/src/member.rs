@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::Address;
 
-pub use crate::health::{DiskHealth, Power};
-
 /// The address and identity of a node, as stored in the Raft membership.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Member {

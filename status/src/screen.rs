@@ -3,7 +3,7 @@
 //! Unlike the overview, it lists every key and never wraps a line, so it works well with `grep`.
 
 use anstyle::Style;
-use rules::member::Power;
+use rules::health::Power;
 use rules::state::NodeStatus;
 
 use crate::overview::NodeRow;

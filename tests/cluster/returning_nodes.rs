@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cli::dev::config::Plan;
 use cli::dev::ports::Ports;
 use node::cluster::fetch_announcement;
-use node::peers::tls_transport::call_anonymously;
+use node::peers::probe::call_anonymously;
 use node::peers::transport::RequestKind;
 use raft_store::codec;
 use rules::ClusterId;

@@ -3,24 +3,22 @@
 //! At each level, one message goes through HAProxy. Each machine also receives messages that no
 //! other machine does, so two independent signers never sign the same bytes by chance.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
-use std::{io, thread};
 
 use cli::dev::message::consensus;
-use parking_lot::Mutex;
 use test_kit::wait_for_blocking;
 use tezos::authentication::authentication_message;
-use tezos::{ChainId, Kind, Level, LevelRound, Round, SecretKey};
+use tezos::{ChainId, Kind, Level, LevelRound, Round};
 
 use super::balancer::NODE_HEADER;
 use super::http;
 use super::lab::Lab;
 use super::machine::{Machine, machines_named_in};
 use super::view::View;
-use crate::real::test_keys::BAKER_SECRET;
 
 /// How long the request through HAProxy waits for the requests for old levels.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -35,28 +33,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long the other messages wait for the one that goes through HAProxy.
 const HEAD_START: Duration = Duration::from_millis(700);
 
-#[derive(Debug)]
-pub(super) struct Baker {
-    /// Authenticates requests, which threshold keys require.
-    authorized_key: SecretKey,
-    /// The last level whose request through HAProxy has finished.
-    last_balanced_level: AtomicU32,
-    /// The last response from each address, for the failure report.
-    pub(super) last_responses: Mutex<BTreeMap<Ipv4Addr, String>>,
-}
-
-impl Baker {
-    pub(super) fn new() -> io::Result<Self> {
-        Ok(Self {
-            authorized_key: SecretKey::parse(BAKER_SECRET).map_err(io::Error::other)?,
-            last_balanced_level: AtomicU32::new(0),
-            last_responses: Mutex::default(),
-        })
+/// Starts one thread for HAProxy and one for each machine.
+pub(super) fn start(lab: &Arc<Lab>) {
+    lab.spawn(request_through_balancer);
+    for number in lab.machines.iter().map(|machine| machine.number) {
+        lab.spawn(move |lab| {
+            if let Some(machine) = lab.machine(number) {
+                request_from_machine(lab, machine);
+            }
+        });
     }
 }
 
 /// Requests an attestation through HAProxy at every level, until the process exits.
-pub(super) fn request_through_balancer(lab: &Lab) {
+fn request_through_balancer(lab: &Lab) {
     each_level(
         lab,
         || false,
@@ -76,7 +66,7 @@ pub(super) fn request_through_balancer(lab: &Lab) {
 }
 
 /// Requests conflicting attestations from one machine at every level, until the process exits.
-pub(super) fn request_from_machine(lab: &Lab, machine: &Machine) {
+fn request_from_machine(lab: &Lab, machine: &Machine) {
     let ip = machine.ip();
     let content = u64::from(machine.number);
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
-use super::baker::{self, Baker};
+use super::baker_state::Baker;
 use super::balancer::Balancer;
 use super::chain::Chain;
 use super::judge::Judge;
@@ -67,18 +67,10 @@ impl Lab {
         });
 
         lab.spawn(Self::watch);
-        lab.spawn(baker::request_through_balancer);
-        for number in 1..=count {
-            lab.spawn(move |lab| {
-                if let Some(machine) = lab.machine(number) {
-                    baker::request_from_machine(lab, machine);
-                }
-            });
-        }
         Ok(lab)
     }
 
-    fn spawn(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
+    pub(super) fn spawn(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         let lab = Arc::clone(self);
         thread::spawn(move || work(&lab));
     }

@@ -5,8 +5,10 @@
 //! also drive an earlier release.
 
 mod actions;
+mod activation;
 mod advice;
 mod baker;
+mod baker_state;
 mod balancer;
 mod chain;
 mod command;

@@ -15,8 +15,8 @@ use super::judge::Outcome;
 use super::lab::Lab;
 use super::machine::{Machine, Programs};
 use super::step::{Steps, Verb};
-use super::{balancer, command};
-use crate::real::scenario::Requirement;
+use super::{baker, balancer, command};
+use crate::real::requirement::Requirement;
 
 const NEEDS: [Requirement; 5] = [
     Requirement::Root,
@@ -148,6 +148,7 @@ pub(super) fn inside(steps: &Steps, programs: &Programs) -> io::Result<()> {
     // This host name makes the nodes default to the names n1, n2 and so on.
     rustix::system::sethostname(b"localhost")?;
     let lab = Lab::start(steps, programs)?;
+    baker::start(&lab);
     lab.log(&steps.to_string());
 
     let mut operator = Operator::new(&lab)?;

@@ -17,11 +17,11 @@ use super::config::Settings;
 use super::error::ScenarioError;
 use super::journal::Journal;
 use super::load::Load;
-use super::machine::DiskKind;
+use super::machine::{DiskKind, NODES};
 use super::measure;
 use super::network::{Network, Routing};
 use super::test_keys::{TestKey, TestKeys};
-use super::world::{NODES, STEP_TIMEOUT, World, WorldConfig};
+use super::world::{STEP_TIMEOUT, World, WorldConfig};
 use crate::results::Measurement;
 
 /// How long the cluster may take to sign a new level with every key after healing. On separate

@@ -17,10 +17,10 @@ use super::baker::Baker;
 use super::config::Settings;
 use super::context::ScenarioContext;
 use super::error::ScenarioError;
-use super::machine::DiskKind;
+use super::machine::{DiskKind, NODES};
 use super::network::{NEEDS, Routing};
 use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
-use super::world::{NODES, STEP_TIMEOUT};
+use super::world::STEP_TIMEOUT;
 
 /// Log entries to write before measuring, because a new leader needs more round trips when the log
 /// is long.

@@ -13,6 +13,8 @@ use tokio::time::Duration;
 
 use super::error::ScenarioError;
 
+pub(crate) const NODES: [u64; 3] = [1, 2, 3];
+
 /// The file system of a data directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum DiskKind {

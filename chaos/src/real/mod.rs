@@ -19,6 +19,7 @@ mod measure;
 pub(crate) mod network;
 mod power;
 mod report;
+pub(crate) mod requirement;
 mod runner;
 pub(crate) mod scenario;
 mod scenarios;

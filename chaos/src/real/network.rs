@@ -22,9 +22,9 @@ use tun_tap::{Iface, Mode};
 
 use super::error::ScenarioError;
 use super::links::{Conditions, Links};
-use super::machine::Machine;
-use super::scenario::Requirement;
-use super::world::{NODES, World};
+use super::machine::{Machine, NODES};
+use super::requirement::Requirement;
+use super::world::World;
 
 /// The host requirements for a virtual network with lossy disks.
 pub(crate) const NEEDS_WITH_FUSE: &[Requirement] = &[

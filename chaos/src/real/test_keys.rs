@@ -12,7 +12,7 @@ use rules::state;
 use tezos::{ChainId, Curve, PublicKey, SecretKey, Sharing, SharingError};
 
 use super::error::ScenarioError;
-use super::world::NODES;
+use super::machine::NODES;
 
 /// A chain that does not exist.
 pub(crate) const CHAIN: ChainId = ChainId(*b"rcut");

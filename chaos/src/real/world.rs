@@ -19,10 +19,8 @@ use super::audit;
 use super::config::{self, Settings};
 use super::error::ScenarioError;
 use super::journal::Journal;
-use super::machine::{self, DiskKind, Machine};
+use super::machine::{self, DiskKind, Machine, NODES};
 use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
-
-pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 
 /// The timeout for each step. It's generous, because it's only meant to catch hangs.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(30);

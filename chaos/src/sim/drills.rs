@@ -19,7 +19,7 @@ use super::operator::Operator;
 use super::probe::attest;
 use super::rng::{RngStream, SimRng};
 use super::script::{ScriptResult, ensure};
-pub use super::theme::{DRILL_COUNT as COUNT, KEYSTORE_CHANGES};
+use super::theme::{DRILL_COUNT, KEYSTORE_CHANGES};
 use super::time::ms;
 use super::world::World;
 
@@ -71,7 +71,7 @@ impl Drill {
         let leader = self.leader.machine;
         let [first, second] = self.follower_machines();
 
-        match self.world.plan.seed % COUNT {
+        match self.world.plan.seed % DRILL_COUNT {
             1 => self.follower_is_cut_off().await,
             2 => self.leader_hangs().await,
             3 => self.follower_is_restored().await,

@@ -59,7 +59,7 @@ pub mod shares;
 pub mod signer;
 mod slow;
 mod tenderbake;
-mod theme;
+pub mod theme;
 mod time;
 pub mod transport;
 pub mod trust;

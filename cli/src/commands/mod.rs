@@ -176,7 +176,7 @@ pub fn main() -> ExitCode {
         Command::Dev(args) => args.run(),
         Command::Status(args) => args.run(file),
         Command::Node => run_node::run(file),
-        Command::PackageFiles { dir } => package_files::write(&dir),
+        Command::PackageFiles { dir } => package_files::write(&Cli::command(), &dir),
         Command::Worker => worker::run(file),
         Command::Pkcs11Module => return hsm::child::main(),
     };

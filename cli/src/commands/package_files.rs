@@ -5,14 +5,13 @@ use std::io;
 use std::path::Path;
 
 use clap::builder::{PossibleValuesParser, Resettable, StyledStr};
-use clap::{Arg, Command, CommandFactory as _, ValueHint};
+use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 use node::exit::ExitError;
 use tezos::message::OperationName;
 
-use super::Cli;
 use super::shared::help;
 use crate::Result;
 
@@ -20,16 +19,16 @@ const SEE_ALSO: &str =
     "quorate(1) lists the files and exit codes. The full manual is in /usr/share/doc/quorate.";
 
 /// Writes all files to an existing directory.
-pub(super) fn write(dir: &Path) -> Result<()> {
+pub(super) fn write(cli: &Command, dir: &Path) -> Result<()> {
     let cannot_write = |error| ExitError::io(format!("cannot write to {}: {error}", dir.display()));
 
-    let mut root = Cli::command().disable_help_subcommand(true);
+    let mut root = cli.clone().disable_help_subcommand(true);
     // Building gives each subcommand its page name, such as `quorate-key-add`.
     root.build();
     write_man_pages(&root, dir).map_err(cannot_write)?;
 
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        clap_complete::generate_to(shell, &mut for_completion(), "quorate", dir)
+        clap_complete::generate_to(shell, &mut for_completion(cli), "quorate", dir)
             .map_err(cannot_write)?;
     }
     Ok(())
@@ -74,12 +73,11 @@ fn closing_sections(command: &Command) -> Roff {
 }
 
 /// Rebuilds the root without its hidden commands, which clap_complete would otherwise offer.
-fn for_completion() -> Command {
-    let root = Cli::command();
+fn for_completion(root: &Command) -> Command {
     let visible = Command::new("quorate")
         .version(env!("CARGO_PKG_VERSION"))
         .args(root.get_arguments().cloned())
-        .subcommands(help::visible_subcommands(&root).cloned());
+        .subcommands(help::visible_subcommands(root).cloned());
     add_value_hints(visible)
 }
 

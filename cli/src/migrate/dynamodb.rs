@@ -13,7 +13,8 @@
 use serde_json::{Map, Value};
 use tezos::Kind;
 
-use super::{ForeignWatermark, SourceSigner, invalid_file, signatory};
+use super::signatory;
+use super::watermark::{ForeignWatermark, SourceSigner, invalid_file};
 
 pub(super) fn watermarks(file: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let invalid = |reason: String| invalid_file(file, SourceSigner::Tacoinfra, reason);

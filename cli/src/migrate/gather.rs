@@ -6,7 +6,8 @@ use rules::command::ImportedWatermark;
 use rules::state::Chains;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::{ForeignWatermark, misread};
+use super::misread;
+use super::watermark::ForeignWatermark;
 
 /// The watermarks to import, with an account of where they came from.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

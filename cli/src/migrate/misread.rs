@@ -11,7 +11,7 @@
 
 use tezos::{Curve, Kind, PublicKeyHash};
 
-use super::{ForeignWatermark, SourceSigner};
+use super::watermark::{ForeignWatermark, SourceSigner};
 
 /// How far a plausible level can be from a trusted one: about two months of 6-second blocks.
 const LEVELS_APART_MAX: i64 = 1_000_000;

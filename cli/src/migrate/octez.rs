@@ -15,8 +15,9 @@ use rules::state::Chains;
 use serde_json::{Value, json};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::{
-    ForeignWatermark, LevelAndRound, SourceSigner, collect_all_errors, invalid_file, nested_json,
+use super::nested_json;
+use super::watermark::{
+    ForeignWatermark, LevelAndRound, SourceSigner, collect_all_errors, invalid_file,
 };
 
 /// The file names and their message types. The last two predate Octez v23.

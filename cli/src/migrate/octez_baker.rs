@@ -8,7 +8,7 @@
 use serde::Deserialize;
 use tezos::{ChainId, Kind};
 
-use super::{ForeignWatermark, LevelAndRound, SourceSigner, invalid_file};
+use super::watermark::{ForeignWatermark, LevelAndRound, SourceSigner, invalid_file};
 
 #[derive(Deserialize)]
 struct WatermarkFile {

@@ -8,7 +8,7 @@ use rules::state::Chains;
 use serde::Deserialize;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
-use super::{ForeignWatermark, SourceSigner, invalid_file};
+use super::watermark::{ForeignWatermark, SourceSigner, invalid_file};
 
 /// The fields that every version's backups have in common.
 #[derive(Debug, Deserialize)]

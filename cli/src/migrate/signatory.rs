@@ -10,7 +10,8 @@
 
 use tezos::Kind;
 
-use super::{ForeignWatermark, LevelAndRound, SourceSigner, invalid_file, nested_json};
+use super::nested_json;
+use super::watermark::{ForeignWatermark, LevelAndRound, SourceSigner, invalid_file};
 
 /// Parses the watermarks for one chain. `chain` is the file name without `.json`.
 pub fn watermarks(file: &str, chain: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {

@@ -10,7 +10,8 @@ use serde_json::{Map, Value};
 use tezos::sanitize::shell_quote;
 use tezos::{PublicKey, PublicKeyHash};
 
-use super::{ForeignWatermark, SourceSigner, dynamodb, invalid_file};
+use super::dynamodb;
+use super::watermark::{ForeignWatermark, SourceSigner, invalid_file};
 
 /// What the operator's file turned out to be.
 #[derive(Clone, Debug, Eq, PartialEq)]

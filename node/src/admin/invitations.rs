@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use raft_store::data_dir::DataDir;
 use raft_store::replica::system_clock;
-use raft_store::state_machine::lock_blocking;
+use raft_store::runtime::lock_blocking;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
@@ -27,8 +27,8 @@ use crate::peers::invitation::{
     Invitation, InvitationCode, JoinRequest, JoinResponse, JoiningNode, Refusal,
 };
 use crate::peers::join_protocol::OperatorService;
+use crate::peers::probe::fetch_fingerprint;
 use crate::peers::resolver;
-use crate::peers::tls_transport::fetch_fingerprint;
 
 /// Stores the invitation together with this node's fingerprint, so that a node created later in the
 /// same directory doesn't inherit it.

@@ -28,7 +28,7 @@ pub use types::{
     ReloadResponse, WatermarkReport,
 };
 pub(crate) use watermarks::back_up_members;
-pub use watermarks::{ExportedKey, FORMAT as EXPORT_FORMAT, WatermarkExport};
+pub use watermarks::{EXPORT_FORMAT, ExportedKey, WatermarkExport};
 
 use crate::cluster::{Cluster, after};
 use crate::config::Config;

@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use raft_store::replica::Committed;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use raft_store::types::EntryId;
 use rules::NodeId;
 use rules::command::{AUTO_MODE_FORMAT, ApplyOutcome, OperatorCommand};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use raft_store::data_dir::PeerRecords;
 use raft_store::disk;
 use raft_store::replica::system_clock;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
 use rules::{ClusterId, NodeId};
@@ -23,7 +23,7 @@ use crate::cluster::Cluster;
 use crate::keys::threshold_keys::{SplitHistory, ThresholdKeys};
 
 /// The version of the export. A reader refuses a version that it does not know.
-pub const FORMAT: u16 = 1;
+pub const EXPORT_FORMAT: u16 = 1;
 
 /// Every key's policy and high watermarks as of one log entry (R42). This is enough to recover into
 /// a new cluster.
@@ -141,7 +141,7 @@ impl WatermarkExport {
             });
 
         Self {
-            format: FORMAT,
+            format: EXPORT_FORMAT,
             cluster_id: cluster_id.to_string(),
             node,
             from_disk: false,

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::raft_node::RaftNode;
-use super::{Capabilities, Ticker, View, not_handled};
+use super::{Capabilities, Ticker, View};
 use crate::config::Times;
 use crate::exit::{Exit, ExitError};
 use crate::keys::KeystoreTiming;
@@ -95,7 +95,7 @@ impl Context {
     pub(super) fn joined(&self) -> Result<&RaftNode, CallError> {
         match self.raft_node.get() {
             Some(raft_node) => Ok(raft_node),
-            None => Err(not_handled(
+            None => Err(CallError::not_handled(
                 "this node does not belong to a cluster yet; run `quorate cluster bootstrap`",
             )),
         }

@@ -17,7 +17,7 @@ use rules::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Context, not_handled};
+use super::Context;
 use crate::config::plus_round_trips;
 use crate::hello::baseline::{Baseline, ExpandError};
 use crate::hello::{accepts_deltas, offer_deltas, pad};
@@ -120,19 +120,23 @@ impl HelloChannel {
     ) -> Result<Vec<u8>, CallError> {
         let (request, baseline) = if kind == RequestKind::HelloDelta {
             let Some(baseline) = self.incoming.lock().get(&peer).cloned() else {
-                return Err(not_handled(ExpandError::UnknownBaseline));
+                return Err(CallError::not_handled(ExpandError::UnknownBaseline));
             };
-            let request = baseline.expand_request(&body).map_err(not_handled)?;
+            let request = baseline
+                .expand_request(&body)
+                .map_err(CallError::not_handled)?;
             (request, Some(baseline))
         } else {
             (body, None)
         };
 
-        let mut reply = respond(codec::decode(&request).map_err(not_handled)?).await;
+        let mut reply = respond(codec::decode(&request).map_err(CallError::not_handled)?).await;
         offer_deltas(&mut reply.hello.hello);
-        let encoded = codec::encode(&reply).map_err(not_handled)?;
+        let encoded = codec::encode(&reply).map_err(CallError::not_handled)?;
         let response = match baseline {
-            Some(baseline) => baseline.compress_reply(&encoded).map_err(not_handled)?,
+            Some(baseline) => baseline
+                .compress_reply(&encoded)
+                .map_err(CallError::not_handled)?,
             None => encoded.clone(),
         };
 

@@ -15,7 +15,7 @@ use rules::state::NodeStatus;
 use tokio::time::sleep;
 
 use super::raft_node::RaftNode;
-use super::{Cluster, Context, not_handled};
+use super::{Cluster, Context};
 use crate::exit::ExitError;
 use crate::peers::transport::{CallError, Peer, RequestKind};
 
@@ -94,7 +94,7 @@ pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBin
 
     match binding.members.get(&peer.id) {
         Some(member) if member.fingerprint == peer.key => Ok(binding),
-        Some(_) | None => Err(not_handled(
+        Some(_) | None => Err(CallError::not_handled(
             "the joining node has not been added to the cluster",
         )),
     }

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::raft_node::RaftNode;
-use super::{Context, View, not_handled};
+use super::{Context, View};
 use crate::config::plus_round_trips;
 use crate::hello::announcement::DISCOVERY_TIME;
 use crate::peers::candidate_filter::CandidateFilter;
@@ -189,8 +189,8 @@ impl LeaderMonitor {
         // Without a timeout, messages waiting for a hung disk would fill up the connection.
         let limit = self.context.times.response_timeout();
         match timeout(limit, self.appending.acquire()).await {
-            Ok(permit) => permit.map_err(not_handled),
-            Err(_elapsed) => Err(not_handled(
+            Ok(permit) => permit.map_err(CallError::not_handled),
+            Err(_elapsed) => Err(CallError::not_handled(
                 "timed out waiting for an earlier write to this node's disk",
             )),
         }
@@ -219,7 +219,9 @@ impl LeaderMonitor {
         // Refresh the filter first, so that a starting node can vote before its next tick.
         self.candidate_filter
             .update(raft_node.other_voters(), raft_node.log.durable().last);
-        self.candidate_filter.check(last).map_err(not_handled)
+        self.candidate_filter
+            .check(last)
+            .map_err(CallError::not_handled)
     }
 
     /// Advances the startup checks, and returns whether this node should stand for election now.
@@ -331,7 +333,9 @@ impl LeaderMonitor {
             let leader_lost = self.wait_for_leader_loss(|_| self.silence());
             timeout(self.context.times.election_max, leader_lost)
                 .await
-                .map_err(|_elapsed| not_handled("this node is still in contact with its leader"))?;
+                .map_err(|_elapsed| {
+                    CallError::not_handled("this node is still in contact with its leader")
+                })?;
             give_up_lease(raft_node, term).await;
         }
 
@@ -340,7 +344,7 @@ impl LeaderMonitor {
             .raft
             .pre_vote(request)
             .await
-            .map_err(not_handled)?;
+            .map_err(CallError::not_handled)?;
 
         // A candidate with a shorter log can't get our vote, so there's no point in waiting for it.
         let is_leader = self.context.view.borrow().is_leader;

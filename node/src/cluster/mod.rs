@@ -79,12 +79,9 @@ pub use self::view::View;
 use crate::config::Snapshots;
 use crate::exit::ExitError;
 use crate::hello::Extensions;
-pub use crate::hello::announcement::{Announcement, Claim, LastSigned};
-pub(crate) use crate::hello::rotating_batch;
 use crate::keys::KeystoreTiming;
 use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
-use crate::peers::transport::CallError;
 
 /// A handle to this node's cluster components. Cheap to clone.
 #[derive(Clone)]
@@ -318,9 +315,4 @@ impl fmt::Debug for Cluster {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "Cluster({})", self.0.context.data_dir.fingerprint())
     }
-}
-
-/// Rejects a peer's request with the given reason.
-fn not_handled(reason: impl ToString) -> CallError {
-    CallError::NotHandled(reason.to_string())
 }

@@ -18,7 +18,7 @@ use rules::member::Fingerprint;
 use super::forwarding::ForwardedRequest;
 use super::leader_watch::ElectionCause;
 use super::raft_node::RaftNode;
-use super::{Inner, join, not_handled};
+use super::{Inner, join};
 use crate::peers::link::split_snapshot;
 use crate::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
@@ -77,7 +77,7 @@ impl Inner {
     ) -> Result<&RaftNode, CallError> {
         let raft_node = self.context.joined()?;
         if self.rivals.is_fenced() {
-            return Err(not_handled(
+            return Err(CallError::not_handled(
                 "this node has been fenced and is shutting down",
             ));
         }
@@ -101,7 +101,7 @@ impl Inner {
         // If this node's disk was restored, its old vote may be the only evidence of that. The peer
         // must see it in a hello before a Raft message gets the chance to overwrite it.
         if !self.context.peers.trusts_this_node(peer.id) {
-            return Err(not_handled(
+            return Err(CallError::not_handled(
                 "this node is still waiting for the sender to confirm that it is trusted",
             ));
         }
@@ -118,16 +118,17 @@ impl Inner {
                 self.gossip.serve(raft_node, peer, request.kind, body).await
             }
             RequestKind::Join => {
-                codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled)
+                codec::encode(&join::binding_for(raft_node, peer)?).map_err(CallError::not_handled)
             }
-            RequestKind::Stop | RequestKind::Card => Err(not_handled(
+            RequestKind::Stop | RequestKind::Card => Err(CallError::not_handled(
                 "announcements and fencing orders cannot be sent as member requests",
             )),
-            RequestKind::Watch => Err(not_handled("a watch request has no response")),
+            RequestKind::Watch => Err(CallError::not_handled("a watch request has no response")),
             RequestKind::Raft => self.handle_raft(raft_node, peer, &body).await,
             RequestKind::Snapshot => self.install_snapshot(raft_node, peer, &body).await,
             RequestKind::Forward => {
-                let request: ForwardedRequest = codec::decode(&body).map_err(not_handled)?;
+                let request: ForwardedRequest =
+                    codec::decode(&body).map_err(CallError::not_handled)?;
                 self.forward_handler
                     .handle(&self.context, &raft_node.replica, request, peer.id)
                     .await
@@ -141,7 +142,7 @@ impl Inner {
         peer: Peer,
         body: &[u8],
     ) -> Result<Vec<u8>, CallError> {
-        let request: Request = codec::decode_form(body).map_err(not_handled)?;
+        let request: Request = codec::decode_form(body).map_err(CallError::not_handled)?;
         check_same_sender(peer, request.sender())?;
         if let Request::Vote(request) | Request::PreVote(request) = &request {
             self.leader_monitor
@@ -152,7 +153,10 @@ impl Inner {
         let response = match request {
             Request::Append(request) => {
                 let _permit = self.leader_monitor.acquire_append_permit().await?;
-                let appended = raft.append_entries(request).await.map_err(not_handled)?;
+                let appended = raft
+                    .append_entries(request)
+                    .await
+                    .map_err(CallError::not_handled)?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     self.leader_monitor.record_append(raft_node);
                 }
@@ -160,7 +164,7 @@ impl Inner {
             }
             Request::Vote(request) => {
                 let LeaderId { term, voted_for } = request.vote.leader_id;
-                let vote = raft.vote(request).await.map_err(not_handled)?;
+                let vote = raft.vote(request).await.map_err(CallError::not_handled)?;
                 if vote.vote_granted {
                     raft_node.replica.auditor().emit(|| AuditEvent::Vote {
                         term,
@@ -180,14 +184,16 @@ impl Inner {
                 raft.handle_transfer_leader(request)
                     .await
                     .map(Response::TransferLeader)
-                    .map_err(not_handled)?
+                    .map_err(CallError::not_handled)?
             }
             Request::Snapshot { .. } => {
-                return Err(not_handled("a snapshot must be sent as a snapshot request"));
+                return Err(CallError::not_handled(
+                    "a snapshot must be sent as a snapshot request",
+                ));
             }
         };
 
-        codec::encode_form(&response).map_err(not_handled)
+        codec::encode_form(&response).map_err(CallError::not_handled)
     }
 
     async fn install_snapshot(
@@ -197,11 +203,11 @@ impl Inner {
         body: &[u8],
     ) -> Result<Vec<u8>, CallError> {
         let (request, data) =
-            split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
-        let request: Request = codec::decode_form(request).map_err(not_handled)?;
+            split_snapshot(body).ok_or_else(|| CallError::not_handled("truncated snapshot"))?;
+        let request: Request = codec::decode_form(request).map_err(CallError::not_handled)?;
         check_same_sender(peer, request.sender())?;
         let Request::Snapshot { vote, meta, .. } = request else {
-            return Err(not_handled(
+            return Err(CallError::not_handled(
                 "the snapshot request does not contain a snapshot",
             ));
         };
@@ -221,7 +227,7 @@ impl Inner {
                 .raft
                 .append_entries(commit)
                 .await
-                .map_err(not_handled)?;
+                .map_err(CallError::not_handled)?;
         }
 
         let snapshot = SnapshotOf::<Types, _> {
@@ -229,14 +235,14 @@ impl Inner {
             snapshot: data.to_vec(),
         };
         let installed = raft_node.raft.install_full_snapshot(vote, snapshot).await;
-        let response = Response::Snapshot(installed.map_err(not_handled)?);
-        codec::encode_form(&response).map_err(not_handled)
+        let response = Response::Snapshot(installed.map_err(CallError::not_handled)?);
+        codec::encode_form(&response).map_err(CallError::not_handled)
     }
 }
 
 fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {
     node.upgrade()
-        .ok_or_else(|| not_handled("this node is shutting down"))
+        .ok_or_else(|| CallError::not_handled("this node is shutting down"))
 }
 
 /// **Invariant:** the connection's node key identifies the sender, whatever the message claims.

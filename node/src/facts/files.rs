@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use raft_store::disk;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -32,8 +32,8 @@ use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
 use crate::keys::Keyring;
 use crate::metrics::{Faults, Metrics};
+use crate::peers::diagnosis::unreachable_reason;
 use crate::peers::peer_table::PeerState;
-use crate::peers::tls_transport::unreachable_reason;
 use crate::witness::Witness;
 
 /// Gathers facts from the node's components, and exchanges diagnostics with its peers.

@@ -7,8 +7,8 @@ use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
 use super::{Observer, store};
-use crate::cluster::{View, rotating_batch};
-use crate::hello::{WitnessRecords, WitnessReport};
+use crate::cluster::View;
+use crate::hello::{WitnessRecords, WitnessReport, rotating_batch};
 
 /// Stores the proofs of other signers, so that a restart doesn't resolve their alert.
 pub(super) const FILE: &str = "other-signers.json";

@@ -7,7 +7,7 @@
 //! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional
 //! fields, but binary payloads can't change at all.
 
-pub(crate) mod announcement;
+pub mod announcement;
 pub(crate) mod baseline;
 mod delta;
 mod payloads;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use hsm::parent::Ceremony;
 use hsm::{CopyRequest, KeyName, WrappedKey};
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
 use ring::rand::SystemRandom;
 use rules::NodeId;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hsm::parent::{CachedPinStore, Ceremony, PinStore as _, SharedPinStore, TokenConfig};
 use hsm::{HsmError, HsmErrorKind};
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};

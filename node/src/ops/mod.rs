@@ -13,7 +13,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use serde_json::{Value, json};
 use status::Overview;
 use tokio::net::TcpListener;

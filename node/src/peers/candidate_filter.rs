@@ -131,7 +131,8 @@ pub(crate) mod tests {
     use raft_store::data_dir::DataDir;
     use raft_store::hello::{Boot, Hello};
     use rules::ClusterId;
-    use rules::member::{DiskHealth, Fingerprint, Power};
+    use rules::health::{DiskHealth, Power};
+    use rules::member::Fingerprint;
 
     use super::*;
     use crate::peers::peer_table::NumberedHello;

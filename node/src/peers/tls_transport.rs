@@ -15,16 +15,13 @@ use tokio::net::{TcpListener, TcpStream};
 use super::accept::{ServerConfigs, serve};
 use super::addresses::Addresses;
 use super::join_protocol::SharedOperatorService;
+use super::peer_client::PeerClient;
 use super::pins::PinSet;
 use super::probe::{self, Timeouts};
 use super::tls::OwnKey;
 use super::transport::{
     CallError, PeerMessage, PeerRequest, PeerService, Transport, TransportError,
 };
-
-pub(crate) use super::diagnosis::unreachable_reason;
-pub(crate) use super::peer_client::PeerClient;
-pub use super::probe::{call_anonymously, fetch_fingerprint};
 
 /// How long a discovery probe tries to connect. A competing node can start at any moment, and a
 /// short timeout ensures that a fresh probe reaches it soon afterward.

@@ -151,3 +151,10 @@ pub enum CallError {
     #[error("no response: {0}")]
     Unknown(String),
 }
+
+impl CallError {
+    /// Rejects a peer's request with the given reason.
+    pub(crate) fn not_handled(reason: impl ToString) -> Self {
+        Self::NotHandled(reason.to_string())
+    }
+}

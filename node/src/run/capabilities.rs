@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::state_machine::run_blocking;
-use rules::member::{DiskHealth, Power};
+use raft_store::runtime::run_blocking;
+use rules::health::{DiskHealth, Power};
 use rules::state::SignatureMode;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ use crate::keys::Keyring;
 
 /// Publishes this node's capabilities every `interval`, and immediately when a keystore changes or
 /// a drain starts. Runs until aborted.
-pub async fn watch(
+pub async fn watch_capabilities(
     cluster: Cluster,
     keyring: Arc<Keyring>,
     mut draining: watch::Receiver<bool>,

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use rules::member::Power;
+use rules::health::Power;
 use tezos::user_input::trim;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;

@@ -4,7 +4,7 @@ use raft_store::audit::{AuditEvent, AuditedWatermark, Auditor};
 use raft_store::replica::Released;
 use raft_store::types::EntryId;
 use rules::command::Refusal;
-use rules::lost_cluster::FencingOrder;
+use rules::fencing::FencingOrder;
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;

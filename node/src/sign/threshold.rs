@@ -13,8 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::replica::{AuthenticatedRequest, Grant, PartialGrant, Replica, Signed};
-use raft_store::runtime::in_current_process;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::{in_current_process, run_blocking};
 use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};

@@ -12,7 +12,7 @@ use rules::member::Member;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::CodecError;
+use super::error::CodecError;
 use crate::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
 // These fail to compile if openraft's `serde` feature is ever enabled.

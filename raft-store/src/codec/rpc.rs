@@ -8,7 +8,7 @@ use rules::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 
-use super::CodecError;
+use super::error::CodecError;
 use super::forms::{Form, SerdeForm};
 use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote};
 

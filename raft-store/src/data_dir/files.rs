@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::path::Path;
 
-use rules::member::DiskHealth;
+use rules::health::DiskHealth;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

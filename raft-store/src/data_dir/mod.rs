@@ -40,7 +40,8 @@ use std::sync::Arc;
 use std::{fs, io, thread};
 
 use parking_lot::Mutex;
-use rules::member::{DiskHealth, Fingerprint};
+use rules::health::DiskHealth;
+use rules::member::Fingerprint;
 use zeroize::Zeroizing;
 
 use self::directory::Directory;

@@ -6,7 +6,7 @@
 
 use std::{fs, io, path::Path};
 
-use rules::member::DiskHealth;
+use rules::health::DiskHealth;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// The size of the reserve, which is enough for RocksDB's next few files.

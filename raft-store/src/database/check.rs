@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use openraft::LogIdOptionExt as _;
 use rules::mutant::{self, Mutant};
 
+use super::backend::Database;
 use super::rows::{self, APPLIED, COMMITTED, ColumnFamilyId, PURGED, VOTE};
-use super::{Database, DurableExtent, StoreError};
+use super::{DurableExtent, StoreError};
 use crate::types::{LogId, Vote, display_or_none};
 
 /// A summary of what a database contained when it was opened.

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use rules::mutant::{self, Mutant};
 use tokio::sync::{oneshot, watch};
 
+use super::backend::{Database, Row};
 use super::check::Inventory;
 use super::entry_cache::EntryCache;
 use super::progress::{Effect, Waiter};
@@ -25,7 +26,7 @@ use super::rows::{
     self, APPLIED, Batch, COMMITTED, ColumnFamilyId, MEMBERSHIP, PURGED, STATE_ROW_END,
     STATE_ROW_PREFIX, VOTE,
 };
-use super::{Database, DurableExtent, Row, StoreError, TornTail};
+use super::{DurableExtent, StoreError, TornTail};
 use crate::audit::{AuditedEntry, Auditor};
 use crate::codec::MAX_FRAME;
 use crate::runtime::run_blocking;

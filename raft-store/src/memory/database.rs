@@ -6,9 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{ENOSPC, MemoryDisk, fail, notify_driver};
+use crate::database::StoreError;
+use crate::database::backend::{Database, Rows};
 use crate::database::progress::{Completion, Progress};
 use crate::database::rows::{Batch, ColumnFamilyId, Write};
-use crate::database::{Database, Rows, StoreError};
 use crate::snapshot;
 use crate::types::SnapshotMeta;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rules::member::DiskHealth;
+use rules::health::DiskHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::MemoryDisk;

@@ -23,8 +23,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::backend;
 use super::wal::{self, Wal};
-use crate::database::{Database, StoreError, TornTail};
+use crate::database::backend::Database;
+use crate::database::{StoreError, TornTail};
 use crate::disk;
 use crate::rollback_guard::RollbackGuard;
 
@@ -179,7 +181,7 @@ fn try_truncation_on_copy(
     disk::truncate(&copy.join(name), torn.readable)?;
 
     let (database, mut inventory) =
-        super::load(&copy, snapshot).map_err(|error| error.with_path(&copy, dir))?;
+        backend::load(&copy, snapshot).map_err(|error| error.with_path(&copy, dir))?;
     inventory.sequence = Some(torn.sequence);
     let database: &dyn Database = &database;
     let committed = match guard.committed {

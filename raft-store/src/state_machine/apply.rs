@@ -16,7 +16,7 @@ use rules::state::State;
 use super::applied::{self, Applied};
 use super::rows;
 use crate::audit::{AuditEvent, AuditedWatermark, Auditor};
-use crate::database::Row;
+use crate::database::backend::Row;
 use crate::types::{Entry, EntryPayload, LogId, Membership, StoredMembership};
 
 /// Applies one entry. This writes nothing to disk, because a committed entry is already durable on

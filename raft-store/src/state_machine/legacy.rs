@@ -19,7 +19,10 @@ pub(super) fn migrate_rows(log: &Log) -> io::Result<()> {
     }
 
     let (state, _hash) = rows::read(&rows)?;
-    log.publish_snapshot(&meta, &snapshot_format::write(meta.last_log_id, &state)?)?;
+    log.publish_snapshot(
+        &meta,
+        &snapshot_format::write_snapshot(meta.last_log_id, &state)?,
+    )?;
     log.delete_legacy_rows(None)
 }
 
@@ -39,7 +42,10 @@ pub(crate) fn convert(log: &Log, format: u16) -> io::Result<()> {
     let mut state = rows::read_without_hash(rows)?;
     state.format = format;
     apply_membership(&mut state, meta.last_membership.membership());
-    log.publish_snapshot(&meta, &snapshot_format::write(meta.last_log_id, &state)?)?;
+    log.publish_snapshot(
+        &meta,
+        &snapshot_format::write_snapshot(meta.last_log_id, &state)?,
+    )?;
 
     // Purge the applied entries too. Those builds enforced a different limit when applying them, so
     // a new node that replayed them could diverge. It must receive the snapshot instead.

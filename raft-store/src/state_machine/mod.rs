@@ -27,11 +27,11 @@ pub use self::applied::GRANTED_LEVELS_MAX;
 use self::applied::{Applied, lock_for_writing};
 use self::apply::{apply_entry, emit_changes};
 pub use self::reader::{StateReader, StateRef};
-pub use self::snapshot_format::write as write_snapshot;
+pub use self::snapshot_format::write_snapshot;
 pub use self::state_hash::StateHash;
 use crate::audit::Auditor;
 use crate::database::Log;
-pub use crate::runtime::{lock_blocking, run_blocking};
+use crate::runtime::run_blocking;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types};
 
 /// An openraft node that drives a [`StateMachine`].
@@ -176,7 +176,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Vec<u8>>> {
         let meta = self.meta.clone();
         let snapshot = run_blocking(|| {
-            let bytes = snapshot_format::write(meta.last_log_id, &self.state)?;
+            let bytes = write_snapshot(meta.last_log_id, &self.state)?;
             self.log.publish_snapshot(&meta, &bytes)?;
             Ok::<_, io::Error>(bytes)
         })?;

@@ -19,7 +19,7 @@ use serde_bytes::ByteBuf;
 use super::StateHash;
 use super::rows::{self, damaged};
 use crate::codec::{self, NewerFormat, SerdeForm as _, forms::Form};
-use crate::database::Row;
+use crate::database::backend::Row;
 use crate::types::{LogId, SnapshotMeta};
 
 const MAGIC: &[u8; 4] = b"QRSN";
@@ -27,7 +27,7 @@ const FORMAT: u16 = 1;
 const CHECKSUM_LEN: usize = 32;
 
 /// Encodes a snapshot of `state`, which has applied everything up to `last`.
-pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
+pub fn write_snapshot(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
     #[cfg(feature = "mutants")]
     let state = &apply_mutants(state);
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::database::Row;
+use crate::database::backend::Row;
 
 /// The version of the row encoding. Hashes with different layouts can't be compared.
 const LAYOUT: u8 = 1;

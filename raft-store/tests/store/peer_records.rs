@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use raft_store::hello::{Boot, Hello, PeerCheckError, PeerRecord};
 use raft_store::types::Vote;
-use rules::member::{DiskHealth, Fingerprint, Power};
+use rules::health::{DiskHealth, Power};
+use rules::member::Fingerprint;
 use rules::{ClusterId, NodeId};
 
 use crate::entries::id;

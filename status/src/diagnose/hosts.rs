@@ -1,6 +1,6 @@
 //! Warns about the disk, network, power supply and clock of a node that is still working.
 
-use rules::member::{DiskHealth, Power};
+use rules::health::{DiskHealth, Power};
 
 use crate::phrasing::duration;
 use crate::{Code, Facts, NodeReport, Problem, Severity};

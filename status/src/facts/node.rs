@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
-use rules::member::{DiskHealth, Fingerprint, Power};
+use rules::health::{DiskHealth, Power};
+use rules::member::Fingerprint;
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
 //! Fixtures: the facts of a healthy cluster, and helpers that introduce common failures.
 
 use rules::NodeId;
-use rules::member::{Fingerprint, Power};
+use rules::health::Power;
+use rules::member::Fingerprint;
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
     Delegate, DelegateKey, Facts, KeyFacts, NodeDiagnostics, NodeFacts, NodeReport, Reason,

@@ -1,6 +1,7 @@
 //! Failures that can befall a healthy cluster. `screens.txt` records the output for each.
 
-use rules::member::{DiskHealth, Fingerprint, Power};
+use rules::health::{DiskHealth, Power};
+use rules::member::Fingerprint;
 use rules::state::{KeyRole, NodeStatus};
 use rules::{ClusterId, NodeId};
 use status::{

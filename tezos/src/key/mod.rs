@@ -1,13 +1,15 @@
 //! Public, secret, encrypted and threshold keys, compatible with Octez.
 
 mod encrypted;
+mod encryption;
 mod hash;
 mod public;
 mod scalar;
 mod secret;
 mod sharing;
 
-pub use encrypted::{DecryptError, EncryptedSecretKey};
+pub use encrypted::EncryptedSecretKey;
+pub use encryption::DecryptError;
 pub use hash::PublicKeyHash;
 pub use public::{PublicKey, Verified, VerifyError};
 pub use secret::{RandomnessError, SecretKey};

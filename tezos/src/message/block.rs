@@ -3,8 +3,9 @@
 //! The watermark needs only the chain, level and round. The remaining fields are still read and
 //! cross-checked, so that a header in an unknown layout is refused rather than misread.
 
+use super::DecodeError;
+use super::header::{Header, Kind};
 use super::reader::Reader;
-use super::{DecodeError, Header, Kind};
 use crate::{ChainId, Level, LevelRound, Round};
 
 /// The fitness version of Tenderbake (Octez, `constants_repr.ml`, `fitness_version_number`).

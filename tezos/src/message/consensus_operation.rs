@@ -4,9 +4,10 @@
 //! that their signatures can be aggregated. The slot shifts the level and round by two bytes, so we
 //! accept only the layout that matches the key's curve.
 
+use super::DecodeError;
+use super::header::{Header, Kind};
 use super::natural;
 use super::reader::Reader;
-use super::{DecodeError, Header, Kind};
 use crate::{ChainId, Curve, LevelRound};
 
 pub(super) const PREATTESTATION: u8 = 20;

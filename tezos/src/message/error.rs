@@ -1,7 +1,9 @@
 //! The error type for decoding messages. Its text is sent to the baker, and ends up in the baker's
 //! log.
 
-use super::{Kind, OperationName, PROTOCOLS};
+use super::OperationName;
+use super::header::Kind;
+use super::protocols::PROTOCOLS;
 use crate::Curve;
 
 /// The reason that a message is malformed or unsupported. Offsets count from the magic byte.

@@ -2,7 +2,7 @@
 //! the chain monitor can verify its signature and compare it with the watermark.
 
 use super::consensus_operation::{BLS_PREATTESTATION, PREATTESTATION};
-use super::{ConsensusMessage, PREATTESTATION_MAGIC, SignableMessage};
+use super::signable::{ConsensusMessage, PREATTESTATION_MAGIC, SignableMessage};
 use crate::{ChainId, Curve, LevelRound, base58};
 
 /// The prefixes of a block hash, `B...`, and of a payload hash, `vh...`.

@@ -16,9 +16,10 @@ use serde::Deserialize;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
-use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, STEP_TIMEOUT};
+use crate::real::machine::{DiskKind, NODES};
+use crate::real::requirement::Requirement;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::STEP_TIMEOUT;
 
 /// The path in Debian's package `libfaketime`.
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";

@@ -9,7 +9,8 @@ use rand::RngExt as _;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::requirement::Requirement;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::STEP_TIMEOUT;
 
 pub(crate) const ALL: &[Scenario] = &[

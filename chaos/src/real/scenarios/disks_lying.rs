@@ -13,10 +13,10 @@ use crate::real::baker::{Baker, Decision};
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
-use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
+use crate::real::machine::{DiskKind, NODES};
+use crate::real::requirement::Requirement;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
-use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

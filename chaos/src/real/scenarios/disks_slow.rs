@@ -11,9 +11,10 @@ use status::Code;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
-use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, STEP_TIMEOUT};
+use crate::real::machine::{DiskKind, NODES};
+use crate::real::requirement::Requirement;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::STEP_TIMEOUT;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

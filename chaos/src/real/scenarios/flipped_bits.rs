@@ -19,9 +19,10 @@ use crate::real::audit;
 use crate::real::context::ScenarioContext;
 use crate::real::copies::{self, ClonedNode};
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
-use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, STEP_TIMEOUT};
+use crate::real::machine::{DiskKind, NODES};
+use crate::real::requirement::Requirement;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::STEP_TIMEOUT;
 
 pub(crate) const ALL: &[Scenario] = &[Scenario {
     name: "flipped bits in every file",

@@ -7,10 +7,9 @@ use node::run::audit::monotonic_us;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
+use crate::real::machine::{DiskKind, NODES};
 use crate::real::network::{LOAD_BALANCER, NEEDS, Network, Routing};
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

@@ -9,9 +9,10 @@ use node::run::audit::monotonic_us;
 use crate::real::context::ScenarioContext;
 use crate::real::control_group::ControlGroup;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
-use crate::real::scenario::{Requirement, SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, STEP_TIMEOUT};
+use crate::real::machine::{DiskKind, NODES};
+use crate::real::requirement::Requirement;
+use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
+use crate::real::world::STEP_TIMEOUT;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

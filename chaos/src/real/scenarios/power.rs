@@ -6,10 +6,10 @@ use rand::RngExt as _;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
+use crate::real::machine::NODES;
 use crate::real::network::NEEDS_WITH_FUSE;
 use crate::real::power::{Fsync, SURVIVAL_MODES};
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

@@ -12,9 +12,10 @@ use rand::RngExt as _;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
+use crate::real::machine::NODES;
 use crate::real::network::NEEDS_WITH_FUSE;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::world::{NODES, STEP_TIMEOUT};
+use crate::real::world::STEP_TIMEOUT;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

@@ -13,7 +13,7 @@ use node::sign::chain_head::ChainHead;
 use node::witness::Witness;
 use raft_store::audit::AuditSink;
 use raft_store::runtime;
-use rules::member::Power;
+use rules::health::Power;
 use tokio::sync::watch;
 
 use super::{Host, Membership, RunningNode};

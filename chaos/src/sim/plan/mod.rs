@@ -15,8 +15,7 @@ use super::key_plan::{KeyPlan, draw_keys};
 use super::network::{LinkConditions, Machine};
 use super::rng::{RngStream, SimRng};
 use super::shares;
-pub use super::theme::Theme;
-use super::theme::{DRILL_COUNT, KEYSTORE_CHANGES};
+use super::theme::{DRILL_COUNT, KEYSTORE_CHANGES, Theme};
 use super::time::ms;
 
 /// The chain of almost all messages.

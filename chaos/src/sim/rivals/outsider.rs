@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use cli::dev::message::consensus;
-use node::cluster::{Announcement, LastSigned};
+use node::hello::announcement::{Announcement, LastSigned};
 use node::peers::transport::{PeerMessage, PeerRequest, RequestKind};
 use raft_store::codec;
 use raft_store::hello::Boot;
 use rules::ClusterId;
-use rules::lost_cluster::FencingOrder;
+use rules::fencing::FencingOrder;
 use rules::member::Fingerprint;
 use tezos::{Curve, Kind, Level};
 use tokio::time::sleep;

@@ -181,7 +181,7 @@ fn no_help_line_exceeds_the_width() {
 #[test]
 fn man_pages_and_completions_cover_every_command() {
     let dir = tempfile::tempdir().unwrap();
-    package_files::write(dir.path()).unwrap();
+    package_files::write(&Cli::command(), dir.path()).unwrap();
     let read = |file: &str| fs::read_to_string(dir.path().join(file)).expect(file);
     let completions = read("_quorate");
 

@@ -299,7 +299,7 @@ fn legacy_value_names_are_accepted_r34() {
     }
 
     for name in ["Unknown", "Mains", "Battery", "LowBattery"] {
-        let power = serde_json::from_value::<rules::member::Power>(name.into());
+        let power = serde_json::from_value::<rules::health::Power>(name.into());
         assert_eq!(format!("{:?}", power.unwrap()), name);
     }
 }

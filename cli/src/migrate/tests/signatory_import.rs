@@ -4,7 +4,7 @@ use super::*;
 
 fn parse_entries(kinds: &str) -> Vec<ForeignWatermark> {
     let text = format!(r#"{{ "{TZ1}": {{ {kinds} }} }}"#);
-    signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap()
+    signatory::watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap()
 }
 
 /// A file as Signatory writes it, with each hash encoded as a block payload hash.
@@ -36,7 +36,7 @@ const SAMPLE: &str = r#"{
 /// Signatory stores the payload round of a block. The block itself may have a later round.
 #[test]
 fn a_block_watermark_closes_its_whole_level() {
-    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, SAMPLE).unwrap();
+    let entries = signatory::watermarks("NetXdQprcVkpaWU.json", MAINNET, SAMPLE).unwrap();
     let imports = imports_for(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Block, 8_012_300, None)));
     assert!(imports.contains(&import(Kind::Preattestation, 8_012_347, Some(0))));
@@ -44,7 +44,7 @@ fn a_block_watermark_closes_its_whole_level() {
 
 #[test]
 fn the_higher_watermark_with_or_without_dal_counts() {
-    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, SAMPLE).unwrap();
+    let entries = signatory::watermarks("NetXdQprcVkpaWU.json", MAINNET, SAMPLE).unwrap();
     let imports = imports_for(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 8_012_347, Some(0))));
     assert_eq!(imports.len(), 3);
@@ -81,7 +81,7 @@ fn an_unknown_message_type_is_refused_rather_than_skipped() {
 #[test]
 fn a_tz4_attestation_level_is_trusted() {
     let text = SAMPLE.replace(TZ1, TZ4);
-    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap();
+    let entries = signatory::watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap();
     let imports = imports_for(TZ4, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 8_012_347, Some(0))));
 }
@@ -89,7 +89,7 @@ fn a_tz4_attestation_level_is_trusted() {
 #[test]
 fn a_version_1_file_is_refused_and_named_in_the_error() {
     let version_1 = format!(r#"{{ "block": {{ "{TZ1}": 7 }} }}"#);
-    let read = signatory_watermarks("/s/NetXdQprcVkpaWU.json", MAINNET, &version_1);
+    let read = signatory::watermarks("/s/NetXdQprcVkpaWU.json", MAINNET, &version_1);
     let error = read.unwrap_err();
     assert!(
         error.starts_with("/s/NetXdQprcVkpaWU.json: not a valid watermark file"),

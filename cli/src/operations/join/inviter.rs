@@ -8,7 +8,7 @@ use node::exit::{Exit, ExitError};
 use node::peers::invitation::{
     InvitationCode, JoinRequest, JoinResponse, Refusal, firewall_advice,
 };
-use node::peers::tls_transport::fetch_fingerprint;
+use node::peers::probe::fetch_fingerprint;
 use node::peers::{join_protocol, resolver};
 use rules::names::{Address, PEERS_PORT};
 use tokio::net::lookup_host;

@@ -2,7 +2,7 @@
 
 use node::exit::ExitError;
 use node::peers::invitation::JoinResponse;
-use node::peers::tls_transport::fetch_fingerprint;
+use node::peers::probe::fetch_fingerprint;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use rules::member::Member;

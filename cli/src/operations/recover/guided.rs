@@ -9,7 +9,7 @@ use std::slice;
 use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
-use node::peers::tls_transport::fetch_fingerprint;
+use node::peers::probe::fetch_fingerprint;
 use status::Status;
 use status::phrasing::{join_with_and, join_with_or};
 use tezos::PublicKeyHash;

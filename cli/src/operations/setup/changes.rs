@@ -5,7 +5,8 @@ use node::octez_node::OctezNode;
 use status::Status;
 use tezos::PublicKeyHash;
 
-use super::{Setup, alerts};
+use super::alerts;
+use super::options::Setup;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::onboarding::baker::Baker;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 
-use super::{Setup, alerts};
+use super::alerts;
+use super::options::Setup;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::host;

@@ -3,7 +3,7 @@
 use node::exit::ExitError;
 use status::phrasing::join_with_and;
 
-use super::Setup;
+use super::options::Setup;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::invite::Invite;

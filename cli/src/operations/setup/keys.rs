@@ -7,7 +7,7 @@ use node::exit::ExitError;
 use rules::state::{KeyRole, Policy};
 
 use super::first_run::Answers;
-use super::{Goal, Setup};
+use super::options::{Goal, Setup};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::onboarding::baker::Baker;

@@ -13,6 +13,7 @@ mod changes;
 mod first_run;
 mod grow;
 mod keys;
+mod options;
 mod quorum;
 mod start;
 
@@ -21,34 +22,14 @@ use std::path::PathBuf;
 use status::Status;
 
 use self::first_run::Answers;
+pub(crate) use self::options::{Goal, Setup};
 use self::quorum::{lacks_quorum, rule_out_other_causes};
-use super::host::HostOptions;
-use super::onboarding::add::Add;
 use super::onboarding::device::SignerChoice;
 use super::recover::guided;
 use super::{invite, next_steps, reconfigure, recovery_files, settings};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::ui::output;
-
-/// What the operator has asked for.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Goal {
-    /// Whatever this machine needs next.
-    Setup,
-    /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
-    Recovery,
-}
-
-/// The answers that the operator has given up front.
-pub(crate) struct Setup {
-    pub(crate) goal: Goal,
-    pub(crate) add: Add,
-    pub(crate) host: HostOptions,
-    pub(crate) heartbeat_url: Option<String>,
-    pub(crate) no_key: bool,
-    pub(crate) backups: Vec<PathBuf>,
-}
 
 impl Setup {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
@@ -153,11 +134,5 @@ impl Setup {
         let deferred = keys::enroll_or_defer(machine, self, answers, extra_backups).await?;
         machine.bootstrap_single().await?;
         grow::run(machine, self, deferred).await
-    }
-
-    /// Returns whether there are backups to recover from, either given now or left by an unfinished
-    /// recovery.
-    fn has_watermarks(&self, machine: &Machine) -> bool {
-        !self.backups.is_empty() || !recovery_files::pending(machine).is_empty()
     }
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use node::admin::AddressRequest;
 use node::exit::ExitError;
-use node::peers::tls_transport::fetch_fingerprint;
+use node::peers::probe::fetch_fingerprint;
 use rules::names::Address;
 use status::{NodeReport, Status};
 
-use super::Goal;
+use super::options::Goal;
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::Machine;

@@ -3,7 +3,7 @@
 use node::exit::{Exit, ExitError};
 use status::Status;
 
-use super::{Goal, Setup};
+use super::options::{Goal, Setup};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
-use rules::member::{DiskHealth, Power};
+use rules::health::{DiskHealth, Power};
 use tezos::PublicKeyHash;
 
 use crate::keys::Keyring;

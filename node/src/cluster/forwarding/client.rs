@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use tezos::{PublicKeyHash, sanitize};
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
-use crate::cluster::{Cluster, not_handled};
+use crate::cluster::Cluster;
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
@@ -75,18 +75,19 @@ impl Cluster {
         let context = &self.0.context;
         let raft_node = context.joined()?;
         if to == raft_node.binding.me {
-            return Err(not_handled(
+            return Err(CallError::not_handled(
                 "cannot forward a request from a node to itself",
             ));
         }
         let members = raft_node.members();
         let Some(member) = members.get(&to) else {
-            return Err(not_handled(
+            return Err(CallError::not_handled(
                 "the target node is not a member of the cluster",
             ));
         };
 
-        let body = codec::encode(&ForwardedRequest { remaining, action }).map_err(not_handled)?;
+        let body = codec::encode(&ForwardedRequest { remaining, action })
+            .map_err(CallError::not_handled)?;
         let response = context
             .clients
             .call_trusted(to, member, RequestKind::Forward, body, remaining)

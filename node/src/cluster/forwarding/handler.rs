@@ -10,7 +10,7 @@ use rules::NodeId;
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
 use crate::cluster::key_holder::{ForwardContext, KeyHolder, KeyReceiver};
 use crate::cluster::log_format::activate_format_for_forwarded;
-use crate::cluster::{Context, after, not_handled};
+use crate::cluster::{Context, after};
 use crate::peers::transport::CallError;
 
 /// Dispatches forwarded requests to the parts of the node that register here as they start.
@@ -74,7 +74,7 @@ impl ForwardHandler {
 
     fn key_holder(&self) -> Result<Arc<dyn KeyHolder>, CallError> {
         self.key_holder.lock().clone().ok_or_else(|| {
-            not_handled("this node cannot sign because it is starting or shutting down")
+            CallError::not_handled("this node cannot sign because it is starting or shutting down")
         })
     }
 
@@ -82,6 +82,6 @@ impl ForwardHandler {
         self.key_receiver
             .get()
             .and_then(Weak::upgrade)
-            .ok_or_else(|| not_handled("this node is starting"))
+            .ok_or_else(|| CallError::not_handled("this node is starting"))
     }
 }

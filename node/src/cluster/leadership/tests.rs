@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
-use rules::member::{DiskHealth, Power};
+use rules::health::{DiskHealth, Power};
 
 use super::policy::Reason::{
     DifferentKeys, Faster, Healthier, Leaving, MissingKey, Rotation, Slow, Stalled, Trial,

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::data_dir::DataDir;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use rules::member::Member;
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::Rivals;
-use crate::cluster::{Cluster, rotating_batch};
+use crate::cluster::Cluster;
 use crate::hello::announcement::{Claim, LastSigned};
-use crate::hello::{SignatureRecord, SigningHistory};
+use crate::hello::{SignatureRecord, SigningHistory, rotating_batch};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

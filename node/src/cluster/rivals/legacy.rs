@@ -16,7 +16,6 @@ use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::Rivals;
 use super::rule::LocalCluster;
-use crate::cluster::not_handled;
 use crate::hello::announcement::{Announcement, Claim};
 use crate::peers::transport::{CallError, RequestKind};
 
@@ -84,14 +83,14 @@ impl Rivals {
         sender: Fingerprint,
         body: &[u8],
     ) -> Result<Vec<u8>, CallError> {
-        let message: LegacyMessage = codec::decode(body).map_err(not_handled)?;
+        let message: LegacyMessage = codec::decode(body).map_err(CallError::not_handled)?;
         let cluster = message.cluster;
         let announcement =
             self.with_local_cluster(|local| self.translate_legacy(local, sender, Some(message)));
         self.on_announcement(sender, announcement).await;
 
         let reply = LegacyMessage::about(cluster, &self.own_announcement().await);
-        codec::encode(&reply).map_err(not_handled)
+        codec::encode(&reply).map_err(CallError::not_handled)
     }
 
     /// Builds the announcement that a current version would have sent in place of `message`.

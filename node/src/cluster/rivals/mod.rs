@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use rules::lost_cluster::FencingSignatures;
 use rules::member::Fingerprint;
 use rules::state::State;

@@ -20,9 +20,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::Rivals;
-use crate::cluster::{Cluster, not_handled};
+use crate::cluster::Cluster;
 use crate::hello::announcement::{Announcement, Claim, DISCOVERY_TIME, NODES_MAX};
-use crate::peers::tls_transport;
+use crate::peers::probe;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -251,7 +251,7 @@ impl Rivals {
         }
 
         self.on_announcement(sender, announcement).await;
-        codec::encode(&self.own_announcement().await).map_err(not_handled)
+        codec::encode(&self.own_announcement().await).map_err(CallError::not_handled)
     }
 
     /// Returns this node's announcement. If the node is being fenced, waits for its final report.
@@ -322,8 +322,7 @@ pub async fn fetch_announcement(address: &Address) -> Option<(Fingerprint, Optio
     };
     let body = codec::encode(&anonymous).ok()?;
 
-    let (sender, response) =
-        tls_transport::call_anonymously(address, RequestKind::Card, body).await?;
+    let (sender, response) = probe::call_anonymously(address, RequestKind::Card, body).await?;
     let announcement = response.and_then(|response| decode_announcement(&response.body));
     Some((sender, announcement.ok()))
 }
@@ -332,5 +331,5 @@ fn decode_announcement(body: &[u8]) -> Result<Announcement, CallError> {
     codec::decode(body)
         .ok()
         .filter(Announcement::is_valid)
-        .ok_or_else(|| not_handled("invalid cluster announcement"))
+        .ok_or_else(|| CallError::not_handled("invalid cluster announcement"))
 }

@@ -14,8 +14,9 @@ use serde::de::DeserializeOwned;
 use test_kit::hostile::{MARK, MessageGenerator, TEXT};
 use tezos::{ChainId, Curve, Digest, SecretKey};
 
+use crate::cluster::NodeShares;
 use crate::cluster::hello_channel::HelloReply;
-use crate::cluster::{Announcement, NodeShares};
+use crate::hello::announcement::Announcement;
 use crate::keys::KeyStatus;
 use crate::keys::delivery::Receipt;
 use crate::peers::invitation::{JoinRequest, JoinResponse};

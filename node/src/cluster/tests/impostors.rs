@@ -11,9 +11,9 @@ use rules::{ClusterId, NodeId};
 use super::world::World;
 use crate::cluster::hello_channel::HelloReply;
 use crate::peers::addresses::Addresses;
+use crate::peers::peer_client::PeerClient;
 use crate::peers::peer_table::NumberedHello;
 use crate::peers::tls::OwnKey;
-use crate::peers::tls_transport::PeerClient;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 use crate::peers::trust::PeerTrust;
 

@@ -157,7 +157,7 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
         .hello
         .as_mut()
         .unwrap();
-    standby.disk = rules::member::DiskHealth::Full;
+    standby.disk = rules::health::DiskHealth::Full;
     assert_eq!(
         view.fault_tolerance(&without_key, &Times::default()),
         Some(0)

@@ -1,6 +1,7 @@
 //! Files that were saved on Windows, pasted from a web page or written in shell syntax.
 
 use super::*;
+use crate::config::load::BYTES_MAX;
 
 /// Returns the configuration in a file with these bytes.
 fn load(bytes: &[u8]) -> Result<Config, String> {

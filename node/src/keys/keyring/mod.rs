@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use raft_store::replica::Replica;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use rules::state::{Policy, SignatureMode, State};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use raft_store::replica::Replica;
-use raft_store::state_machine::{lock_blocking, run_blocking};
+use raft_store::runtime::{lock_blocking, run_blocking};
 use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 
 use crate::config::Config;

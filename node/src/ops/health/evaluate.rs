@@ -1,7 +1,7 @@
 //! The readiness checks behind `/readyz` and `/leader`.
 
 use rules::NodeId;
-use rules::member::DiskHealth;
+use rules::health::DiskHealth;
 use status::Verdict;
 use tokio::time::Instant;
 

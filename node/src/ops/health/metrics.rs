@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMet
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use raft_store::replica::{Replica, system_clock};
-use rules::member::DiskHealth;
+use rules::health::DiskHealth;
 use status::OldNode;
 use tezos::{LevelRound, PublicKeyHash};
 

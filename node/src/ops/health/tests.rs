@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use rules::NodeId;
-use rules::member::DiskHealth;
+use rules::health::DiskHealth;
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

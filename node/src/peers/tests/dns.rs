@@ -6,7 +6,8 @@ use std::thread;
 use rules::NodeId;
 
 use super::*;
-use crate::peers::tls_transport::{TlsTransport, fetch_fingerprint};
+use crate::peers::probe::fetch_fingerprint;
+use crate::peers::tls_transport::TlsTransport;
 use crate::peers::transport::Transport as _;
 
 /// Longer than the connect timeouts, but shorter than the resolver's retry interval.

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use raft_store::audit::{AuditEvent, AuditSink};
 use raft_store::data_dir::file_id;
-use raft_store::state_machine::run_blocking;
+use raft_store::runtime::run_blocking;
 use rules::NodeId;
 use rustix::fs::{Access, access};
 use rustix::time::{ClockId, clock_gettime};

@@ -16,7 +16,8 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::hello::{Hello, PeerCheckError};
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::rollback_guard::{RollbackError, RollbackGuard};
-use rules::member::{DiskHealth, Fingerprint, Member, Power};
+use rules::health::{DiskHealth, Power};
+use rules::member::{Fingerprint, Member};
 use rules::{ClusterId, NodeId};
 use test_kit::copy;
 

@@ -220,7 +220,7 @@ impl SignerFormat {
                 Self::Signatory => {
                     let files = signer_files::read_signatory(path, now)?;
                     migrate::collect_all_errors(files.iter().map(|(chain, file)| {
-                        migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
+                        migrate::signatory::watermarks(&file.name, &chain.to_string(), &file.text)
                     }))
                 }
                 Self::OctezBaker => {

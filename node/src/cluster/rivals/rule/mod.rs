@@ -22,7 +22,8 @@
 use std::collections::BTreeSet;
 
 use rules::command::OperatorCommand;
-use rules::lost_cluster::{FencingOrder, FencingSignatures, LostCluster, LostNode};
+use rules::fencing::FencingOrder;
+use rules::lost_cluster::{FencingSignatures, LostCluster, LostNode};
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::state::{Chains, EnrolledKey, NodeStatus, State};

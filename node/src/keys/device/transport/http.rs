@@ -5,7 +5,8 @@ use std::time::Duration;
 use client::{Client, ClientError, Options};
 use tezos::{PublicKey, PublicKeyHash, Signature};
 
-use super::{AuthorizedMessage, CHECK_MESSAGE, UpstreamError, length_prefixed};
+use super::UpstreamError;
+use super::message::{AuthorizedMessage, CHECK_MESSAGE, length_prefixed};
 use crate::config::SignerAddress;
 
 const OPERATION_MAGIC_BYTE: u8 = 3;

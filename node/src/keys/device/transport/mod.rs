@@ -4,6 +4,7 @@
 
 mod error;
 mod http;
+mod message;
 mod socket;
 
 #[cfg(test)]
@@ -14,11 +15,9 @@ use futures_util::future::BoxFuture;
 use tezos::{PublicKey, PublicKeyHash, Signature};
 
 pub use self::error::UpstreamError;
+pub use self::message::AuthorizedMessage;
 pub use self::socket::ask_public_key;
 use crate::config::SignerAddress;
-
-/// The payload of a health check.
-const CHECK_MESSAGE: &[u8] = b"Quorate checks this signer.";
 
 /// The transport to an upstream signer, which the simulator replaces with a model.
 ///
@@ -36,19 +35,6 @@ pub trait UpstreamTransport: std::fmt::Display + Send + Sync {
         key: &'a PublicKey,
         message: &'a AuthorizedMessage,
     ) -> BoxFuture<'a, Result<Signature, UpstreamError>>;
-}
-
-/// A message taken from a grant or a permit.
-///
-/// Only the device keystore can construct this type, so no other code can use an
-/// [`UpstreamTransport`] to sign arbitrary bytes.
-#[derive(Debug)]
-pub struct AuthorizedMessage(pub(super) Vec<u8>);
-
-impl AuthorizedMessage {
-    pub fn bytes(&self) -> &[u8] {
-        &self.0
-    }
 }
 
 impl UpstreamTransport for SignerAddress {
@@ -76,10 +62,4 @@ impl UpstreamTransport for SignerAddress {
             Self::Tcp(_) | Self::Unix(_) => socket::sign(self, key, message).boxed(),
         }
     }
-}
-
-/// Encodes a variable-length field in Octez's binary format.
-fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-    [&length.to_be_bytes(), bytes].concat()
 }

@@ -8,7 +8,8 @@ use tezos::{Curve, PublicKey, PublicKeyHash, Signature};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::{AuthorizedMessage, CHECK_MESSAGE, UpstreamError, length_prefixed};
+use super::UpstreamError;
+use super::message::{AuthorizedMessage, CHECK_MESSAGE, length_prefixed};
 use crate::config::SignerAddress;
 
 // Request tags.

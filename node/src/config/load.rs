@@ -1,0 +1,55 @@
+//! Reads `node.toml` into a [`Config`].
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use tezos::sanitize::shell_quote;
+
+use super::checker::Checker;
+use super::raw::RawConfig;
+use super::{Config, DEFAULT_CONFIG_PATH, Diagnostics};
+use crate::exit::{Exit, ExitError};
+use crate::input;
+
+/// The maximum size of a `node.toml`. This is many times the size of the example with all settings.
+pub(super) const BYTES_MAX: usize = 256 * 1024;
+
+impl Config {
+    /// Reads and validates a configuration file.
+    pub fn load(file: &Path) -> Result<Self, ExitError> {
+        let text = input::read_text_file(file, BYTES_MAX).map_err(|error| {
+            let advice = unreadable_file_advice(file);
+            ExitError::new(Exit::Config, format!("the configuration {error}; {advice}"))
+        })?;
+        Self::parse(&text, file).map_err(|errors| ExitError::new(Exit::Config, errors))
+    }
+
+    /// Validates `text`, the content of `file`. Relative paths are resolved against that file's
+    /// directory.
+    pub fn parse(text: &str, file: &Path) -> Result<Self, Diagnostics> {
+        let mut checker = Checker::new(text, file)?;
+        let raw: RawConfig = checker.read()?;
+        let config = raw.validate(text, file, &mut checker);
+        checker.finish()?;
+        Ok(config)
+    }
+}
+
+fn unreadable_file_advice(file: &Path) -> String {
+    match std::fs::File::open(file).map_err(|error| error.kind()) {
+        Err(ErrorKind::NotFound) if file == Path::new(DEFAULT_CONFIG_PATH) => {
+            "run this command on a node. If you don't have a cluster yet, create one with \
+             `quorate setup`"
+                .to_owned()
+        }
+        Err(ErrorKind::NotFound) => {
+            "run this command on a node, or choose another file with `--config`".to_owned()
+        }
+        Err(ErrorKind::PermissionDenied) => format!(
+            "use `sudo`. If the node's user cannot read it, run `chgrp quorate {0} && chmod g+r \
+             {0}` and give that user access to the directory",
+            shell_quote(file)
+        ),
+        _ => "choose another file with `--config`".to_owned(),
+    }
+}
