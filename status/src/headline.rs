@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::diagnose::activation_notice;
 use crate::diagnose::attestations::{
     Activity, THREE_LEVELS_S, attestation_gap_s, describe_attestation_gap, has_recent_miss_check,
+    has_resumed, is_overdue,
 };
 use crate::phrasing::{capitalize, duration};
 use crate::{Code, Facts, KeyFacts, Problem, Severity};
@@ -18,6 +19,8 @@ const SIGNING: &str = "Quorate is signing";
 const NOT_YET: &str = "Quorate is not signing yet";
 const AT_RISK: &str = "your stake is at risk";
 const MISSING: &str = "your baker is missing attestations";
+const LOSING: &str = "your baker is losing rewards";
+const RESUMED: &str = "your baker is attesting again";
 
 /// The first line of every status screen.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -73,7 +76,17 @@ impl Headline {
                 .collect(),
         };
 
+        // The alert for missed attestations outlasts the outage that caused them.
+        let has_recovered = evidence.has_recovered()
+            && problems
+                .iter()
+                .all(|problem| problem.code == Code::Missed || !problem.stops_baking());
+
         match problems.first() {
+            Some(problem) if problem.stops_baking() && has_recovered => Self {
+                last_signature_s: evidence.signature_within(1),
+                ..warning(RESUMED, &problem.what)
+            },
             Some(problem) if problem.stops_baking() => Self {
                 last_signature_s: evidence.signature_within(1),
                 ..evidence.urgent(problem)
@@ -173,6 +186,7 @@ impl Evidence<'_> {
     fn urgent(&self, problem: &Problem) -> Headline {
         let is_partly_working =
             self.working_key().is_some() || self.find(Activity::Degraded).is_some();
+        let silence = self.silence_after_misses();
         let title = match problem.code {
             Code::NoCluster | Code::Starting => {
                 return warning("this node is not signing yet", &problem.what);
@@ -185,7 +199,8 @@ impl Evidence<'_> {
             // The other nodes might have a quorum without this one.
             _ if !self.facts.has_leader() => "this node cannot sign",
             _ if self.find(Activity::Stopped).is_some() => MISSING,
-            _ if is_partly_working => "your baker is losing rewards",
+            Code::Missed => silence.as_ref().map_or(LOSING, |silence| &silence.title),
+            _ if is_partly_working => LOSING,
             _ => "Quorate is not signing",
         };
         Headline::new(Outlook::Bad, title, &problem.what)
@@ -195,7 +210,16 @@ impl Evidence<'_> {
         if let Some(key) = self.find(Activity::Stopped) {
             return Headline::new(Outlook::Bad, MISSING, &describe_attestation_gap(key));
         }
+        if let Some(headline) = self.silence_after_misses() {
+            return headline;
+        }
         if let Some(key) = self.find(Activity::Degraded) {
+            if self.has_recovered() {
+                let age = duration(attestation_gap_s(key));
+                let reason = format!("it missed earlier levels, but last attested {age} ago");
+                return warning(RESUMED, &reason);
+            }
+
             let reason = format!(
                 "at least one for {} was not signed or did not reach the chain",
                 key.hash
@@ -207,6 +231,23 @@ impl Evidence<'_> {
             Some(key) => self.signing(key, first_problem),
             None => self.idle(),
         }
+    }
+
+    /// Returns whether every key with recent misses is attesting again, and no other has stopped.
+    fn has_recovered(&self) -> bool {
+        self.find(Activity::Stopped).is_none()
+            && self.describe_lagging_key().is_none()
+            && self.find(Activity::Degraded).is_some()
+            && self.keys.iter().all(|(key, activity)| {
+                *activity != Activity::Degraded || has_resumed(self.facts, key)
+            })
+    }
+
+    /// Reports that signing has stopped altogether, which matters more than earlier misses.
+    fn silence_after_misses(&self) -> Option<Headline> {
+        self.find(Activity::Degraded)
+            .filter(|key| is_overdue(key) && self.find(Activity::Signing).is_none())
+            .and_then(silence)
     }
 
     fn signing(&self, key: &KeyFacts, first_problem: Option<&Problem>) -> Headline {
@@ -256,26 +297,8 @@ impl Evidence<'_> {
 
     fn idle(&self) -> Headline {
         let unconfirmed = self.find(Activity::Unconfirmed);
-        if let Some(key) = unconfirmed
-            && let Some(age_s) = key.last_signature_age_s()
-        {
-            let reason = if !has_recent_miss_check(key) {
-                "Quorate has no current data from the chain, so your baker may be missing \
-                 attestations"
-            } else if key.attests_most_levels() {
-                "your baker normally attests most levels, so the baker or its octez-node may \
-                 have stalled"
-            } else {
-                "nothing has been missed since Quorate began monitoring this key"
-            };
-
-            // The key might still be signing other kinds of messages, or on another chain.
-            let title = if age_s < THREE_LEVELS_S {
-                format!("no attestation for {}", duration(attestation_gap_s(key)))
-            } else {
-                format!("no signature for {}", duration(age_s))
-            };
-            return warning(&title, reason);
+        if let Some(headline) = unconfirmed.and_then(silence) {
+            return headline;
         }
 
         if let Some(reason) = self
@@ -324,6 +347,28 @@ impl Evidence<'_> {
             .min()
             .filter(|age_s| self.facts.has_leader() && *age_s < limit_s)
     }
+}
+
+/// Says how long a key has been quiet, unless it has never signed.
+fn silence(key: &KeyFacts) -> Option<Headline> {
+    let age_s = key.last_signature_age_s()?;
+    let reason = if !has_recent_miss_check(key) {
+        "Quorate has no current data from the chain, so your baker may be missing \
+         attestations"
+    } else if key.attests_most_levels() {
+        "your baker normally attests most levels, so the baker or its octez-node may \
+         have stalled"
+    } else {
+        "nothing has been missed since Quorate began monitoring this key"
+    };
+
+    // The key might still be signing other kinds of messages, or on another chain.
+    let title = if age_s < THREE_LEVELS_S {
+        format!("no attestation for {}", duration(attestation_gap_s(key)))
+    } else {
+        format!("no signature for {}", duration(age_s))
+    };
+    Some(warning(&title, reason))
 }
 
 fn warning(title: &str, reason: &str) -> Headline {

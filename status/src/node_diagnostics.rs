@@ -138,6 +138,9 @@ impl SigningLatency {
 impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Setting { name, error } if name == "octez_node" => {
+                write!(out, "octez-node is unavailable: {error}")
+            }
             Self::Setting { name, error } => {
                 write!(out, "the setting {name} is not working: {error}")
             }

@@ -119,7 +119,8 @@ impl Status {
         }
         let Some(may_fail) = self.may_fail else {
             let reachable = self.reachable_voters().count();
-            return format!("No quorum: this node can reach only {reachable} of {voters} nodes.");
+            let name = self.own_name();
+            return format!("No quorum: {name} can reach only {reachable} of {voters} nodes.");
         };
         if self.has_no_enabled_key() {
             return "No key is enabled.".to_owned();

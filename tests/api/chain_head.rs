@@ -50,7 +50,7 @@ async fn settings_that_never_worked_are_reported() {
         let (_, status) = world.run_command(1, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(1).ports().ops, &raw::get("/")).await;
         let parts = [
-            "setting octez_node",
+            "octez-node is unavailable",
             "use https://",
             "setting power",
             "setting log.level",

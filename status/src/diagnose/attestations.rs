@@ -16,6 +16,10 @@ const ALERT_MINUTES: u64 = 5;
 const WARNING_MISSES: u32 = 3;
 /// The number of such misses that fires an alert. The tail end of an outage leaves fewer.
 const ALERT_MISSES: u32 = 15;
+/// The number of attestations that must reach the chain to show that a late baker has recovered.
+const RECOVERY_ATTESTATIONS: usize = 3;
+/// How long one of Quorate's own failures remains the likely cause of recent misses.
+const FAILURE_MINUTES: u64 = 10;
 
 /// How long a signature counts as recent.
 const RECENT_S: u64 = 60;
@@ -31,7 +35,8 @@ pub(crate) enum Activity {
     Observing,
     /// Rights have passed since the key's last attestation.
     Stopped,
-    /// The baker is sending requests, but recent attestations weren't signed or included.
+    /// Recent attestations weren't signed or included. [`has_resumed`] and [`is_overdue`] tell
+    /// what has happened since.
     Degraded,
     /// The key has attested recently, or has signed anything if it never attests.
     Signing,
@@ -55,7 +60,10 @@ impl Activity {
         if is_degraded(facts, key) {
             return Self::Degraded;
         }
+        Self::from_last_attestation(key)
+    }
 
+    fn from_last_attestation(key: &KeyFacts) -> Self {
         // A stalled octez-node stops both the baker and the count of misses. We therefore don't
         // believe that a key which normally attests every level has suddenly run out of rights.
         let is_busy = key.attests_most_levels();
@@ -109,10 +117,67 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     }
 
     let diagnosis = format!("{} has recently missed {misses} attestations", key.hash);
-    Some(Problem::new(Code::Missed, severity, diagnosis).with_fix(
-        "Your baker's requests have been late or intermittent. Read its log, and \
-                 check its clock and its octez-node's peers.",
-    ))
+    Some(Problem::new(Code::Missed, severity, diagnosis).with_fix(advice_for_misses(facts, key)))
+}
+
+fn advice_for_misses(facts: &Facts, key: &KeyFacts) -> &'static str {
+    let has_failed = facts.rejections_for(key.hash).any(|requests| {
+        requests.last.reason.is_failure()
+            && requests.last.age_s < facts.minutes_to_seconds(FAILURE_MINUTES)
+    });
+
+    match (has_resumed(facts, key), has_failed) {
+        (true, true) => {
+            "Quorate failed to sign some requests, but the key is attesting again. This problem \
+             will clear on its own if nothing else is missed."
+        }
+        (true, false) => {
+            "The key is attesting again. This problem will clear on its own if nothing else is \
+             missed."
+        }
+        (false, _) if is_overdue(key) => {
+            "The key may have stopped attesting. Fix any other problems listed here, then check \
+             that your baker and its octez-node are running."
+        }
+        (false, true) => {
+            "Quorate failed to sign some requests. `quorate status` on a node lists them with \
+             their causes."
+        }
+        (false, false) => {
+            "Your baker's requests have been late or intermittent. Read its log, and check its \
+             clock and its octez-node's peers."
+        }
+    }
+}
+
+/// Returns whether a key has been quiet for longer than a lack of rights is known to explain.
+pub(crate) fn is_overdue(key: &KeyFacts) -> bool {
+    Activity::from_last_attestation(key) == Activity::Unconfirmed
+        && (key.attests_most_levels() || !has_recent_miss_check(key))
+}
+
+/// Returns whether a key has been attesting normally since its last miss.
+pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
+    let Some(missed) = key.recent_misses.newest() else {
+        return false;
+    };
+    let is_attesting = key.recent_misses.is_exact()
+        && last_level(key) > Some(missed)
+        && Activity::from_last_attestation(key) != Activity::Unconfirmed
+        && rejections_since_attesting(facts, key).all(may_be_foreign);
+
+    // A new signature ends an outage, in which several levels went unsigned. A late baker signs
+    // all along, so only the levels that the chain monitor has since checked count in its favor.
+    let attested = key.attested_levels.iter();
+    let was_outage = attested
+        .clone()
+        .filter_map(|level| missed.get().checked_sub(level.get()))
+        .all(|distance| distance >= WARNING_MISSES);
+    let confirmed = attested
+        .filter(|level| **level > missed && key.head.is_some_and(|(head, _)| **level < head))
+        .count();
+
+    is_attesting && (was_outage || confirmed >= RECOVERY_ATTESTATIONS)
 }
 
 /// Says how long a key has gone without attesting, and what the chain shows.

@@ -159,23 +159,23 @@ pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 
 /// Returns the command that lets a manager key vote and stake, unless it can already vote.
 pub fn voting_command(key: PublicKeyHash, policy: &Policy) -> Option<String> {
-    if policy.role != KeyRole::Baker || policy.operations.contains(&OperationName::Ballot) {
+    let can_vote = policy.operations.contains(&OperationName::Ballot) && !policy.ballots.is_empty();
+    if policy.role != KeyRole::Baker || can_vote {
         return None;
     }
 
-    let mut operations = policy.operations.clone();
-    operations.extend([
+    let operations = [
         OperationName::Ballot,
         OperationName::Proposals,
         OperationName::Stake,
         OperationName::Unstake,
         OperationName::FinalizeUnstake,
         OperationName::SetDelegateParameters,
-    ]);
+    ];
 
     let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
     Some(format!(
-        "quorate key edit {key} --operation {} --ballot yay,nay,pass",
+        "quorate key edit {key} --add-operation {} --add-ballot yay,nay,pass",
         names.join(",")
     ))
 }

@@ -51,14 +51,14 @@ pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
         Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Severity::Now),
         Fault::Certificate { .. } => problem(Code::Certificate, Severity::Later),
         Fault::Setting { name, .. } => {
-            let mut fix =
-                "Correct it in node.toml, or start the service that it refers to.".to_owned();
-            if name == "octez_node" {
-                fix.push_str(
-                    " While an affected node is the leader, Quorate cannot detect other signers \
-                     or missed attestations.",
-                );
-            }
+            let fix = if name == "octez_node" {
+                "If your baker uses the same octez-node, it may have stopped too. Check that \
+                 octez-node is running and synced, and then that octez_node in node.toml has its \
+                 address. While an affected node is the leader, Quorate cannot detect other \
+                 signers or missed attestations."
+            } else {
+                "Correct it in node.toml, or start the service that it refers to."
+            };
             problem(Code::Setting, Severity::Later).with_fix(fix)
         }
         Fault::OpenSigner { error } => {

@@ -116,14 +116,30 @@ impl KeyFacts {
             .pending
     }
 
-    /// Returns whether the key attested at least 27 of the 30 levels up to its last attestation.
+    /// Returns whether the key's last 27 attestations span at most 30 levels, not counting outages.
     /// For such a key, a pause is suspicious even without evidence from the chain.
     pub(crate) fn attests_most_levels(&self) -> bool {
-        let last = self.attested_levels.last().map_or(0, |level| level.get());
-        self.attested_levels
-            .iter()
-            .nth_back(26)
-            .is_some_and(|level| level.get() > last.saturating_sub(30))
+        const GAPS: usize = 26;
+        const SPAN_LEVELS: u32 = 30;
+        // Longer gaps count as outages, because their misses can't always be located. A small
+        // delegate has such gaps too, but its remaining ones are still too wide to qualify.
+        const GAP_LEVELS_MAX: u32 = 10;
+
+        let newest_first = self.attested_levels.iter().rev();
+        let gaps: Vec<u32> = newest_first
+            .clone()
+            .zip(newest_first.skip(1))
+            .filter(|&(&later, &earlier)| {
+                !self
+                    .recent_misses
+                    .levels()
+                    .any(|missed| earlier < missed && missed < later)
+            })
+            .map(|(later, earlier)| later.get().abs_diff(earlier.get()))
+            .filter(|gap| *gap <= GAP_LEVELS_MAX)
+            .take(GAPS)
+            .collect();
+        gaps.len() == GAPS && gaps.iter().sum::<u32>() < SPAN_LEVELS
     }
 
     /// An attestation after octez-node's last response shows that the key has since become active.

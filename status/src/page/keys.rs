@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use super::markup::with_code;
 use crate::Overview;
 use crate::overview::{KeyRow, LevelHistory, LevelOutcome};
+use crate::phrasing::capitalize;
 
 pub(super) fn section(overview: &Overview) -> Markup {
     if overview.keys.is_empty() {
@@ -39,7 +40,7 @@ fn key(key: &KeyRow) -> Markup {
         article {
             div.row {
                 h2 { (key.role) " " code { (key.hash) } }
-                span.bad[key.needs_attention] { (with_code(&key.summary)) }
+                span.bad[key.needs_attention] { (with_code(&capitalize(&key.summary))) }
             }
             @if let Some(delegate) = key.delegate { small { "For baker " (delegate) } }
             @if let Some(history) = &key.strip { (chart(history)) }

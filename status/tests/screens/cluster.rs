@@ -188,6 +188,19 @@ pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
         .record((last.get() + 1..HEAD).map(level), true);
 }
 
+/// Adds an outage of `length` levels that ended `depth` levels before the last attestation.
+pub(crate) fn past_outage(key: &mut KeyFacts, length: u32, depth: u32) {
+    let end = key.attested_levels.last().unwrap().get() - depth;
+    let outage = end + 1 - length..=end;
+
+    key.attested_levels
+        .retain(|level| !outage.contains(&level.get()));
+    key.miss_streak = length;
+    // The chain monitor searches only the last few blocks for the missed levels.
+    key.recent_misses
+        .record(outage.rev().take(11).map(level), true);
+}
+
 /// Makes the key a small delegate's, which has had no rights since it attested `seconds` ago.
 pub(crate) fn without_rights(facts: &mut Facts, seconds: u32) {
     let key = the_key(facts);

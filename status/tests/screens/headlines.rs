@@ -7,14 +7,15 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use rules::state::KeyRole;
-use status::{Code, Facts, KeyFacts, Outlook, Reason, Status, page};
+use status::{Code, Facts, KeyFacts, Outlook, Reason, Severity, Status, page};
 use tezos::Kind;
 
-use crate::cluster::{HEAD, hash, healthy, key, level, refuse, silent, the_key};
+use crate::cluster::{HEAD, hash, healthy, key, level, past_outage, refuse, silent, the_key};
 use crate::rendering::plain_text;
 use crate::situations::SITUATIONS;
 
 const HEALTHY: &str = "Quorate is signing";
+const RESUMED: &str = "your baker is attesting again";
 
 /// A delegate's recent past. Levels are given by their depth below the head.
 #[derive(Clone, Debug)]
@@ -143,6 +144,70 @@ proptest! {
     }
 
     #[test]
+    fn the_end_of_an_outage_is_reported_while_its_alert_lasts(
+        length in 3..60_u32,
+        depth in 1..20_u32,
+    ) {
+        let mut key = key(7);
+        past_outage(&mut key, length, depth);
+
+        let status = status_with_only(key);
+        prop_assert_eq!(&status.signing.title, RESUMED);
+        prop_assert_eq!(status.signing.outlook, Outlook::Warning);
+        prop_assert_eq!(status.problems()[0].code, Code::Missed);
+        prop_assert_eq!(status.problems()[0].cost == Severity::Now, length >= 15);
+    }
+
+    #[test]
+    fn signatures_since_the_last_poll_do_not_show_that_a_late_baker_has_recovered(
+        unchecked in 0..=10_u32,
+    ) {
+        let polled = HEAD - unchecked;
+        let polled_s = u64::from(unchecked * 6);
+        let mut key = key(7);
+        key.head = Some((level(polled), polled_s));
+        key.miss_check_age_s = Some(polled_s);
+        key.miss_streak = 20;
+        key.recent_misses.record((polled - 20..polled).map(level), true);
+
+        prop_assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+    }
+
+    #[test]
+    fn an_earlier_outage_does_not_hide_a_new_one(
+        length in 1..60_u32,
+        depth in 1..30_u32,
+        quiet_s in 18..240_u64,
+        has_streak_ended in any::<bool>(),
+    ) {
+        let mut key = key(7);
+        past_outage(&mut key, length, depth);
+        if has_streak_ended {
+            key.miss_streak = 0;
+        }
+        key.last_signed = [(Kind::Attestation, (level(HEAD), quiet_s))].into();
+        key.miss_check_age_s = Some(quiet_s);
+
+        let status = status_with_only(key);
+        assert_no_screen_reports_health(&status);
+        prop_assert!(status.signing.title.starts_with("no signature for"), "{}", status.signing);
+    }
+
+    #[test]
+    fn earlier_misses_do_not_turn_a_wait_for_rights_into_an_outage(
+        history in history(Just(0)),
+        length in 1..60_usize,
+    ) {
+        let mut key = history.key();
+        let missed = key.attested_levels.drain(98 - length..98);
+        key.recent_misses.record(missed, true);
+        prop_assert_eq!(status_with_only(key.clone()).signing.outlook, Outlook::Good);
+
+        key.miss_streak = 4;
+        prop_assert!(status_with_only(key).signing.title.starts_with("your baker"));
+    }
+
+    #[test]
     fn a_baker_that_uses_all_its_rights_is_healthy(history in history(Just(0))) {
         let status = status_with_only(history.key());
         prop_assert_eq!(status.signing.outlook, Outlook::Good);
@@ -193,6 +258,20 @@ proptest! {
         let status = status_with(healthy(3), key);
         prop_assert_eq!(status.problems(), []);
         prop_assert!(status.signing.title.starts_with(HEALTHY));
+    }
+}
+
+#[test]
+fn the_recovery_of_one_key_hides_no_urgent_problem() {
+    for (name, trouble) in SITUATIONS {
+        let mut facts = healthy(3);
+        trouble(&mut facts);
+        let mut recovered = key(7);
+        let before = status_with(facts.clone(), recovered.clone());
+        past_outage(&mut recovered, 43, 2);
+
+        let after = status_with(facts, recovered);
+        assert!(after.signing.outlook >= before.signing.outlook, "{name}");
     }
 }
 

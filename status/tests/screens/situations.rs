@@ -11,8 +11,8 @@ use status::{
 use tezos::{ChainId, Curve, Round, SecretKey};
 
 use crate::cluster::{
-    HEAD, dead, degraded, hash, healthy, key, level, refuse, silent, the_key, two_bakers,
-    without_rights,
+    HEAD, dead, degraded, hash, healthy, key, level, past_outage, refuse, silent, the_key,
+    two_bakers, without_rights,
 };
 
 const KIND_REFUSAL: &str =
@@ -303,6 +303,14 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         the_key(facts).miss_streak = 90
     }),
     ("a few missed", |facts| the_key(facts).miss_streak = 4),
+    ("outage has just ended", |facts| {
+        past_outage(the_key(facts), 43, 2)
+    }),
+    ("quorum has just returned", |facts| {
+        past_outage(the_key(facts), 6, 4);
+        refuse(facts, Reason::Timeout, 1, "timed out").last.age_s = 54;
+        facts.nodes[0].facts.diagnostics.unsigned[0].levels = [level(HEAD - 9)].into();
+    }),
     ("deactivated", |facts| {
         silent(facts, 9000);
         the_key(facts).delegate.as_mut().unwrap().is_deactivated = true

@@ -7,6 +7,7 @@ use cli::dev::process::NodeProcess;
 use node::admin::KeyPolicyReport;
 use node::config::PasswordSource;
 use status::Status;
+use status::phrasing::capitalize;
 use test_kit::octez_node::MockOctezNode;
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
@@ -141,7 +142,7 @@ impl Bakery {
                 let page = self.get(id, "/").await.body;
 
                 for output in [status, page] {
-                    if !output.contains(text) {
+                    if !output.contains(text) && !output.contains(&capitalize(text)) {
                         return Err(output);
                     }
                 }

@@ -505,7 +505,7 @@ async fn minor_problems_do_not_alert() {
     let problem = scenario
         .expect_problem(Code::Setting, Severity::Later)
         .await;
-    assert!(problem.what.contains("octez_node"), "{problem}");
+    assert!(problem.what.contains("octez-node"), "{problem}");
     scenario.bakery.chain.facts().fault = Fault::None;
 
     scenario.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
