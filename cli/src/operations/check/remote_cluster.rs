@@ -58,8 +58,9 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
     let mut finding = Finding::from(problem);
     if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(
-            "Fix any other problems listed here, then read your baker's log and check its \
-             octez-node. `quorate status` on a node shows whether requests were refused.",
+            "Fix any other problems listed here. If attestations are still being missed, run \
+             `quorate status` on a node to see whether requests failed or were refused. If not, \
+             read your baker's log and check its octez-node.",
         );
     } else {
         finding.is_advisory = finding.problem.cost > Severity::Soon;
