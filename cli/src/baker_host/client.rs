@@ -316,7 +316,8 @@ impl<'a> WalletClient<'a> {
             .collect()
     }
 
-    /// A baker reads its keys only at startup, so a newer wallet doesn't show how it signs.
+    /// Returns whether the wallet's keys have changed since `baker` started. A baker reads them
+    /// only at startup, so a newer wallet doesn't show how it signs.
     pub(crate) fn has_changed_since_start_of(&self, baker: &Program) -> bool {
         let baker_age = baker.pid.and_then(|pid| Process(pid).age());
         self.wallet
@@ -346,6 +347,7 @@ impl<'a> WalletClient<'a> {
         self.has_baker() || !clients.iter().any(Self::has_baker)
     }
 
+    /// Returns whether it can authenticate requests for `key`, or doesn't need to.
     pub(crate) fn is_authorized_for(&self, key: &RosterKey) -> bool {
         key.authorized_keys.is_empty()
             || key
@@ -400,6 +402,7 @@ fn is_in_path(program: &str) -> bool {
         .any(|dir| dir.join(program).is_file())
 }
 
+/// Returns whether `wallet` is the program's base directory.
 pub(super) fn uses(program: &Program, wallet: &Path) -> bool {
     program
         .wallet

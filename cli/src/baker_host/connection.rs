@@ -1,4 +1,6 @@
 //! One cluster's files on a baker host: its record and its load balancer's configuration.
+//!
+//! The *follower* (`quorate connect --follow`) rewrites these files when the nodes change.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;

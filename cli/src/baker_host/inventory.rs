@@ -1,5 +1,9 @@
 //! Finds the bakers and wallets of this host, combining a fresh search with what its connections
 //! remember.
+//!
+//! A *wallet* is an Octez base directory, and a [`WalletClient`] is an opened wallet together with
+//! its bakers. A [`Connection`] is what `quorate connect` has stored for one cluster, including the
+//! wallets that use that cluster.
 
 use std::collections::BTreeSet;
 use std::ptr;
@@ -18,7 +22,10 @@ pub(crate) struct HostInventory {
 impl HostInventory {
     pub(crate) fn collect(connections: Vec<Connection>) -> Self {
         let _progress = Progress::start("Searching for bakers and signers");
-        let mut programs = Program::find(true);
+        // A program is opaque if its container hides both its wallet and its ports. Keep such
+        // bakers, so that `uninspected_bakers` can report them.
+        let include_opaque = true;
+        let mut programs = Program::find(include_opaque);
         programs.retain(|program| program.is_baker || !program.is_opaque());
 
         // A baker that a script starts is invisible while it is stopped, unless we recorded its
@@ -72,6 +79,8 @@ impl HostInventory {
         wallets
     }
 
+    /// Returns whether only signers use a wallet. If no program does, we guess from its name,
+    /// because octez-signer defaults to `.tezos-signer`.
     fn belongs_to_signer(&self, wallet: &Wallet) -> bool {
         let users: Vec<_> = self
             .programs
@@ -92,8 +101,9 @@ impl HostInventory {
             .collect()
     }
 
-    /// Leaves out the wallets that belong to another cluster's connection, unless they could double
-    /// sign with this one.
+    /// Opens the wallets that matter to `connection`. A wallet that uses only another cluster is
+    /// left out, unless it could double sign with this one: it has one of the same keys, and the
+    /// two clusters may be on the same chain.
     pub(crate) fn clients_for(&self, connection: &Connection) -> Vec<WalletClient<'_>> {
         let cluster = connection.profile();
 

@@ -1,4 +1,7 @@
 //! The requests that a baker host sends directly to the nodes.
+//!
+//! A *roster* is a node's unauthenticated description of its cluster's nodes and keys. A *node
+//! list* contains no keys, and is signed with the sender's identity key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

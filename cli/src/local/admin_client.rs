@@ -32,7 +32,7 @@ use crate::ui::Progress;
 /// Sending keys is slow, because a receiving HSM generates an RSA wrapping key for each one.
 const SEND_KEYS_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// T client of the running node on this machine. Each request returns an error if the node is
+/// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.
 #[derive(Debug)]
 pub struct AdminClient {
@@ -110,7 +110,7 @@ impl AdminClient {
         self.send(self.http.get(url("/watermarks"))).await
     }
 
-    /// Commits a command that doesn't activate a key. T refusal is an error.
+    /// Commits a command that doesn't activate a key. A refusal is an error.
     #[expect(clippy::disallowed_methods, reason = "activations are rejected first")]
     pub async fn propose(&self, command: OperatorCommand) -> Result<Committed> {
         if let Some(key) = activated_key(&command) {

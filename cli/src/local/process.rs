@@ -97,7 +97,8 @@ impl Process {
         self.differs_in("ns/net")
     }
 
-    /// The mount namespace isn't compared, because ordinary sandboxed services have their own too.
+    /// Returns whether it runs in a container. The mount namespace isn't compared, because ordinary
+    /// sandboxed services have their own too.
     pub(super) fn is_in_container(self) -> bool {
         ["ns/net", "ns/pid", "root"]
             .into_iter()

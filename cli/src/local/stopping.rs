@@ -1,5 +1,11 @@
 //! Decides whether a baker or signer can be stopped without affecting anything else.
 //!
+//! Stopping a systemd unit ends all of its processes and can stop other units. We therefore stop a
+//! unit only if it runs no other program, nothing depends on it, and it is *dedicated*: its name or
+//! command line shows that it exists to run Tezos software. Octez's packages control the baker's
+//! unit through a second one, the *wrapper*. A service's `control_unit` is that wrapper if it is in
+//! use, and otherwise the unit itself.
+//!
 //! **Invariant:** every command that stops a baker or signer, whether we run it or only print it,
 //! comes from here.
 
@@ -16,7 +22,7 @@ use super::process::Process;
 use super::shell_command::ShellCommand;
 use super::systemd::Unit;
 
-/// Programs that start scripts use as plumbing, and that serve no purpose of their own.
+/// Programs that serve only as plumbing in a start script.
 const PLUMBING: [&str; 11] = [
     "sh",
     "bash",
@@ -133,7 +139,8 @@ pub(crate) fn can_restart(baker: &Program) -> bool {
     })
 }
 
-/// Leaves a baker's wrapper running if stopping it would take other units down.
+/// Returns a baker's wrapper, or its inner unit if stopping the wrapper would take other units
+/// down.
 fn unit_to_stop(service: &Service) -> &Unit {
     let is_affected =
         |unit: &Unit| *unit != service.unit && !unit.is_boot_target() && unit.is_active();
@@ -149,7 +156,8 @@ fn unit_to_stop(service: &Service) -> &Unit {
     }
 }
 
-/// A unit's current processes don't show this, because the operator may have just killed its baker.
+/// Returns whether a unit's command line or script starts a signer, and no baker or background job.
+/// Its current processes don't show this, because the operator may have just killed its baker.
 fn starts_only_signer(unit: &Unit) -> bool {
     if starts_baker(unit) || !is_dedicated(unit) {
         return false;
@@ -196,6 +204,7 @@ pub(crate) fn how_to_unbind(dependent: &Unit, signer: &Unit) -> String {
 
 /// Returns the names of the unrelated programs in a service.
 fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
+    // A stopped program has no processes to inspect, but `&` reveals a second command.
     if program.pid.is_none() && program.argv.iter().any(|word| word == "&") {
         return BTreeSet::from(["the other commands in its `ExecStart=`".to_owned()]);
     }
@@ -213,6 +222,9 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
                 .is_some_and(|executable| LAUNCHERS.contains(&file_name(executable)))
     };
 
+    // Take the live processes in the unit's control group, and leave out those that belong to the
+    // program: its launchers, its own instances, readers of its output, plumbing and short-lived
+    // children. A process that has exited has an empty command line.
     Process::all()
         .filter(|process| {
             process.service_group().as_ref() == Some(&group) && !process.argv().is_empty()

@@ -79,6 +79,7 @@ pub(super) async fn connect(
             Ok(opened) => return Ok(opened),
             Err(error) => {
                 process.kill();
+                // A new process can recover from a broken module, but not from a bad PIN.
                 if error.is_pin_error() {
                     return Err(error);
                 }
@@ -95,6 +96,7 @@ pub(super) async fn load(
     config: &TokenConfig,
     pins: &SharedPinStore,
 ) -> Result<(Process, Token), HsmError> {
+    // Loading a module while another process generates a key can make the generation fail.
     let _lock = ModuleLock::open(config, pins).await.lock_shared().await;
     let process = Process::start(&config.launch).await?;
     let token = process.open_token(config).await?;

@@ -27,6 +27,7 @@ use crate::{HsmError, HsmErrorKind, Token};
 /// message, but waiting for it delays all pending requests.
 const EXIT_STATUS_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// A response's JSON part, and its raw secret part, which carries keys and signatures.
 type Response = Result<(Value, Secret), HsmError>;
 
 /// A running module process. It is killed on drop.

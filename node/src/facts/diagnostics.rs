@@ -124,6 +124,7 @@ impl Observer {
         self.store_names(view);
     }
 
+    /// Returns this node's current diagnostics, or those that a peer last sent.
     pub(super) fn diagnostics_of(&self, view: &View, id: NodeId) -> Option<NodeDiagnostics> {
         if view.own_id == Some(id) {
             // Sanitize our own diagnostics as peers do, so that every node shows the same text.
@@ -164,6 +165,7 @@ impl Observer {
     fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
         let extra_bakers = self.extra_authorized_keys();
+        // Full keys are reported only in a cluster that has threshold keys.
         let whole_keys = if self.threshold_keys(view).is_empty() {
             Vec::new()
         } else {

@@ -1,4 +1,6 @@
 //! Combines the replicated state and the chain monitor's records into facts about each key.
+//!
+//! A *tally* is what the chain monitor has observed about one key on the monitored chain.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -159,6 +161,7 @@ pub(crate) fn granted_watermarks<'a>(
         })
 }
 
+/// Returns the lowest level that the key may sign, unless a watermark has already reached it.
 fn unreached_first_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
     key.policy.chains.first_level(chain).filter(|first| {
         key.highest_watermark(chain)

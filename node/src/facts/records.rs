@@ -1,4 +1,7 @@
 //! Exchanges the chain monitor's records with peers, and persists its proofs of other signers.
+//!
+//! The chain monitor is called the *witness* in code. Its records are *findings*, which prove that
+//! another signer has used a key, and *tallies*, which count each key's signatures and misses.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +17,7 @@ use crate::hello::{WitnessRecords, WitnessReport, rotating_batch};
 pub(super) const FILE: &str = "other-signers.json";
 
 impl Observer {
+    /// Returns a node's chain monitor report. This node's own comes without its records.
     fn report_of(&self, view: &View, id: NodeId) -> Option<WitnessReport> {
         if view.own_id != Some(id) {
             return view.peers.get(&id)?.trusted_extensions()?.witness.clone();

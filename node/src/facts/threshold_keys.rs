@@ -1,5 +1,10 @@
 //! Collects what the members know about threshold keys.
 //!
+//! A threshold key is a BLS key that is divided into one *share* per node. A *split* is one such
+//! set of shares, and splitting the key again supersedes it. Each node keeps a local *trust state*,
+//! which records the newest split of each key and the clients that its share signs for. Diagnostics
+//! list threshold keys under the name `shared`.
+//!
 //! A node persists only statements that the full key has signed. Any other claim counts only while
 //! its sender is a member, so a compromised node has no influence after it is removed.
 
@@ -19,6 +24,7 @@ impl Observer {
             .filter_map(|id| self.diagnostics_of(view, *id))
     }
 
+    /// Returns the keys that this node or any other member considers to be threshold keys.
     pub(super) fn threshold_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
         // Version 0.6.0 reports its shares, but doesn't list threshold keys in its diagnostics.
         let held = view
@@ -57,11 +63,11 @@ impl Observer {
         self.keyring
             .all_held_shares()
             .into_keys()
-            .filter_map(|key| Some((key, self.extra_baker(key)?)))
+            .filter_map(|key| Some((key, self.extra_authorized_key(key)?)))
             .collect()
     }
 
-    fn extra_baker(&self, key: PublicKeyHash) -> Option<PublicKey> {
+    fn extra_authorized_key(&self, key: PublicKeyHash) -> Option<PublicKey> {
         let replica = self.cluster.replica()?;
         let authorized = replica
             .state()
@@ -81,7 +87,9 @@ impl Observer {
             .find(|client| !authorized.contains(client))
     }
 
-    /// Returns the old nodes that could return, marking those that will never get a fencing order.
+    /// Returns the nodes from before a recovery that could return, marking those that will never
+    /// get a fencing order. `cannot_fence` means that no enabled key can sign an order, because
+    /// each is a threshold key or in a hardware signer.
     pub(super) fn old_nodes(&self, cannot_fence: bool) -> Vec<OldNode> {
         let lost_clusters = self
             .cluster

@@ -219,6 +219,8 @@ impl SignPath {
                 Err(no_leader) => return self.finish(context, no_leader.into()),
             };
 
+            // Mutants are deliberate bugs that test the simulator, and are never active in a
+            // release.
             let is_leader =
                 leader == self.replica.node_id() || mutant::active(Mutant::FollowerSigns);
             let reply = if is_leader {
@@ -364,6 +366,7 @@ impl SignPath {
         }
 
         self.record_demand(key, context.origin);
+        // Hold back if a competing cluster may be signing with the same key.
         self.cluster.wait_for_rivals(key, message).await?;
 
         let threshold_request = match self.threshold.prepare(context) {

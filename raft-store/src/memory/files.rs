@@ -1,4 +1,7 @@
 //! Implements [`Files`] on a [`MemoryDisk`], so that simulated nodes use the real [`DataDir`].
+//!
+//! The disk has a `live` image, which the process reads, and a `durable` one, which survives a
+//! power cut. An in-place write can be torn until `finish_overwrite` makes it durable.
 
 use std::fmt::Debug;
 use std::io;
@@ -23,6 +26,7 @@ use crate::runtime;
 #[derive(Debug)]
 struct MemoryFiles {
     disk: MemoryDisk,
+    /// Identifies the simulated process, so that its reads and writes fail once it has crashed.
     epoch: u64,
 }
 

@@ -16,6 +16,7 @@ use crate::types::EntryId;
 pub(super) struct Outstanding {
     /// Maps each ticket's ID to a lower bound on the index of its log entry.
     tickets: Mutex<BTreeMap<u64, u64>>,
+    /// Kept here so that a grant can audit its signature through its ticket.
     pub(super) auditor: Auditor,
 }
 

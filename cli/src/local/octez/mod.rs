@@ -57,6 +57,7 @@ pub(crate) struct Program {
     pub(crate) argv: Vec<String>,
 }
 
+/// The systemd units behind a program.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
     /// The unit that contains the program.
@@ -78,7 +79,9 @@ impl Program {
         Self::find(false)
     }
 
-    /// With `opaque_containers`, this includes the [opaque](Self::is_opaque) programs.
+    /// Returns the running programs, and the stopped ones that a unit can start. Those whose
+    /// container hides both their wallet and their ports are included only with
+    /// `opaque_containers`.
     pub(crate) fn find(opaque_containers: bool) -> Vec<Self> {
         let _progress = Progress::start("Looking for bakers and signers on this machine");
         let mut programs: Vec<Self> = Process::all()
@@ -200,6 +203,7 @@ impl Program {
         Some(program)
     }
 
+    /// Records the unit that runs this program, and the unit that controls it.
     fn in_unit(self, unit: Unit) -> Self {
         // Octez's packages control the baker through a wrapper unit. Use the wrapper, unless the
         // operator bypasses it and runs the inner unit directly.

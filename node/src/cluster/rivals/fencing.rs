@@ -122,6 +122,7 @@ impl Rivals {
             .members
             .values()
             .any(|member| member.fingerprint == sender);
+        // `stopped` lists the fenced nodes that a report covers, so an empty one isn't final.
         if !is_member || ours.stopped.is_empty() || theirs.stopped.is_empty() {
             return;
         }

@@ -1,6 +1,9 @@
 //! Maintains `last-signed.json`: each key's latest signature, which serves as proof against a
 //! competing cluster, and how long each retired node has been probed.
 //!
+//! A *retired* node is one that was removed, fenced or forgotten. A key's *era* changes whenever
+//! the key is changed or a node is added.
+//!
 //! Nodes share these records in their hellos, so that any of them can present the proof.
 //!
 //! **Invariant:** this file never authorizes a signature. A node that loses it only has less

@@ -1,5 +1,8 @@
 //! Discovers other clusters by exchanging announcements with whichever node answers at an address.
 //!
+//! On the wire, an announcement is a [`RequestKind::Card`], and the message that versions up to
+//! 0.6.0 send instead is a [`RequestKind::Stop`].
+//!
 //! A node probes the addresses that it knows, unless a trusted member is responding there. These
 //! belong to its members, to the nodes of clusters that it has replaced through recovery ("lost
 //! clusters"), and for 30 days to retired nodes. Retired nodes should never come back, but an

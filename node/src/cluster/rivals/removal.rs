@@ -70,6 +70,7 @@ impl Cluster {
     }
 }
 
+/// Returns whether an announcement describes this cluster, but doesn't list this node as a member.
 fn omits_this_node(local: &LocalCluster<'_>, announcement: &Announcement) -> bool {
     announcement.cluster == local.cluster
         && announcement
@@ -94,6 +95,7 @@ pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Announceme
     // from before this node joined.
     let is_later =
         own.status != NodeStatus::Joining && announcement.members.keys().any(|id| id > own_id);
+    // `majority` is empty unless the sender can reach a quorum.
     is_later && omits_this_node(local, announcement) && !announcement.majority.is_empty()
 }
 

@@ -1,4 +1,8 @@
 //! Reports competing clusters to the status page, the chain monitor and the log.
+//!
+//! A node of another cluster sends an *announcement*, with one *claim* for each key and chain that
+//! it uses. [`super::rule`] turns each claim into a [`Verdict`], which says how this cluster
+//! responds. Verdicts are ordered by severity, and a [`Rival`] sorts by its verdict first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,6 +53,7 @@ impl Cluster {
 
     /// Returns the nodes from before a recovery that aren't known to have been fenced.
     pub fn old_nodes(&self) -> Vec<OldNode> {
+        // An announcement's `stopped` is empty unless its sender has been fenced.
         let running: BTreeSet<_> = self.0.rivals.with_announcements(|_, announcements| {
             announcements
                 .iter()
@@ -109,8 +114,8 @@ fn rival_to_report(
 ) -> Option<Rival> {
     let announcement = &verified.content;
 
-    // A key that may sign on any chain always counts as new on the unused ones. Once it has a claim
-    // for a specific chain, that would only be noise.
+    // A claim without a chain stands for all chains that the key hasn't used, where it always
+    // counts as new. Once the key has a claim for a specific chain, that would only be noise.
     let skip_unused_chains = claim.chain.is_none()
         && announcement
             .claims
@@ -122,8 +127,9 @@ fn rival_to_report(
         .filter_map(|chain| local.verdict(verified.sender, announcement, claim, chain))
         .max()?;
 
-    // Levels are closed with the next commit, and a node that is behind mistakes its own cluster's
-    // signature for another signer's only until it catches up.
+    // `Close` resolves with the next commit, which raises our watermarks past a fenced node's. A
+    // node that is behind mistakes its own cluster's signature for another signer's, but only until
+    // it catches up.
     let is_transient = verdict == Verdict::Close
         || (verdict == Verdict::Disable && announcement.cluster == local.cluster);
     if is_transient {

@@ -1,4 +1,8 @@
 //! Applies the verdicts about competing clusters to the baker's signing requests.
+//!
+//! Verdicts come from [`super::rule`] and are ordered by severity. Those below [`Verdict::GiveWay`]
+//! never delay a request. `GiveWay` skips a few levels, and those above it block signing until they
+//! clear.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -35,6 +35,7 @@ impl HealthFacts {
         })
     }
 
+    /// Returns the number of enabled keys. `can_sign` has an entry for each, usable or not.
     pub(super) fn keys_enabled(&self) -> usize {
         self.capabilities.can_sign.len()
     }

@@ -57,7 +57,8 @@ pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
 
     let level = with_quiet_openraft(log.targets());
     let wanted_level = level.clone();
-    // Without a hint, every line at level `trace` would reach the filter.
+    // Combined filters have a maximum level only if both have one. `TRACE` restricts nothing, but
+    // preserves the maximum of `level`, which lets `tracing` skip disabled events cheaply.
     let is_wanted = filter_fn(move |event| !is_noise(event, &wanted_level))
         .with_max_level_hint(LevelFilter::TRACE);
 
