@@ -1,5 +1,8 @@
 //! The Quorate signer daemon. [`run`] starts a node, and [`sign`] takes a request to its reply.
 //!
+//! Tags such as R43 in comments refer to `docs/dev/requirements.md`, and tags such as P4 to the
+//! README.
+//!
 //! **Invariant:** the modules are layered, and each imports only from the layers below it.
 //! `tests/imports.rs` defines and enforces the order.
 

@@ -2,6 +2,8 @@
 //!
 //! Most of them depend on facts that the replicated state machine can't see, such as the chain head
 //! or the nodes' keystores.
+//!
+//! A key's *first level* on a chain is the lowest level that its policy lets it sign there.
 
 use rules::command::OperatorCommand;
 use rules::state::Chains;

@@ -4,6 +4,10 @@
 //! settings, and again once its node is running. When the operator has confirmed the new nodes,
 //! [`complete_invitations`] adds them to the cluster and sends them their keys. The daemon does
 //! this work so that interrupting the CLI doesn't leave a join half done.
+//!
+//! An invitation has one *slot* for each node that it adds, and its `guests` are the nodes that
+//! have taken one. It is *used* once every slot is taken and the operator has set `confirmed` to
+//! the keys that the guests will receive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,6 +157,7 @@ impl Admin {
             ));
         }
 
+        // Default names continue after the highest node ID: `n4`, `n5` and so on after node 3.
         let default_names = (last_id.map_or(1, |id| id.0)..)
             .skip(1)
             .filter_map(|id| format!("n{id}").parse().ok());
@@ -184,6 +189,7 @@ impl Admin {
             address: node.address.clone(),
             fingerprint: node.fingerprint,
         });
+        // An octez-node URL that may contain a password isn't passed on.
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
         let device_keys = status
@@ -237,6 +243,7 @@ impl Admin {
             };
             tracing::info!(%command, "adding the invited nodes");
             let committed = self.cluster.propose(command, self.deadline()).await.ok()?;
+            // If the change was accepted, a later call sends the keys once the nodes are voters.
             let ApplyOutcome::Refused(refusal) = committed.outcome else {
                 return None;
             };

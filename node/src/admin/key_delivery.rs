@@ -1,5 +1,9 @@
 //! Sends secret keys to other nodes, and receives them.
 //!
+//! A delivery takes two calls: an offer, and then the encrypted secret. Each carries a `Delivery`
+//! and returns a `Receipt`. The `Source` is the sender's key file or HSM, and the `inbox` is the
+//! recipient's side of the exchange.
+//!
 //! **Invariant:** only the admin socket or a confirmed invitation can start a delivery. Both
 //! specify the keys and the recipients' fingerprints. The recipients' addresses, and whether they
 //! are voters, always come from the cluster.
@@ -86,6 +90,7 @@ impl Admin {
             .cluster
             .key_status(recipient.id, &[key], self.cluster.request_timeout())
             .await?;
+        // No error means that the recipient can already sign with the key.
         let Some(error) = statuses.into_iter().find_map(|status| status.error) else {
             return Ok(Ok(()));
         };
@@ -139,6 +144,7 @@ impl Admin {
     async fn load_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
         let keyring = Arc::clone(&self.keyring);
         let timeout = self.config.times.operator_deadline;
+        // `false`: don't retry rejected PINs, because repeated attempts can lock an HSM token.
         spawn_blocking(move || keyring.reload(false, timeout))
             .await
             .map_err(|error| error.to_string())?

@@ -88,6 +88,7 @@ pub(crate) async fn serve(
         .await
 }
 
+/// Returns the status, unless this node has *retired*, meaning that it can never sign again.
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
     if admin.cluster.has_retired() {
         // A retired node keeps running for a few seconds to hand over. Stall until it has exited,
@@ -225,6 +226,8 @@ async fn propose(
     }
 }
 
+/// Waits until no voter holds a grant from before `entry`, and reports those that still may at the
+/// deadline. Such a grant can produce a signature even if `entry` disabled its key.
 async fn outstanding(
     State(admin): State<Arc<Admin>>,
     Json(entry): Json<EntryId>,
@@ -240,6 +243,7 @@ async fn outstanding(
     Ok(Json(grants))
 }
 
+/// Reloads the keystores. With `retry_pins`, rejected PINs and failed devices get another try.
 async fn reload(
     State(admin): State<Arc<Admin>>,
     Json(retry_pins): Json<bool>,
@@ -285,6 +289,8 @@ async fn key_statuses(
     Json(key_status::query_all_nodes(&admin, &keys).await)
 }
 
+/// Lists each node's shares of threshold keys. With `delete_old`, the nodes first delete the shares
+/// that a newer split has made obsolete.
 async fn shares(
     State(admin): State<Arc<Admin>>,
     Json(delete_old): Json<bool>,
@@ -314,6 +320,7 @@ async fn invitation(State(admin): State<Arc<Admin>>) -> Json<Option<Invitation>>
     Json(admin.invitation())
 }
 
+/// `seen` is the invitation that the caller last read, which reveals a concurrent change.
 async fn replace_invitation(
     State(admin): State<Arc<Admin>>,
     Json([seen, new]): Json<[Option<Invitation>; 2]>,
@@ -324,6 +331,7 @@ async fn replace_invitation(
         .map_err(ApiError::conflict)
 }
 
+/// Returns a BLS key's proof of possession.
 async fn prove(
     State(admin): State<Arc<Admin>>,
     Json(key): Json<PublicKeyHash>,

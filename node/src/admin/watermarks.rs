@@ -224,6 +224,7 @@ fn back_up(admin: &Admin) {
     if !run_blocking(|| dir.is_dir()) {
         return;
     }
+    // `false`: the export is unconfirmed, because this backup doesn't wait for a quorum.
     let Some(export) = admin.export(false) else {
         return;
     };

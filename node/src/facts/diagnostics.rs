@@ -1,4 +1,7 @@
 //! Publishes this node's [`NodeDiagnostics`] in its status messages, and reads its peers'.
+//!
+//! Diagnostics are the facts that only one node knows, such as its recent refusals, its last drill
+//! and its *faults*: the ongoing errors that its components report.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -39,6 +42,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 #[derive(Debug)]
 pub(crate) struct DiagnosticsState {
     names: BTreeMap<Fingerprint, NodeName>,
+    /// The clients that poll `/readyz`, which are normally load balancers.
     checks: BTreeMap<IpAddr, HealthChecks>,
     /// When Prometheus last scraped the metrics.
     pub(crate) scraped_at: Option<Instant>,
@@ -134,6 +138,7 @@ impl Observer {
 
         let peer = view.peers.get(&id)?;
         let mut diagnostics = peer.extensions.diagnostics.clone()?;
+        // `unsigned` lists refused and failed requests, with their ages when the peer sent them.
         for rejection in &mut diagnostics.unsigned {
             rejection.last.age_s = rejection.last.age_s.saturating_add(peer.age()?.as_secs());
         }
@@ -171,6 +176,7 @@ impl Observer {
         } else {
             self.keyring.full_keys().take(KEYS_MAX).collect()
         };
+        // The newest split that this node knows for each threshold key.
         let shared = self
             .keyring
             .trust_state()

@@ -56,6 +56,7 @@ impl Sources<'_> {
             Chains::Listed(chains) => chains.keys().next().copied(),
             Chains::Any { .. } => None,
         };
+        // Most facts describe a single chain, preferably the monitored one.
         let chain = tally
             .map(|tally| tally.chain)
             .or(last_signed_chain)
@@ -75,6 +76,7 @@ impl Sources<'_> {
             Some(chain) => self.state.granted_levels(hash, chain, kind),
             None => Vec::new(),
         };
+        // If no baker has used that chain, show the bakers of the one that was signed for last.
         let last_level_by_baker = [chain, last_signed_chain]
             .into_iter()
             .flatten()
@@ -86,6 +88,7 @@ impl Sources<'_> {
         let missed = tally
             .and_then(|tally| tally.missed)
             .filter(|missed| self.is_current(missed.at_s));
+        // While octez-node's head is stalled, an unchanged miss count isn't a successful check.
         let is_stalled = tally.is_some_and(|tally| tally.is_stalled);
         let delegate = tally.and_then(|tally| {
             let mut delegate = tally.baker.clone()?;

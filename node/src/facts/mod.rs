@@ -1,4 +1,8 @@
 //! Collects what this node knows about its cluster. The `status` crate draws the conclusions.
+//!
+//! The main source is the `View`, this node's possibly stale picture of Raft and its peers. A
+//! node's *capabilities* are its usable keys and its health, its *faults* are the ongoing errors of
+//! its components, and *old nodes* are the members of a lost cluster.
 
 mod clocks;
 mod diagnostics;
@@ -95,6 +99,7 @@ impl Observer {
 
         let identity = self.cluster.data_dir().identity();
         let joining = matches!(identity.cluster(), ClusterState::Joining(_));
+        // Also list joining nodes that aren't in Raft's membership yet.
         let mut members = view.members.clone();
         for (id, node) in &view.nodes {
             if node.status == NodeStatus::Joining {
@@ -116,6 +121,7 @@ impl Observer {
             .values()
             .any(|node| enabled.iter().any(|key| !node.can_sign.contains_key(key)));
         let is_connecting = self.is_connecting(&view);
+        // For fault tolerance, an enabled key that we haven't checked yet counts as unusable.
         own.can_sign = enabled
             .iter()
             .map(|key| (*key, own.can_sign.get(key) == Some(&true)))
@@ -132,13 +138,15 @@ impl Observer {
             .map(|(id, member)| self.node_report(&view, *id, member))
             .collect();
 
-        // Neither a threshold key nor a hardware signer can sign a fencing order.
+        // Neither a threshold key nor a hardware signer can sign a fencing order. Fencing is
+        // reported as impossible if such a key is enrolled and no other kind is enabled.
         let cannot_fence = |key| {
             threshold_keys.contains(key) || nodes.iter().any(|node| node.device_keys.contains(key))
         };
         let old_nodes =
             self.old_nodes(enrolled.keys().any(cannot_fence) && enabled.iter().all(cannot_fence));
 
+        // This node's membership record, whose address may differ from the one now configured.
         let as_joined = view.own_id.and_then(|own_id| view.members.get(&own_id));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -161,6 +161,7 @@ impl Observer {
     pub(crate) fn roster(&self) -> Roster {
         let facts = self.facts();
 
+        // `hosts` has a unique name and a host for each voter, in the same order as `nodes`.
         let mut voters: Vec<_> = facts
             .nodes
             .iter()

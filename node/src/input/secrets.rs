@@ -47,8 +47,10 @@ pub fn without_secrets(error: &str) -> String {
     redact_keys(&without_credentials)
 }
 
+/// Replaces secret keys and overlong words with placeholders.
 fn redact_keys(text: &str) -> String {
     let mut redacted = String::new();
+    // Whether the current word is the rest of a key whose placeholder was already written.
     let mut in_key = false;
 
     for piece in text.split_inclusive(is_separator) {

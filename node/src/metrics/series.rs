@@ -7,7 +7,8 @@ use status::Reason;
 
 use super::Metrics;
 
-/// Each kind of request, with its possible successful results.
+/// Each kind of request, with its possible successful results. `stop_order` is a fencing order, and
+/// `unread` is a message without a known magic byte.
 const KINDS: [(&str, &[&str]); 7] = [
     ("block", &["signed", "replayed"]),
     ("preattestation", &["signed", "replayed"]),

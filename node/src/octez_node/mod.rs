@@ -77,6 +77,7 @@ struct SyncStatus {
 impl FromStr for OctezNode {
     type Err = String;
 
+    /// Parses `[CHAIN=]URL`. The chain defaults to Mainnet, and the scheme to `http`.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = trim(text);
         // A URL may have `=` in its path.
@@ -191,6 +192,7 @@ impl OctezNode {
         let mut last_error = text.parse::<Self>().err().unwrap_or_default();
 
         for node in Self::candidates(text) {
+            // Mainnet is the parser's default, so any other chain was named explicitly.
             if node.chain != ChainId::MAINNET {
                 return Ok(node);
             }
@@ -204,6 +206,7 @@ impl OctezNode {
                 }
                 Err(error) => error,
             };
+            // Here, `unavailable_chain` is set only if no response arrived.
             last_error = if error.unavailable_chain.is_none() || node.is_https() {
                 error.to_string()
             } else {

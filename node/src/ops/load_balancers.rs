@@ -1,4 +1,6 @@
 //! Generates the node lists for HAProxy, nginx and Prometheus, using `deploy/` as the templates.
+//!
+//! A `Roster` describes the cluster for a baker host, including each voter's address and ports.
 
 use std::net::SocketAddr;
 
@@ -13,12 +15,14 @@ const EXAMPLE_NODE: &str = "10.0.0.1:6732";
 const EXAMPLE_ALIAS: &str = "127.0.0.101";
 
 /// Returns instructions for updating the node lists, assuming that all nodes use this node's ports.
+/// `hosts` contains each node's name and host.
 pub fn update_instructions(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
     new_lines(hosts, config.signer.listen, config.ops_listen)
 }
 
 /// Returns a complete HAProxy configuration that starts with `title` as a comment.
 pub fn haproxy_config(title: &str, roster: &Roster) -> String {
+    // HAProxy waits longer than the request deadline, so that the node's own reply gets through.
     let timeout =
         |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
     let default_timeout = timeout(milliseconds(Times::default().deadline));

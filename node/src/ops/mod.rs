@@ -1,4 +1,8 @@
 //! The read-only ops port, which serves the status page, health checks and metrics.
+//!
+//! The `Monitor` supplies the latest results of the health checks. The `Observer` collects the more
+//! detailed facts behind the status page and the *roster*, the list of nodes and keys that a baker
+//! host needs.
 
 pub mod health;
 pub mod heartbeat_url;
@@ -129,6 +133,7 @@ fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<&'a str> {
         .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
+/// Returns the node list, signed together with the caller's nonce.
 fn membership(
     observer: &Observer,
     query: Option<&str>,
@@ -156,6 +161,7 @@ fn membership(
     }
 }
 
+/// A long poll that returns 200 once the voters differ from `?voters=`, or 204 if they don't.
 async fn membership_changes(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>> {
     let voters = parameter(query, "voters").unwrap_or_default();
     let Ok(known) = voters.split(',').map(str::parse).collect() else {

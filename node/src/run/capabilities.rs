@@ -14,7 +14,7 @@ use crate::cluster::{Capabilities, Cluster, View};
 use crate::keys::Keyring;
 
 /// Publishes this node's capabilities every `interval`, and immediately when a keystore changes or
-/// a drain starts. Runs until aborted.
+/// a drain (a graceful shutdown) starts. Runs until aborted.
 pub async fn watch_capabilities(
     cluster: Cluster,
     keyring: Arc<Keyring>,
@@ -121,6 +121,8 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
     };
 
     if let Some(replica) = cluster.replica() {
+        // Update the local records of threshold keys first, because they determine which shares are
+        // usable. The empty list means that there are no splits from peers to add.
         keyring.sync_trust_state(replica, &[]);
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {

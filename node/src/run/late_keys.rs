@@ -92,6 +92,7 @@ impl LateKeys {
             }
 
             let keyring = Arc::clone(&self.keyring);
+            // `false`: don't retry rejected PINs, because repeated attempts can lock an HSM token.
             let Ok(opened) = spawn_blocking(move || keyring.reload(false, RELOAD_TIMEOUT)).await
             else {
                 return;

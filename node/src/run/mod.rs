@@ -13,6 +13,9 @@
 //!
 //! Shortly after boot, a volume or an IP address may still be missing. Under systemd, the node
 //! waits for it (`retry`), or in the case of a keystore, starts without it (`late_keys`).
+//!
+//! To *drain* is to shut down gracefully: the node reports that it isn't ready, hands over
+//! leadership and finishes the requests in progress.
 
 pub mod audit;
 mod capabilities;
@@ -120,6 +123,7 @@ impl Resources {
             None => None,
         };
         let audit = match &config.audit_file {
+            // Treat every error as transient, because the volume may not be writable yet.
             Some(path) => Some(Arc::new(retry(|| AuditFile::open(path), |_| true)?)),
             None => None,
         };
@@ -195,6 +199,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         cluster.ticker(),
     );
     let admin = Admin::new(Arc::clone(&observer));
+    // From here on, the peer port passes join and drill requests to `admin`.
     operator_service.set(Arc::<Admin>::downgrade(&admin)).ok();
     let ops = Ops::new(
         monitor.clone(),

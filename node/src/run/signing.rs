@@ -1,4 +1,7 @@
 //! Serves the signer API once this node is in a cluster.
+//!
+//! `SignerService` handles HTTP, and `SignPath` takes each request from a baker or a peer to its
+//! reply. The `Drain` coordinates a graceful shutdown, and waits for both to finish.
 
 use std::sync::Arc;
 
@@ -100,6 +103,7 @@ async fn reject_until_in_cluster(listener: &TcpListener, cluster: &Cluster) -> R
         }
         tokio::select! {
             changed = view.changed() => {
+                // The cluster has shut down, so wait for this task to be aborted.
                 if changed.is_err() {
                     std::future::pending::<()>().await;
                 }

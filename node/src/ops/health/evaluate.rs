@@ -143,12 +143,14 @@ impl HealthEvaluator {
 }
 
 fn passes_key_check(facts: &HealthFacts, role: NodeRole) -> bool {
+    // `Elsewhere` means that a key is enabled only in a rival, which should get the requests.
     if facts.keys_enabled() == 0 {
         return facts
             .rivals
             .iter()
             .all(|rival| rival.verdict != Verdict::Elsewhere);
     }
+    // A follower needs no keys, because it forwards its requests.
     role != NodeRole::Leader || !facts.capabilities.keys_as_leader().is_empty()
 }
 
