@@ -8,6 +8,10 @@
 //!
 //! The first check uses the local state, which can be stale. Before reporting a refusal from it,
 //! the caller must confirm with a quorum that the state is current.
+//!
+//! A key's *first level* is the lowest level that it can sign on a chain, and its *authorized keys*
+//! are the client keys that can authenticate its requests. `mutant::active` guards a deliberate bug
+//! for the simulator to find, and is always false in production.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! Decides when to suspend the monitoring pings, which makes the operator's alert fire.
+//!
+//! The leader regularly pings an external service, which alerts when the pings stop. An urgent
+//! problem (`not_baking`) stops them for as long as it lasts. A `Soon` problem, which will cost
+//! rewards at the next failure or on a known date, only pauses them once a day.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +23,7 @@ pub struct AlertState {
     episodes: BTreeMap<Code, Episode>,
 }
 
+/// A period during which problems with the same topic kept being reported.
 #[derive(Debug)]
 struct Episode {
     first_seen_ms: u64,

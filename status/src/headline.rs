@@ -1,5 +1,14 @@
 //! Answers the operator's first question: is my baker getting its signatures?
 //!
+//! An urgent problem (`stops_baking`) decides the headline. Otherwise, it follows each key's
+//! `Activity`. A key is `Stopped` if rights have passed since its last attestation, `Degraded` if
+//! recent attestations weren't signed or included, `Observing` until the chain reaches the first
+//! level that it can sign, and `Unconfirmed` if it is quiet and we can't tell whether it had
+//! rights.
+//!
+//! A problem's `cost` is its severity. Lower values are more serious, so `<= Severity::Later`
+//! selects warnings and anything worse.
+//!
 //! **Invariant:** the headline says that Quorate is signing only if a key has signed recently or
 //! has had no rights since its last signature, and no key is known to be missing attestations.
 
@@ -206,6 +215,7 @@ impl Evidence<'_> {
         Headline::new(Outlook::Bad, title, &problem.what)
     }
 
+    /// Chooses the headline when no problem is urgent. The worst news takes precedence.
     fn judge_activity(&self, first_problem: Option<&Problem>) -> Headline {
         if let Some(key) = self.find(Activity::Stopped) {
             return Headline::new(Outlook::Bad, MISSING, &describe_attestation_gap(key));
@@ -339,6 +349,8 @@ impl Evidence<'_> {
             .min_by_key(|key| key.last_signature_age_s().unwrap_or(u64::MAX))
     }
 
+    /// Returns the age in seconds of the newest signature, if it's that recent and there is a
+    /// leader.
     fn signature_within(&self, minutes: u64) -> Option<u64> {
         let limit_s = self.facts.minutes_to_seconds(minutes).max(60);
         self.facts

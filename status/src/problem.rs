@@ -11,6 +11,7 @@ use crate::{Code, Severity};
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Problem {
     pub code: Code,
+    /// The severity. Lower values are more serious, and `Now` means that rewards are being lost.
     pub cost: Severity,
     /// The diagnosis, without a final period. It uses node names, so it reads the same everywhere.
     pub what: String,

@@ -1,6 +1,9 @@
 //! The facts combined with their diagnosis.
 //!
 //! `--json` prints these types, so fields can be added but never renamed or removed.
+//!
+//! A problem's `cost` is its severity. Lower values are more serious, so `<= Severity::Later`
+//! selects warnings and anything worse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -161,6 +164,7 @@ impl Status {
             })
     }
 
+    /// Uses `can_sign`, which has an entry for each enabled key, because JSON omits `enrolled`.
     fn has_no_enabled_key(&self) -> bool {
         self.nodes.iter().all(|node| node.can_sign.is_empty())
     }

@@ -1,6 +1,8 @@
 //! The plain output of `quorate cluster status`.
 //!
 //! Unlike the overview, it lists every key and never wraps a line, so it works well with `grep`.
+//!
+//! A node's *member string* is its `address#fingerprint`, by which it is added to a cluster.
 
 use anstyle::Style;
 use rules::health::Power;
@@ -60,6 +62,7 @@ impl Status {
     fn node_screen(&self) -> String {
         let mut lines = self.own_lines();
         for problem in self.problems() {
+            // Show warnings and anything worse. The lines above already cover `NoCluster`.
             if problem.cost <= Severity::Later && problem.code != Code::NoCluster {
                 lines.push(format!("warning: {problem}"));
             }

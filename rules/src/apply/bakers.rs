@@ -8,6 +8,10 @@
 //! A baker is identified by the authorized key that signs its requests. These checks only add
 //! refusals, and none of them affects a baker unless another one has received a signature.
 //!
+//! A baker's record contains its `consent` and, in `given`, the latest level and round that it
+//! received for each message kind. `mutant::active` guards a deliberate bug for the simulator to
+//! find, and is always false in production.
+//!
 //! **Invariant:** once a baker has received an attestation, the key signs no preattestation for a
 //! later round of that level unless that baker requests it, or an operator removes the baker.
 

@@ -3,6 +3,9 @@
 //! High watermarks are never lowered or removed. Without these limits, a request for a distant
 //! level could block a key for years, and requests for made-up chains could grow the state without
 //! bound.
+//!
+//! A rise is measured from a watermark or from the key's *first level*, the lowest level that its
+//! policy allows on that chain.
 
 use std::collections::BTreeSet;
 

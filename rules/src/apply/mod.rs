@@ -5,6 +5,11 @@
 //! time is `at_s`, the timestamp that the leader put in the entry. All changes to high watermarks
 //! go through this file.
 //!
+//! An *advance* asks to raise a watermark for one message, a *record* stores that message's
+//! signature, and a *permit* allows a message that has no watermark. Nothing can be signed at a
+//! *closed* level and round. `mutant::active` guards a deliberate bug for the simulator to find,
+//! and is always false in production.
+//!
 //! **Invariant:** no function here lowers a high watermark, removes a key, or reopens a closed
 //! level and round. Closing a level by mistake only costs a reward, whereas double signing gets the
 //! baker slashed.
@@ -85,6 +90,9 @@ fn apply_advance(
 /// **Invariant:** for a key in `Auto` mode, the first entry at a level and round fixes the
 /// signature mode along with the digest. Otherwise, a node with a key file could release one
 /// signature while a node with an HSM records a different one.
+///
+/// `proposed_mode` matters only for such a key: `Recorded` commits the signature before releasing
+/// it, and `Deterministic` doesn't. `format` is the active log format.
 fn advance_watermark(
     key: &mut EnrolledKey,
     format: u16,

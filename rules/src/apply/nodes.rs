@@ -3,6 +3,9 @@
 //! An operator's command only sets the target, by marking nodes as joining or leaving. The leader
 //! then moves Raft's membership toward that target step by step, and [`apply_membership`] updates
 //! the node records as the steps are committed.
+//!
+//! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
+//! production.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +32,7 @@ pub(super) fn change(
     }
     for id in leave {
         let node = nodes.get_mut(id).ok_or(Refusal::UnknownNode { id: *id })?;
+        // Statuses are ordered from `Joining` to `Removed`, so a removed node stays removed.
         node.status = node.status.max(NodeStatus::Leaving);
     }
 

@@ -4,6 +4,12 @@
 //! Commands are atomic: a refused command leaves the state unchanged. Many of the helpers here can
 //! fail halfway, so a command that targets a key runs them on a copy, and stores it only on
 //! success.
+//!
+//! A key's *generation* counts the commands applied to it, so that a stale command can be refused.
+//! Its *first level* on a chain is the lowest level that it can sign there. *Closing* a level and
+//! round raises the watermark so that nothing can be signed at or below it, not even a retry.
+//! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
+//! production.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +35,8 @@ pub(super) fn apply(
         return execute(state, command, at_s);
     };
 
+    // The command might add a second baker. Note the current one first, because the rules for
+    // redundant bakers need to know who received the signatures so far.
     let sole_baker = state
         .keys
         .get(&hash)

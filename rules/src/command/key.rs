@@ -1,4 +1,7 @@
 //! The payloads of the commands that enroll a key and edit its policy.
+//!
+//! A key's *generation* counts the commands applied to it, so that a stale command can be refused.
+//! Its *first level* on a chain is the lowest level that it can sign there.
 
 use std::collections::BTreeSet;
 

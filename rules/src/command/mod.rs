@@ -5,6 +5,8 @@
 //!
 //! Entries are stored with bincode, which identifies fields and variants by position. Never reorder
 //! them, and add new variants only at the end.
+//!
+//! Numbers such as R16 refer to `docs/dev/requirements.md`.
 
 mod key;
 mod outcome;

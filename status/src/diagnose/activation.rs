@@ -1,4 +1,8 @@
 //! Explains why an enabled key isn't signing yet: it is pending or in its observation period.
+//!
+//! A key is *pending* if its delegate has registered it for a future cycle. The *observation
+//! period* lasts until the chain reaches the key's *first level*, the lowest that it can sign. That
+//! wait gives the chain monitor time to detect another signer.
 
 use rules::state::Chains;
 use tezos::{Kind, Level};
@@ -39,6 +43,7 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
         return None;
     }
 
+    // The chain monitor detects other signers by their preattestations.
     let is_monitored =
         facts.not_watched.is_none() && key.policy.kinds.contains(&Kind::Preattestation);
     let remark = match levels_left {
@@ -52,6 +57,8 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
 
 /// Returns the best evidence of the chain's level, and its age in seconds.
 fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
+    // Besides the head from octez-node, we have the levels that any key has signed on this chain,
+    // and those that the baker requested too early.
     let signed = facts
         .enrolled
         .values()

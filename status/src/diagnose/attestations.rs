@@ -2,6 +2,11 @@
 //!
 //! A small delegate can go for many minutes without rights, so a pause alone proves nothing. The
 //! evidence comes from the chain monitor, which tracks the delegate's missed levels.
+//!
+//! The chain only provides a *count* of misses (`missed_attestations`, which is `None` without
+//! recent data). The misses are *exact* if the count's latest rise was traced to specific levels. A
+//! rejected request is *foreign* if it didn't come from the baker. A new key's *observation period*
+//! lasts until its *first level*, the lowest that it can sign.
 
 use tezos::{Kind, Level};
 

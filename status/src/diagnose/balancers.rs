@@ -13,6 +13,7 @@ const CHECKS_MIN: u32 = 10;
 
 pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
     // In a cluster that was set up manually, each node may have its own checker, such as a kubelet.
+    // `connect`, the command that updates a baker host, exists only after `quorate setup`.
     let Some(connect) = &facts.connect else {
         return Vec::new();
     };

@@ -1,4 +1,7 @@
 //! Checks that the cluster can do what the chain expects of a delegate, now and in future cycles.
+//!
+//! A delegate registers its consensus and companion keys on the chain. Such a key is *pending*
+//! until the cycle in which it becomes active.
 
 use rules::state::{Chains, KeyRole, Policy};
 use tezos::message::is_known_protocol;
@@ -70,6 +73,8 @@ fn needed_key(
         Problem::new(Code::KeyNeeded, severity, diagnosis).with_key(hash)
     };
 
+    // These verdicts mean that the key is enabled only in another cluster. Enabling it here too
+    // could lead to double signing, so don't suggest that.
     let rival = rivals
         .iter()
         .find(|rival| rival.key == hash && rival.verdict <= Verdict::Elsewhere);

@@ -63,6 +63,7 @@ fn disk(node: &NodeReport) -> Option<Problem> {
     )
 }
 
+/// Reports a slow link. A node lists a peer as `far` if all recent round trips were too slow.
 fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
     // Both ends measure the link. If they agree, only the one with the lower ID reports it.
     let peer_reports = peer.id <= node.id && peer.facts.diagnostics.far.contains(&node.id);

@@ -1,4 +1,6 @@
 //! Finds the root cause for each key that is losing rewards or isn't ready to sign.
+//!
+//! A problem's `cost` is its severity. The most serious sorts first, so the minimum is the worst.
 
 use rules::state::KeyRole;
 use tezos::PublicKeyHash;
@@ -40,6 +42,7 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
         .filter(|key| !is_needed(key.hash))
         .filter_map(|key| Some(root_cause(facts, key)?.with_key(key.hash)))
         .collect();
+    // Requests for keys that aren't enrolled haven't been covered yet.
     for requests in facts.rejections() {
         let is_enrolled = requests.generation.is_some();
         if !is_enrolled && !is_needed(requests.asked) && !has_rival(facts, requests.asked) {
@@ -105,6 +108,7 @@ fn no_enabled_key(facts: &Facts) -> Problem {
     }
 
     let problem = Problem::new(Code::NoKey, Severity::Now, "No key is enrolled");
+    // Only a cluster that `quorate setup` created has a `connect` command.
     if facts.connect.is_some() {
         return problem.with_command(
             "To finish the setup, run this on the first node",
@@ -135,6 +139,7 @@ fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<
     Some(disabled(key.hash, Severity::Later))
 }
 
+/// Returns whether the key's delegate has switched to another key.
 fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
     let Some(delegate) = &key.delegate else {
         return false;
@@ -194,6 +199,7 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
     problem.with_command("To see why, run", "quorate key check")
 }
 
+/// Reports that no enabled key has ever signed, although none is waiting to become active.
 fn never_requested(facts: &Facts, keys: &[&KeyFacts]) -> Option<Problem> {
     let are_unused = keys
         .iter()

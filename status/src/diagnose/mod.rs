@@ -1,5 +1,8 @@
 //! Turns facts into a list of problems.
 //!
+//! A problem's `cost` is its severity. Lower values are more serious: `Stake` (a slashing risk),
+//! then `Now`, `Soon`, `Later`, `Little` and `Nothing`.
+//!
 //! **Invariant:** each node and each key is reported with one root cause. Its consequences are left
 //! out, because their fixes would send the operator in the wrong direction.
 
@@ -27,6 +30,7 @@ use crate::{Code, Facts, OldNode, Problem, Severity, Verdict};
 
 /// Returns all problems, most serious first.
 pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
+    // A node has no ID until it is in a cluster.
     if facts.me.is_none() {
         let mut problems = vec![lifecycle::no_cluster(facts)];
         for fault in &facts.faults {
@@ -80,6 +84,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
         problems.retain(|problem| problem.cost < Severity::Little);
     }
 
+    // Several keys of one delegate can produce the same diagnosis.
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.what.clone()));
     problems.sort_by_key(|problem| (problem.cost, problem.code));

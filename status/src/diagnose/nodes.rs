@@ -1,4 +1,9 @@
 //! Diagnoses a lost quorum, and nodes that don't count toward fault tolerance.
+//!
+//! In the facts, `may_fail` is the fault tolerance, or `None` without a quorum, and `settling`
+//! means that nodes are still connecting or checking a new key. A node's `silence` says why it is
+//! unreachable although something is listening at its address. A `draining` node is shutting down,
+//! and a `votes_only` node has no keystore.
 
 use rules::state::NodeStatus;
 use tezos::sanitize::shell_quote;
@@ -28,6 +33,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
 
     let mut problems = Vec::new();
     let mut healthy = Vec::new();
+    // Right after startup, peers that have yet to accept this node would appear to have failed.
     if !facts.is_connecting {
         // A node that is being removed doesn't need repair.
         for node in facts
@@ -258,6 +264,7 @@ fn not_replicating(facts: &Facts, node: &NodeReport, severity: Severity) -> Opti
 }
 
 fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
+    // A key that no node can use is the key's problem rather than this node's.
     let missing = node
         .unusable_keys()
         .filter(|key| facts.can_sign(*key))

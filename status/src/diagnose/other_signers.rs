@@ -1,4 +1,7 @@
 //! Diagnoses keys that are also in use outside this cluster, which risks double signing.
+//!
+//! A *proof* is another signer's signature, which made this cluster disable the key. It was either
+//! found in the mempool or `shown_by` a competing cluster's node.
 
 use crate::phrasing::{capitalize, duration};
 use crate::{Code, Facts, KeyFacts, OtherSignerProof, Problem, Rival, Severity, Verdict};

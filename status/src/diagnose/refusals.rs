@@ -1,4 +1,9 @@
 //! Decides whether refused and failed requests amount to a problem.
+//!
+//! A *refusal* is a decision not to sign, and a *failure* means that no decision was reached. Each
+//! node groups both by key, message kind and reason into `RejectionStats`. There, `in_a_row` counts
+//! the requests since the node last returned a signature for that key and kind, while `last.count`
+//! counts them since it started. `kind` is `None` except for consensus messages.
 
 use tezos::Kind;
 
@@ -102,6 +107,7 @@ fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
     signature_age_s <= last.age_s.saturating_add(ROUNDING_S)
 }
 
+/// Returns whether undecodable requests look like a changed message format rather than a one-off.
 fn suggests_new_protocol(facts: &Facts, requests: &RejectionStats) -> bool {
     let last = &requests.last;
     if last.reason != Reason::Malformed {

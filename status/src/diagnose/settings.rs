@@ -1,4 +1,8 @@
 //! Diagnoses configuration that is missing, broken or inconsistent between nodes.
+//!
+//! Each node reports its *faults*, which are errors from its own components, and a fingerprint of
+//! every setting that must match across the cluster. The fingerprint is empty if the setting is
+//! unset.
 
 use std::collections::BTreeMap;
 
@@ -167,6 +171,7 @@ fn single_node(facts: &Facts) -> Option<Problem> {
         "{} is the only node, so signing will stop if it fails",
         facts.own_name()
     );
+    // Only a cluster that `quorate setup` created has a `connect` command.
     let command = if facts.connect.is_some() {
         "quorate setup"
     } else {
@@ -196,6 +201,7 @@ fn no_backup(facts: &Facts) -> Option<Problem> {
 }
 
 fn no_alerting(facts: &Facts) -> Option<Problem> {
+    // If Prometheus scrapes a node, assume that the operator's alerts come from there.
     let is_scraped = facts
         .reachable_voters()
         .any(|node| node.facts.diagnostics.is_scraped);

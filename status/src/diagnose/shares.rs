@@ -1,4 +1,8 @@
 //! Finds leftovers that undermine threshold keys, by giving one compromised node too much power.
+//!
+//! Nodes report three kinds: a *full key*, which signs without any other node (`whole_keys`); a
+//! share of a split that a newer one has replaced (`retired`); and a share that trusts a client key
+//! that the policy doesn't authorize (`extra_bakers`).
 
 use std::collections::BTreeMap;
 

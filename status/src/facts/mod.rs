@@ -228,7 +228,7 @@ impl Facts {
             .is_some_and(|own| own.facts.stuck.is_some())
     }
 
-    /// Converts minutes to seconds.
+    /// Converts minutes to seconds using `minute_ms`, so that tests can shorten the waits.
     pub(crate) const fn minutes_to_seconds(&self, count: u64) -> u64 {
         self.minute_ms.saturating_mul(count).div_ceil(1000)
     }

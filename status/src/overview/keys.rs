@@ -28,6 +28,7 @@ pub(crate) struct KeyRow {
 
 /// Returns the keys that fit on the page, starting with those that need attention.
 pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
+    // Lower severities are more serious, so this keeps warnings and anything worse.
     let troubled: BTreeSet<_> = status
         .problems()
         .iter()
@@ -37,6 +38,7 @@ pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
     let needs_attention =
         |stats: &KeyCycleStats| stats.problem.is_some() || troubled.contains(&stats.key);
 
+    // `false` sorts first, so within each group, disabled, unused and companion keys go last.
     let mut keys: Vec<_> = status.keys.iter().collect();
     keys.sort_by_cached_key(|stats| {
         let rank = status.enrolled.get(&stats.key).map(|key| {
@@ -97,6 +99,7 @@ impl LevelHistory {
     fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
         let missed: BTreeSet<Level> = key.recent_misses.levels().collect();
         let mut rejected = BTreeSet::<Level>::new();
+        // A sighting is a level that the chain appears to have reached, and how many seconds ago.
         let mut sightings: Vec<_> = key
             .monitored_signatures()
             .values()
@@ -107,6 +110,7 @@ impl LevelHistory {
             if let Some(level) = key.requested_level(requests) {
                 sightings.push((level, requests.last.age_s));
             }
+            // Refusals are expected while a new key waits for the first level that it can sign.
             if requests.last.reason != Reason::BelowFirstLevel {
                 rejected.extend(&requests.levels);
             }

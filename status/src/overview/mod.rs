@@ -31,6 +31,7 @@ pub struct Overview {
     pub(crate) links: Vec<Link>,
     pub(crate) bakers: Vec<BakerRow>,
     pub(crate) latency: Option<String>,
+    /// Descriptions of recently refused or failed requests.
     pub(crate) unsigned: Vec<String>,
     pub(crate) footer: String,
     pub(crate) page_url: Option<String>,
@@ -182,6 +183,7 @@ fn is_partial(status: &Status) -> bool {
 }
 
 fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {
+    // A node has no ID until it is in a cluster.
     status.me?;
     if status.settling {
         return Some(FaultTolerance {
@@ -190,6 +192,7 @@ fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {
         });
     }
 
+    // `None` means that there is no quorum.
     let outlook = match status.may_fail {
         None => Outlook::Bad,
         Some(0) => Outlook::Warning,

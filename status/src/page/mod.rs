@@ -57,10 +57,12 @@ fn header(overview: &Overview) -> Markup {
 }
 
 fn sections(overview: &Overview) -> Markup {
+    // Lower severities are more serious, so this separates warnings and worse from mere notes.
     let (serious, notes): (Vec<_>, Vec<_>) = overview
         .problems
         .iter()
         .partition(|problem| problem.cost <= Severity::Later);
+    // Keys normally come first, unless they would bury the nodes or a node needs attention.
     let nodes_first = overview.keys.len() > 4
         || overview
             .nodes

@@ -72,6 +72,7 @@ impl PublicKey {
 
         // Re-encoding the point rejects noncanonical input, which would give one key a second
         // address.
+        // The `true` arguments select the compressed encoding.
         let valid = match curve {
             Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(bytes)
                 .is_ok_and(|key| !key.is_weak() && key.to_edwards().compress().0 == *bytes),
@@ -164,6 +165,7 @@ impl PublicKey {
     ) -> Result<Verified, VerifyError> {
         let key = blst::min_pk::PublicKey::from_bytes(&self.raw)
             .map_err(|_invalid| VerifyError::Mismatch)?;
+        // `true` also rejects the point at infinity.
         let signature = blst::min_pk::Signature::sig_validate(signature.as_raw(), true)
             .map_err(|_invalid| VerifyError::Mismatch)?;
 

@@ -124,6 +124,7 @@ impl SecretKey {
 
     fn from_secret(secret: Secret) -> Result<Self, ParseError> {
         let secret = Box::new(secret);
+        // Tezos uses compressed points, which the `true` arguments select.
         let (curve, raw) = match &*secret {
             Secret::Ed25519(key) => (Curve::Ed25519, key.verifying_key().to_bytes().to_vec()),
             Secret::Secp256k1(key) => {

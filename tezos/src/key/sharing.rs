@@ -243,6 +243,7 @@ impl Sharing {
         for &(holder, partial) in &selected {
             let signers = selected.iter().map(|&(signer, _)| *signer);
             weights.extend(Scalar::lagrange_weight(*holder, signers)?.to_bytes());
+            // `true` also rejects the point at infinity.
             points.push(min_pk::Signature::sig_validate(partial.as_raw(), true).ok()?);
         }
 

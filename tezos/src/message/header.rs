@@ -21,5 +21,6 @@ pub(super) struct Header {
     pub(super) kind: Kind,
     pub(super) chain: ChainId,
     pub(super) level_round: LevelRound,
+    /// Whether this is a preattestation or attestation in the tz4 layout, without a committee slot.
     pub(super) bls_mode: bool,
 }

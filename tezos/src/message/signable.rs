@@ -108,7 +108,7 @@ impl ConsensusMessage {
     }
 
     /// Returns whether this is a preattestation or attestation in the layout of tz4 keys (tags 40
-    /// and 41), which has no committee slot. A companion key signs nothing else.
+    /// and 41), which has no committee slot. A companion key signs only such attestations.
     #[must_use]
     pub const fn bls_mode(&self) -> bool {
         self.header.bls_mode
