@@ -162,6 +162,7 @@ impl OldCluster {
 
     /// Returns an enrollment for each key that was enabled.
     pub fn enrollments(&self, mut first_levels: FirstLevels) -> Result<Vec<Enrollment>> {
+        // A mutant is a deliberate bug for the simulator to detect. Release builds have none.
         if mutant::active(Mutant::RecoveredFromBackup) {
             first_levels.margin = 0;
             for head in first_levels.heads.values_mut() {

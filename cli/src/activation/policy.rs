@@ -1,4 +1,7 @@
 //! Decides how each kind of command responds to each hazard. Nothing here performs I/O.
+//!
+//! A *hazard* is a sign that something else may be signing with a key that is about to be enrolled
+//! or enabled.
 
 use super::Hazard;
 

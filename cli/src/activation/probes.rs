@@ -1,5 +1,7 @@
 //! Looks for hazards in other clusters and on the chain. Nothing here decides what to do about
 //! them.
+//!
+//! A *hazard* is a sign that something else may be signing with a key.
 
 use futures_util::future::join_all;
 use node::cluster::fetch_announcement;
@@ -56,6 +58,7 @@ async fn old_node(
         .filter(|cluster| **cluster != old.id);
     let is_new_member = new_cluster.is_some()
         && announcement.cluster.map(|id| id.to_string()).as_ref() == new_cluster;
+    // `stopped` is empty unless the node has been fenced, after which it can never sign.
     if is_this_node || is_new_member || !announcement.stopped.is_empty() {
         return None;
     }

@@ -1,4 +1,8 @@
 //! Resolves and probes the nodes' addresses, to decide how HAProxy should reach them.
+//!
+//! A `Node` describes either a node as the cluster lists it, or its `server` line in HAProxy's
+//! configuration. Its `signer` is the address of its signer API, and `ops_port` serves its health
+//! checks.
 
 use std::net::SocketAddr;
 use std::time::Duration;

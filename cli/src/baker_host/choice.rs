@@ -1,5 +1,8 @@
 //! Decides which load balancer serves the cluster that `quorate connect` was given.
 //!
+//! A baker host runs one load balancer per cluster. The given (`new`) cluster can take over an
+//! existing one, for example after a recovery, so that the wallets can keep their signer URL.
+//!
 //! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or
 //! chain that the new one doesn't.
 
@@ -38,7 +41,7 @@ pub(crate) enum Choice {
     Create,
 }
 
-/// `listen` is the value of `--listen`.
+/// Picks the candidate with the strongest affinity, if any. `listen` is the value of `--listen`.
 pub(crate) fn choose(
     candidates: &[Candidate],
     new: &ClusterProfile,
@@ -53,6 +56,8 @@ pub(crate) fn choose(
         return Choice::Create;
     };
 
+    // The cluster looks different if it has none of the old addresses, or if it lacks some of them
+    // and has none of the old keys.
     let addresses = &old.cluster.addresses;
     let loses_keys = old.cluster.has_other_keys(new) && !addresses.is_subset(&new.addresses);
     if addresses.is_disjoint(&new.addresses) || loses_keys {
@@ -66,14 +71,17 @@ pub(crate) fn choose(
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 enum Affinity {
     SameCluster,
+    /// `--listen` names the load balancer's address.
     Requested,
     SameMachines,
     SameKeys,
+    /// The old cluster's keys are unknown, so nothing shows that it is a different one.
     NothingKnown,
     Unused,
 }
 
 impl Candidate {
+    /// Returns `None` if the new cluster must not take over this load balancer.
     fn affinity(&self, new: &ClusterProfile, listen: Option<SocketAddr>) -> Option<Affinity> {
         let old = &self.cluster;
         if old.id.is_some() && old.id == new.id {
@@ -121,6 +129,7 @@ impl ClusterProfile {
         }
     }
 
+    /// Returns whether this cluster's keys are known, and `new` has none of them.
     pub(crate) fn has_other_keys(&self, new: &Self) -> bool {
         !self.keys.is_empty() && self.keys.is_disjoint(&new.keys)
     }

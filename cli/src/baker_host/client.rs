@@ -1,4 +1,10 @@
 //! A wallet, together with its bakers and the octez-client that can change it.
+//!
+//! A *wallet* is an Octez base directory, and an *alias* is its name for a key. A baker
+//! authenticates its requests with an *authorized key* from that wallet. A *roster* is a node's
+//! description of its cluster's nodes and enabled keys. A `Connection` is what `quorate connect`
+//! has stored for one cluster, and a `Frontend` holds the addresses of that cluster's load
+//! balancer.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -174,7 +180,8 @@ impl<'a> WalletClient<'a> {
         }
 
         // Octez encrypts a new key, and accepts `--unencrypted`, only while it reaches a Mainnet
-        // node.
+        // node. If the operator runs the command, we can't tell which node it would reach, so we
+        // point it at a closed port.
         if self.unrunnable_reason.is_some() {
             return Some(self.command([
                 "--endpoint",

@@ -1,5 +1,8 @@
 //! One cluster's files on a baker host: its record and its load balancer's configuration.
 //!
+//! The *record* lists the cluster's nodes and keys, and the wallets that use it. A host can connect
+//! to several clusters, so each has a numbered *slot* that determines its file names.
+//!
 //! The *follower* (`quorate connect --follow`) rewrites these files when the nodes change.
 
 use std::fs::{self, DirBuilder, File};
@@ -56,6 +59,7 @@ impl Connection {
 
         let invalid = |reason: &str| ExitError::failed(format!("{} {reason}", path.display()));
         let Some(config) = HaproxyConfig::recognize(text) else {
+            // Without a record, a name such as `haproxy-2.cfg` may just be the operator's own file.
             if record.is_none() && slot.number != 1 {
                 return Ok(None);
             }

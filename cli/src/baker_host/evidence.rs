@@ -64,11 +64,15 @@ pub(crate) enum Verdict {
     CutOff,
     /// The nodes are too old to provide the evidence.
     Unverifiable,
+    /// No baker was found here, and the cluster appears to be signing for another host.
     BakesElsewhere,
+    /// No baker was found here, and the cluster hasn't recently signed for this host.
     WaitingForBaker,
+    /// The baker is running, but no signature is recent enough to count.
     WaitingForRequest,
     /// The baker has run for long enough that it should have attested.
     Overdue,
+    /// None of the baker's keys is an active consensus key yet.
     WaitingForActivation,
 }
 

@@ -1,4 +1,7 @@
 //! The addresses at which wallets reach a load balancer.
+//!
+//! A *wallet* is an Octez base directory. Each of its entries (`Alias`) can name a remote signer as
+//! `http://HOST:PORT/KEY`. The *binds* are the addresses on which HAProxy listens.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 

@@ -1,4 +1,8 @@
 //! Lists the running bakers one by one, and works out which of them the cluster can't tell apart.
+//!
+//! Bakers on one host differ only in their *authorized key*: the key in their wallet (Octez base
+//! directory) with which they authenticate requests. A `WalletClient` is a wallet together with its
+//! bakers, and a `RosterKey` is an enabled key as the cluster reports it.
 
 use std::time::Duration;
 
@@ -29,6 +33,7 @@ impl<'a> BakerInstance<'a> {
         for client in clients {
             for (program, process) in baking_processes(client) {
                 let Some(age) = process.age() else { continue };
+                // A baker that names no keys on its command line uses the whole wallet.
                 let named = client.keys_named_by(program);
                 let mut keys = client.requested_keys(frontend, cluster_keys);
                 keys.retain(|key| named.is_empty() || named.contains(&key.key));
@@ -43,6 +48,7 @@ impl<'a> BakerInstance<'a> {
         instances
     }
 
+    /// Returns whether its wallet has changed since it read its keys at startup.
     pub(crate) fn has_stale_keys(&self) -> bool {
         self.client.has_changed_since_start_of(self.program)
     }
@@ -94,6 +100,7 @@ fn act_as_one(baker: &Program, other: &Program, loaded_same_wallet: bool) -> boo
 
 /// Leaves out a baker's forks and launchers, which repeat its command line.
 fn baking_processes<'a>(client: &WalletClient<'a>) -> Vec<(&'a Program, Process)> {
+    // A fork has the same command line as its parent.
     let mut bakers: Vec<_> = client
         .running_bakers()
         .filter_map(|baker| Some((baker, Process(baker.pid?))))
@@ -104,6 +111,7 @@ fn baking_processes<'a>(client: &WalletClient<'a>) -> Vec<(&'a Program, Process)
         })
         .collect();
 
+    // A launcher is an ancestor of another baker that doesn't bake itself.
     let launchers: Vec<_> = bakers
         .iter()
         .filter(|(candidate, candidate_process)| {

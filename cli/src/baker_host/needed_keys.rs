@@ -1,4 +1,9 @@
 //! Works out which delegates a wallet bakes for, and so which keys it needs now or soon.
+//!
+//! A delegate's address is that of its *manager key*, but it can register other keys to bake with,
+//! which are *pending* until a later cycle. A wallet (Octez base directory) needs those of its
+//! delegates' active and pending keys that are in the *roster*, where the cluster lists its enabled
+//! keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +32,7 @@ pub(crate) async fn find_needed_keys(
             .any(|client| client.has_baker() && client.can_sign_with(*key))
     });
 
+    // If no baker was found, any wallet could be the baker's.
     let has_baker = clients.iter().any(WalletClient::has_baker);
     let lookups = clients
         .iter_mut()
@@ -68,6 +74,7 @@ async fn needed_by(
 
     let bakes_on_chain =
         client.is_in_use() && chain.is_some_and(|chain| !is_other_chain(chain, roster));
+    // Keep the delegates that this wallet bakes for.
     delegates.retain(|address, keys| {
         let has_current_key = keys.iter().any(|key| client.can_sign_with(key.hash));
         let has_former_key = own_keys
@@ -101,6 +108,7 @@ fn merge<'a>(
     for report in reports {
         let keys = delegates.entry(report.address).or_default();
         keys.extend(&report.keys);
+        // `None` sorts first, so a key counts as active if any report says that it is.
         keys.sort_by_key(|key| (key.hash, key.pending));
         keys.dedup_by_key(|key| key.hash);
     }

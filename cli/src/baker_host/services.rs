@@ -1,6 +1,7 @@
 //! Runs HAProxy and the follower, as systemd units where possible.
 //!
-//! The follower is `quorate connect --follow`, which updates HAProxy when the nodes change.
+//! The follower is `quorate connect --follow`, which updates HAProxy when the nodes change. Each
+//! cluster has its own HAProxy, whose files and unit a `ConnectionSlot` names.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -128,7 +129,8 @@ pub(crate) fn start_follower() -> Result<()> {
     enable(FOLLOWER_UNIT, "restart")
 }
 
-/// Rejecting world-writable directories also rules out those that a reboot empties, such as `/tmp`.
+/// Returns whether only root and its group can write to a path. Rejecting world-writable
+/// directories also rules out those that a reboot empties, such as `/tmp`.
 fn is_protected(path: &Path) -> bool {
     path.metadata().is_ok_and(|metadata| {
         let forbidden = if metadata.gid() == 0 { 0o002 } else { 0o022 };

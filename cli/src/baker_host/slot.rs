@@ -1,4 +1,7 @@
 //! Where a baker host keeps the files of each connection.
+//!
+//! A *connection* is what `quorate connect` sets up for one cluster: a record of that cluster, and
+//! an HAProxy instance in front of its nodes.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};

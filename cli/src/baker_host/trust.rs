@@ -1,5 +1,9 @@
 //! Decides whether the load balancer may switch to a new node list without the operator.
 //!
+//! The *trusted* nodes are those in the `ConnectionRecord`, which this host stores for the cluster.
+//! The record *pins* each node by the fingerprint of the identity key with which the node signs its
+//! list. In `Node`, `signer` is unrelated to that signature: it is the signer API's address.
+//!
 //! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed
 //! it. A trusted node keeps its address until it has responded at the new one.
 
@@ -38,6 +42,7 @@ pub(crate) enum Refusal {
     NoMajority(Vec<String>),
 }
 
+/// Returns the list that a majority of the trusted nodes have signed.
 pub(crate) fn decide(
     record: &ConnectionRecord,
     responses: &Responses,
@@ -76,6 +81,7 @@ pub(crate) fn decide(
 }
 
 impl Responses {
+    /// Restores the recorded address of each trusted node that hasn't responded at its listed one.
     /// A listed address can be unusable, because the node is behind NAT, or because it is down and
     /// its peers have guessed its ports. That must neither cost us the node nor block other
     /// changes.

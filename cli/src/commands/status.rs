@@ -69,6 +69,7 @@ impl StatusArgs {
         if is_available {
             Ok(())
         } else {
+            // The screen already explains the failure, so only set the exit code.
             Err(ExitError::failed(""))
         }
     }

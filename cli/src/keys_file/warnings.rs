@@ -27,8 +27,8 @@ pub fn caused_by<'a>(
     after
 }
 
-/// Prints a note if these commands create the first automatic key, which activates log format 4. A
-/// cluster without keys is new, so it has no upgrade to roll back.
+/// Prints a note if these commands create the first key with `auto` signatures, which activates log
+/// format 4. A cluster without keys is new, so it has no upgrade to roll back.
 pub(crate) fn note_if_irreversible<'a>(
     reports: &KeyReports,
     commands: impl IntoIterator<Item = &'a OperatorCommand>,

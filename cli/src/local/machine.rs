@@ -105,6 +105,7 @@ impl Machine {
             .collect()
     }
 
+    /// Returns whether a node has been created here, even if it isn't running.
     pub(crate) fn has_node(&self) -> bool {
         self.config()
             .is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())

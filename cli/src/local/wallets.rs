@@ -56,6 +56,7 @@ impl SigningMethod {
         if uri.starts_with("unencrypted:") || uri.starts_with("encrypted:") {
             return Self::LocalSecret;
         }
+        // Normalize the host, so that both spellings of a local signer's URI compare equal.
         Self::Remote(uri.replace("//localhost:", "//127.0.0.1:"))
     }
 }

@@ -1,4 +1,8 @@
 //! Validates the high watermarks from all sources and merges them for one enrollment.
+//!
+//! A level or round is *closed* if it counts as signed, and a watermark without a round closes its
+//! whole level. Some signers *misread* the level of tz4 attestations, so we compare those
+//! watermarks with a *trusted* level, which that bug can't have affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

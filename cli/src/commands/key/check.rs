@@ -38,7 +38,7 @@ pub(super) fn run(file: &Path, json: bool) -> Result<()> {
         ));
     }
 
-    // Costs are ordered from the most severe to the least.
+    // `Severity` is ordered from the most severe to the least. `Little` doesn't put baking at risk.
     let has_serious_problem = problems
         .iter()
         .any(|problem| problem.cost < Severity::Little);

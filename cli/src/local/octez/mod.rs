@@ -1,5 +1,7 @@
 //! Finds the bakers and signers on this machine among its processes and systemd units.
 //!
+//! A program's *wallet* is its Octez base directory.
+//!
 //! Octez's packages, octez-manager and TezBake all name their executables and units differently, so
 //! we identify a program by its command line.
 
@@ -75,6 +77,7 @@ pub(crate) struct Container {
 }
 
 impl Program {
+    /// Like `find`, but leaves out the programs whose container hides their wallet and ports.
     pub(crate) fn all() -> Vec<Self> {
         Self::find(false)
     }
@@ -104,6 +107,7 @@ impl Program {
     /// Describes a stopped baker whose unit doesn't reveal its command line, but which was seen
     /// running earlier.
     pub(crate) fn from_recorded_unit(wallet: &Path, unit: &Unit) -> Option<Self> {
+        // `true` marks it as a baker. We assume that it runs as the wallet's owner.
         let mut baker = Self::new(true, owner(wallet)?, Vec::new());
         if !unit.exists() {
             return None;
@@ -127,6 +131,7 @@ impl Program {
         }
     }
 
+    /// Recognizes a process as a baker or signer, and finds the unit that runs it, if any.
     fn running(process: Process) -> Option<Self> {
         let program = Self::from_process(process)?;
         let group = process.service_group().unwrap_or_default();
@@ -159,6 +164,7 @@ impl Program {
         if ["sudo", "runuser", "timeout"].contains(&name) || CONTAINER_TOOLS.contains(&name) {
             return None;
         }
+        // The executable is the first word, or the second if an interpreter runs it.
         let kind = Kind::detect(&argv, argv.iter().take(2))?;
 
         let invocation = Invocation {

@@ -1,5 +1,9 @@
 //! Looks for other signers that serve a key, because two signers with the same key can double sign.
 //!
+//! An `OldSigner` is an address to probe, and is *named* if the operator passed it with
+//! `--old-signer`. A `Program` is a baker or signer among this machine's processes and systemd
+//! units, and its *wallet* is its Octez base directory.
+//!
 //! **Invariant:** every command finds signers through [`search`], and only weighs the results
 //! differently.
 
@@ -149,6 +153,7 @@ pub(crate) async fn search<'a>(
             .find(|(known, _)| known.has_same_port_or_path(&address))
             .map(|(_, signer)| *signer);
         let is_named = named.contains(&address);
+        // One signer can have several addresses, and one finding for it is enough.
         if !is_named && owner.is_some_and(|signer| is_detected(&detected_signers, signer)) {
             continue;
         }
@@ -158,7 +163,7 @@ pub(crate) async fn search<'a>(
                 detected_signers.push(DetectedSigner::Serves(address, key, owner))
             }
             Ok(Probe::Harmless) => {}
-            // Such a signer is reported once below, instead of once for each of its ports.
+            // A signer without a wallet is reported once below, instead of once for each port.
             _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
             Ok(Probe::LacksKeys) => detected_signers.push(DetectedSigner::Listens(address)),
             Err(reason) => detected_signers.push(DetectedSigner::Unclear(address, reason)),

@@ -87,7 +87,7 @@ impl OldSigner {
     }
 
     /// Finds out whether this signer has one of the keys. If that can't be determined, the error
-    /// completes a sentence that starts with the address.
+    /// completes a sentence that starts with the address. `enrolled` are our own cluster's keys.
     pub(super) async fn probe(
         &self,
         keys: &[PublicKeyHash],
