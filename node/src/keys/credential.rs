@@ -59,6 +59,7 @@ impl BackingFile {
 pub fn load(keystores: &[KeystoreConfig]) {
     let mut credentials = BTreeMap::new();
     for source in keystores.iter().filter_map(KeystoreConfig::secret) {
+        // A credential has a path only if systemd has set `$CREDENTIALS_DIRECTORY`.
         if let PasswordSource::Credential(name) = source
             && source.path().is_none()
         {

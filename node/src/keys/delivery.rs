@@ -11,6 +11,9 @@
 //!    ◄── stored ─────────────────────────────────
 //! ```
 //!
+//! A *token* is an HSM as PKCS#11 presents it, and a `Ceremony` is a logged-in connection to one. A
+//! *sealed* key is a file that only a token can decrypt, and can't be delivered.
+//!
 //! **Invariant:** only the sender can start a delivery. No message requests a secret key, and no
 //! `Receipt` contains one.
 

@@ -1,6 +1,8 @@
 //! An advisory file lock that coordinates a node with the commands that run alongside it.
 //!
 //! The kernel releases the lock when its owner exits, so a leftover lock file is harmless.
+//!
+//! Locking returns the `hsm` crate's `LoginLock`, because one use is to serialize logins to an HSM.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};

@@ -1,6 +1,9 @@
 //! The keystore of password-protected key files and shares.
 //!
 //! Decrypting a file takes 20 ms, so a reload decrypts only new and changed ones.
+//!
+//! Every load also checks the settings of the keystores that use a PKCS#11 *token* (an HSM or a
+//! TPM). Those connect in the background, where a mistake couldn't fail the load.
 
 use std::collections::BTreeMap;
 use std::fs::File;

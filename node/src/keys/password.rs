@@ -97,6 +97,7 @@ impl Password {
         } else if text.ends_with(' ') {
             Some("a trailing space")
         } else if trim(&text) != text.as_str() {
+            // Unlike `str::trim`, this `trim` also strips quotes.
             Some("quotes around it")
         } else if text.contains(char::REPLACEMENT_CHARACTER) {
             Some("a character that is not saved as UTF-8")

@@ -3,6 +3,8 @@
 //! A sealed file is encrypted with a *sealing key* that can't leave its PKCS#11 token, so a stolen
 //! disk alone doesn't reveal the key. Unlike signing inside the token, this also works for tz4
 //! keys.
+//!
+//! Sealing and unsealing go through a `Ceremony`, which is a logged-in connection to the token.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,8 @@
 //! The keystore for sealed files, which a PKCS#11 token decrypts into memory.
 //!
 //! A background task unseals the files at startup and on every reload, retrying until it succeeds.
-//! Signing doesn't involve the token, so the module process exits once the files are unsealed.
+//! It logs in to the token through a `Ceremony`, which runs the vendor's library in a child
+//! process. Signing doesn't involve the token, so that process exits once the files are unsealed.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -176,7 +177,7 @@ impl Unsealer {
         }
     }
 
-    /// Unseals every file and publishes the result. A bad key file affects only its own key (R41).
+    /// Unseals every file and publishes the result. A bad key file affects only its own key.
     async fn unseal_all(&self) -> Result<(), HsmError> {
         let files = run_blocking(|| sealed::list(&self.dir))
             .map_err(|error| HsmError::unusable(error.to_string()))?;

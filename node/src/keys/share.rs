@@ -2,6 +2,9 @@
 //!
 //! *Splitting* a key produces one share per node. A key can be split more than once, but only
 //! shares from the same split can sign together.
+//!
+//! A `Sharing` contains the public parameters of one split, and a share's *holder* is the node that
+//! it was created for. A `PartialGrant` is like a grant, but permits only a partial signature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -88,6 +88,8 @@ impl ShareFile {
                 .any(|quote| text.contains(&format!("{name}{quote}:")))
         };
 
+        // Catch a `secret` line that was copied on its own (`BLesk` starts an encrypted BLS key).
+        // Share files with such a secret have no `value` or `public_key` field.
         let is_secret_line = has_field("secret")
             && text.contains("BLesk")
             && !has_field("value")

@@ -4,6 +4,9 @@
 //! that bakers authenticate with) can request a partial signature. This can't be part of the
 //! replicated state, which a compromised leader controls.
 //!
+//! A key's *policy*, which is replicated, also lists authorized keys. Its *generation* increases
+//! with every operator command that changes the key.
+//!
 //! **Invariant:** information from other nodes can only revoke trust. Only the operator of this
 //! host can grant it.
 

@@ -1,7 +1,7 @@
 //! The keystore for keys that sign inside a PKCS#11 token, such as an HSM.
 //!
-//! The `hsm` crate runs the vendor's library in a child process and restarts it when necessary.
-//! This module sends it the digests of authorized messages, and verifies what comes back.
+//! The `hsm` crate runs the vendor's library in a child process, the *module process*, and restarts
+//! it when necessary. We send it the digests of authorized messages, and verify what comes back.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -74,6 +74,7 @@ impl TokenKeystore {
             problems.restarting = status.may_be_restarting();
         }
 
+        // A token can hold unrelated keys, so an unusable key is an error only if it's configured.
         for key in &status.rejected {
             let message = format!("{name}, {}: {}", key.name, key.reason);
             let configured = &self.module.config().keys;

@@ -148,6 +148,7 @@ const fn body_max(kind: RequestKind) -> usize {
         RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Raft | RequestKind::Forward => {
             MAX_FRAME
         }
+        // `Card` is a cluster announcement, and `Stop` is its predecessor.
         RequestKind::Stop | RequestKind::Card => DISCOVERY_BODY_MAX,
         RequestKind::Join | RequestKind::Watch => 0,
     }

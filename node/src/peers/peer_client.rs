@@ -66,7 +66,8 @@ impl PeerClient {
         let deadline = now.checked_add(timeout).unwrap_or(now);
 
         // A dedicated connection closes when the caller gives up, which cancels the request on the
-        // peer too.
+        // peer too. That suits snapshots, announcements (`Card` and `Stop`), and `Watch`, which is
+        // never answered and only detects that the peer has exited.
         let dedicated = Lane::default();
         let lane = match request.kind {
             RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {

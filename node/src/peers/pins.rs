@@ -1,4 +1,6 @@
 //! Pins each member's node key, so that only current members can connect as peers.
+//!
+//! A *node key* identifies a node in TLS handshakes, and is unrelated to any baking key.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -59,6 +59,8 @@ impl Listener {
 
     /// Parses a line of `/proc/net/tcp` or `tcp6`, if it describes a listening socket.
     fn parse(line: &str) -> Option<Self> {
+        // The local address is column 1, the state is column 3 and the inode is column 9, counting
+        // from 0. Each `nth` continues after the previous one.
         let mut fields = line.split_whitespace();
         let (ip, port) = fields.nth(1)?.split_once(':')?;
         let state = fields.nth(1)?;

@@ -1,4 +1,9 @@
 //! Signs grants and permits with one of a device's keys.
+//!
+//! A *device* is an upstream signer together with whatever holds its keys. It handles one request
+//! at a time, and may refuse a message that it has already signed, so the latest consensus
+//! signatures are cached. Failing to sign a grant marks the key as *failed*, which lets another
+//! node's device take over.
 
 use std::sync::Arc;
 
@@ -48,6 +53,7 @@ impl DeviceSigner {
         };
         let signature = match response {
             Ok(signature) => signature,
+            // The device is only enforcing its own watermark, so don't mark the key as failed.
             Err(error @ UpstreamError::Refused { .. }) if is_outdated => {
                 return Err(SignError::new(format!(
                     "{} refused {} after signing a later message ({error}); no action is needed",
@@ -232,7 +238,9 @@ impl Signer for DeviceSigner {
 struct ConsensusRequest {
     kind: Kind,
     level_round: LevelRound,
+    /// Orders the message relative to those of other kinds.
     position: Position,
+    /// What this node reports to its peers if the device doesn't sign in time.
     attempt: FailedAttempt,
 }
 

@@ -1,4 +1,8 @@
 //! Tracks the health of a device and its keys, and schedules their health checks.
+//!
+//! A *device* is an upstream signer together with whatever holds its keys. Three things can go
+//! wrong: an *outage* makes the whole device unreachable, a key can fail its *health check*, which
+//! involves no consensus message, and a key has a *failure* if it didn't sign a consensus message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -85,6 +89,7 @@ impl DeviceState {
             return None;
         }
 
+        // During an outage, report the overdue request for every key, because it blocks them all.
         let attempt = if self.outage.is_some() {
             self.pending?
         } else {

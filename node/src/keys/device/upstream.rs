@@ -1,4 +1,7 @@
 //! Queues the requests to one upstream signer, and tracks whether it is reachable and healthy.
+//!
+//! An *outage* lasts from a request that gets no timely response until the next response. During
+//! one, signing requests fail immediately, and only health checks reach the signer.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -79,6 +82,7 @@ impl Device {
     /// Describes what is wrong with a key and how to fix it, if anything is.
     pub(super) fn problem(&self, state: &DeviceState, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
+        // `restarting` tells the caller that the problem may be brief, so a retry could succeed.
         let error = |problem: &str, restarting| SignError {
             message: format!("{} {problem}", self.name()),
             restarting,

@@ -2,6 +2,13 @@
 //!
 //! A node holds either a *full key*, which has a [`Signer`], or a [`Share`] of a threshold key. It
 //! can hold both while a key is being converted.
+//!
+//! Besides key files, keys can be in a *token* (an HSM that is accessed through PKCS#11), in
+//! *sealed* files that a token decrypts, or in a *device* behind an upstream signer.
+//!
+//! An *authorized key* is one with which a baker authenticates its requests. The *trust state*
+//! records which of those can use this node's shares, and which splits are retired. It is local, so
+//! that a compromised leader can't grant that trust.
 
 mod trust;
 
@@ -179,6 +186,7 @@ impl Keyring {
         retry_pins: bool,
         timeout: Duration,
     ) -> Result<KeystoreProblems, ExitError> {
+        // Without a configuration, any shares exist only in memory, and reloading would drop them.
         if !self.config.is_empty() {
             self.files.reload(&self.config, || self.trust.reload())?;
         }
@@ -555,6 +563,7 @@ impl Keyring {
         for dir in self.config.iter().filter_map(KeystoreConfig::dir) {
             share_file::delete(dir, ids)?;
         }
+        // Drop the shares from memory, without retrying rejected PINs or failed devices.
         self.reload(false, timeout)?;
         Ok(())
     }

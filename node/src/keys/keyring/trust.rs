@@ -1,7 +1,9 @@
 //! The running node's copy of its trust state for threshold keys.
 //!
-//! Every partial signature consults this state, so it is cached in memory and written through to
-//! disk. [`ThresholdKeys`] defines the file and the rules for changing it.
+//! For each key, the *trust state* records which splits are retired, and which *authorized keys*
+//! (the keys that bakers authenticate with) can request a partial signature. Every partial
+//! signature consults this state, so it is cached in memory and written through to disk.
+//! [`ThresholdKeys`] defines the file and the rules for changing it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

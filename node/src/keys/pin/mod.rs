@@ -1,4 +1,4 @@
-//! Reads a token's PIN, and remembers across restarts whether the token has rejected it.
+//! Reads a PKCS#11 token's PIN, and remembers across restarts whether the token has rejected it.
 //!
 //! A token can lock permanently after a few wrong PINs, so a node in a restart loop must not keep
 //! trying the same one. The records live in `rejected-pins/` in the data directory:

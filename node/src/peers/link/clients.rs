@@ -1,4 +1,7 @@
 //! Calls peers at their current addresses, and discards responses from untrusted processes.
+//!
+//! A *boot* is one run of a node's process. The peer table *trusts* at most one boot of each peer,
+//! once its status message has shown no sign of a restored or cloned disk.
 
 use std::sync::Arc;
 use std::time::Duration;

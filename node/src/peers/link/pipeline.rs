@@ -4,6 +4,10 @@
 //! between, this module skips redundant requests, shortcuts a new leader's search for the end of
 //! the peer's log, and keeps several requests in flight on high-latency links.
 //!
+//! In openraft, a leader's *vote* identifies it and its term, and a *conflict* is the response of a
+//! peer that lacks the entry preceding a request. `mutant::active` injects bugs to test the
+//! simulator, and is always `false` in production.
+//!
 //! **Invariant:** every acknowledgment that openraft receives is the peer's own response to a
 //! message that was sent after openraft requested it. Nothing here can therefore commit an entry or
 //! confirm a leader by mistake. The only synthetic response is the conflict from

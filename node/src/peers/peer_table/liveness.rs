@@ -28,6 +28,7 @@ pub(crate) enum Liveness {
 impl Liveness {
     /// Classifies a peer whose last hello arrived `age` ago.
     pub(super) fn classify(age: Option<Duration>, rtt: Duration, times: &Times) -> Self {
+        // The peer timeout is two hello intervals.
         let timeout = times.peer_timeout();
         match age {
             Some(age) if age < plus_round_trips(timeout, 1, rtt) => Self::Fresh,

@@ -1,6 +1,9 @@
 //! One peer's entry in the peer table, and the checks for clones and lost entries that use it.
 //!
-//! A *hello* is a peer status message, and a *boot* identifies one run of the peer's process.
+//! A *hello* is a peer status message, and a *boot* identifies one run of the peer's process, with
+//! a counter that increases at every start. A *clone* runs from a copy of the peer's data
+//! directory. The peer's *persistent record*, which is kept outside this entry, contains the
+//! highest values that it has reported.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::Discriminant;
