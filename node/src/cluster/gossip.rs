@@ -6,6 +6,10 @@
 //! Changes to this node's capabilities, trusted peers, connectivity or leadership are sent
 //! immediately. The leader needs to know who can take over, and a node with a hung disk can learn
 //! of a new leader in no other way.
+//!
+//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
+//! sign of a restored or cloned disk. Raft messages are accepted only between nodes that trust each
+//! other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -286,6 +290,7 @@ impl Gossip {
     /// Tries each known address of a peer until one answers, and records the outcome.
     async fn exchange(&self, raft_node: &RaftNode, id: NodeId, member: &Member) {
         let peers = &self.context.peers;
+        // A peer that has moved may be the only one that can tell us that we were removed.
         let announced = self.rivals.address_to_confirm_removal(member.fingerprint);
         let mut addresses = peers.possible_addresses(id, member);
         if let Some(address) = announced

@@ -3,6 +3,11 @@
 //! Openraft could do both, but its timeouts are fixed at startup and would have to suit the slowest
 //! supported network. Its election timer remains as a last resort.
 //!
+//! Two checks can keep a node from standing. The *candidate filter* rejects any candidate,
+//! including this node, whose log may lack committed entries according to the peers' hellos. The
+//! *discovery period* is a pause after startup in which a competing cluster can announce itself
+//! before this one signs.
+//!
 //! **Invariant:** an election starts with a pre-vote, which a node grants only if it has also lost
 //! contact with the leader. One node with a bad link therefore can't depose a healthy leader.
 

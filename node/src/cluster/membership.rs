@@ -44,6 +44,7 @@ pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
         let precondition = Precondition::LastMembershipLogId {
             last_membership_log_id: *metrics.membership_config.log_id(),
         };
+        // `true` keeps demoted voters as learners, until a later step removes them.
         let commit = raft_node
             .raft
             .change_membership_if(change, true, [precondition]);

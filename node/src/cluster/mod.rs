@@ -200,6 +200,7 @@ impl Cluster {
                     .hello
                     .as_ref()
                     .is_some_and(|hello| hello.can_sign.get(key) == Some(&false));
+                // A device that has failed still holds the key, and may sign with it again.
                 let lacks_key = cannot_sign && !peer.extensions.device_keys.contains_key(key);
                 lacks_key || peer.extensions.deterministic_keys.contains(key)
             })

@@ -1,5 +1,10 @@
 //! Checks the sender of each request on the peer port, and routes the request to the component that
 //! handles it.
+//!
+//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
+//! sign of a restored or cloned disk. A node key is *pinned* if it belongs to a current or former
+//! member. Only *discovery* requests, which carry announcements and fencing orders, are handled
+//! here without one.
 
 use std::future::pending;
 use std::net::IpAddr;

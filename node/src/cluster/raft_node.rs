@@ -20,6 +20,7 @@ use crate::peers::peer_table::LeaderPosition;
 use crate::peers::pins::Pins;
 
 pub(super) struct RaftNode {
+    /// The cluster ID, this node's ID, and the members at the time that this node joined.
     pub(super) binding: ClusterBinding,
     pub(super) raft: Raft,
     pub(super) replica: Replica,

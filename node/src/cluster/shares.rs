@@ -63,6 +63,7 @@ impl Cluster {
         }
 
         let mut shares_by_node = BTreeMap::new();
+        // Only query the peers, without asking them to delete anything.
         for (id, response) in self.shares_of_peers(false).await {
             if let Ok(shares) = response {
                 shares_by_node.insert(id, shares.holdings);

@@ -161,6 +161,7 @@ impl Claim {
             (Chains::Any { first_level }, None) => *first_level,
             (chains, chain) => chains.first_level(chain?)?,
         };
+        // `granted().0` is the granted message's digest, which a merely closed level lacks.
         let has_signed = Kind::ALL
             .iter()
             .filter_map(|kind| key.watermarks.get(&(chain?, *kind)))

@@ -71,7 +71,8 @@ pub(crate) struct Extensions {
     pub(crate) diagnostics: Option<NodeDiagnostics>,
     /// The state of the sender's chain monitor.
     pub(crate) witness: Option<WitnessReport>,
-    /// The boots that the sender trusts, by node. Versions up to 0.4.0 don't report them.
+    /// The boot (run of the process) that the sender trusts for each node. Versions up to 0.4.0
+    /// don't report them.
     pub(crate) trusted_boots: Option<BTreeMap<NodeId, Boot>>,
     /// The sender's shares of threshold keys.
     pub(crate) shares: HeldSharesByKey,
@@ -79,6 +80,7 @@ pub(crate) struct Extensions {
     pub(crate) stuck: bool,
     /// Announcements of competing clusters, relayed so that the leader sees them.
     pub(crate) announcements: Vec<Arc<VerifiedAnnouncement>>,
+    /// A batch of the keys' latest signatures, which serve as proof against a competing cluster.
     pub(crate) signing_history: Option<SigningHistory>,
     /// The keys in the sender's devices, each with the consensus message that it failed to sign, if
     /// any.

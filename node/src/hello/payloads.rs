@@ -78,7 +78,8 @@ pub(crate) struct VerifiedAnnouncement {
 #[serde(default)]
 pub(crate) struct SigningHistory {
     pub(crate) signed: Vec<SignatureRecord>,
-    /// How many minutes of uptime have been spent probing each retired node.
+    /// How many minutes of uptime have been spent probing each removed, fenced or forgotten node,
+    /// in case it comes back.
     pub(crate) called_minutes: Vec<(Member, u32)>,
 }
 

@@ -84,6 +84,7 @@ impl ChainHead {
         }
 
         // If the key has already signed that far ahead, assume that it's the head that is wrong.
+        // `granted().0` is the granted message's digest, which a merely closed level lacks.
         let has_signed_ahead = Kind::ALL
             .iter()
             .filter_map(|kind| key?.watermarks.get(&(chain, *kind)))

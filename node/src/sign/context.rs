@@ -113,6 +113,7 @@ impl<'request> RequestContext<'request> {
                     proof: signature.clone(),
                 }
             }
+            // A fencing order's signature uses the same reply as a proof of possession.
             SignerRequest::Stop(request) => {
                 let order = FencingOrder::new(request.cluster);
                 auditor.emit(|| released_event(order.bytes()));

@@ -34,7 +34,8 @@ pub(super) fn record(
     });
     let reason = error.as_ref().map(|error| error.reason);
 
-    // Count each conflict once, on the node that decided it.
+    // Count each conflict once, on the node that decided it. The route is `Leader` on a follower
+    // that only relays the reply.
     if reason == Some(Reason::Conflict) && route != RequestRoute::Leader {
         metrics.count_conflict(&key);
     }

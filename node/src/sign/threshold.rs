@@ -4,6 +4,9 @@
 //! first valid ones with its own. Only shares from the same *split* of the key can be combined. A
 //! node holds shares from two splits while the shares are being replaced, and signs with both.
 //!
+//! A `PartialGrant` is a shareholder's permission to sign. A node obtains one only for a request
+//! that it has authenticated itself, and whose message its own replicated state shows as granted.
+//!
 //! **Invariant:** every partial signature, including the leader's, comes from [`sign_with_shares`]
 //! and so requires a [`PartialGrant`]. Otherwise, a compromised follower could forward a forged
 //! request to an honest leader, and supply the second partial signature itself.
@@ -80,6 +83,7 @@ impl ThresholdSigner {
                 .bls_pk
                 .as_ref()
                 .is_some_and(|public_key| public_key.hash() != key),
+            // A fencing order.
             SignerRequest::Stop(_) => true,
         };
 
@@ -364,6 +368,7 @@ impl PartialSignatures {
 
         SignError {
             message: format!("not enough partial signatures ({details})"),
+            // Marks the failure as transient, so that the request is retried.
             restarting: true,
         }
     }

@@ -2,6 +2,11 @@
 //!
 //! Signatures are counted from the replicated state every second. The figures that come from the
 //! chain are refreshed once a minute, and missed attestations more often while a key is quiet.
+//!
+//! A *tally* holds one key's counts for the current cycle, or for the UTC day while the cycle is
+//! unknown. Nodes share tallies in their hellos, and keep the copy with the highest version. A
+//! *poll* is the refresh that happens once a minute, and a key is *quiet* while it attests no new
+//! levels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -122,6 +127,7 @@ impl<'a> Counter<'a> {
             tally.blocks.add(&key.blocks);
         }
 
+        // Version 0 has never been stored.
         if tally != previous || tally.version == 0 {
             self.store(hash, tally);
         }
@@ -202,6 +208,7 @@ impl<'a> Counter<'a> {
         };
 
         // Tallies live in memory, so a key that signed before this process started has lost counts.
+        // `chains_at_s`, the last change to the key's chains, stands in for when it began signing.
         let has_signed = key
             .watermarks
             .values()
@@ -228,7 +235,8 @@ impl<'a> Counter<'a> {
     }
 }
 
-/// Prefers the last attestation, so that a baker that now only preattests counts as quiet.
+/// Prefers the last attestation, so that a baker that now only preattests counts as quiet. A
+/// watermark without a granted message was merely closed, so it isn't an attestation.
 fn highest_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
     key.watermarks
         .get(&(chain, Kind::Attestation))

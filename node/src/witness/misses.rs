@@ -8,6 +8,10 @@
 //! The count is read once a minute while the key is attesting, and every ten seconds while it is
 //! quiet. Every second check also reads the head, because a stalled octez-node counts no misses.
 //! Any further RPCs are made only when the count changes.
+//!
+//! The results go into the key's *tally*, the counts that nodes share in their hellos. Misses
+//! during the *observation period*, the levels before a newly enabled key's first level, are
+//! intended. `witness_interval` is 5 s by default.
 
 use std::time::Duration;
 
@@ -205,6 +209,7 @@ async fn locate(node: &OctezNode, delegate: PublicKeyHash, head: Level, known: u
             break;
         };
 
+        // `next_count` is the count at `level + 1`, the block that records a miss at `level`.
         if next_count > Some(count) {
             missed.push(level);
         }

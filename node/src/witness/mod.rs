@@ -3,6 +3,10 @@
 //! Only the leader polls octez-node. Its records reach the other nodes in status messages, so every
 //! node can display them and the next leader can continue from them.
 //!
+//! The records hold up to two things per key. A *finding* is proof of another signer, and applies
+//! to one *generation* of the key: the number of commands applied to it. A *tally* counts the key's
+//! signed and missed levels.
+//!
 //! **Invariant:** nothing here authorizes a signature. The only change to the replicated state is
 //! to disable a key, which requires a valid signature that this cluster can't have produced (see
 //! `rule`). That signature comes from the mempool or from a competing cluster's announcement.

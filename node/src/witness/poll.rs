@@ -1,6 +1,10 @@
 //! The RPCs that refresh a key's tally once a minute.
 //!
 //! Access lists and proxies can block any RPC, so a failure only leaves its own figure unknown.
+//!
+//! A *tally* holds a key's counts of signed and missed levels in this cycle. It also contains the
+//! delegate's address (`delegate`), its registered keys and status (`baker`), and any upcoming
+//! protocol (`adoption`).
 
 use std::collections::BTreeSet;
 

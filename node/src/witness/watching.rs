@@ -3,6 +3,9 @@
 //! Two synchronized bakers sign identical bytes, so another signer is only visible at levels that
 //! this cluster doesn't sign. The leader therefore polls on every interval while a key is quiet,
 //! but only once a minute while it is signing or after it has been unused for an hour.
+//!
+//! An *interval* is `witness_interval`, 5 s by default. A key's *generation* counts the commands
+//! that have been applied to it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -151,6 +154,7 @@ impl Witness {
     }
 
     /// Disables a key if `find_proof` returns a message that only another signer can have signed.
+    /// `shown_by` is the node that announced the message, or `None` if it came from the mempool.
     async fn disable_if_proven(
         &self,
         hash: PublicKeyHash,
@@ -185,6 +189,7 @@ impl Witness {
             bytes: hex::encode(message.bytes()),
             signature: signature.clone(),
             at_s: cluster.now().as_secs(),
+            // The generation that the key will have once the command below has disabled it.
             generation: generation.saturating_add(1),
             shown_by,
         };
@@ -239,6 +244,7 @@ fn sync_watches(
     }
 }
 
+/// Gives each new watch its `start_head`, once the chain has a block that is newer than the watch.
 async fn fetch_start_heads(
     watches: &mut BTreeMap<PublicKeyHash, KeyWatch>,
     mempool: &impl Mempool,
@@ -323,6 +329,7 @@ impl KeyWatch {
 
         let watermark = rule::watermark(&key, mempool.chain());
         let current = watermark.map(|watermark| watermark.level_round);
+        // `granted().0` is the granted message's digest, which a merely closed level lacks.
         let is_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
         let is_signing = is_granted && current != self.watermark;
         self.watermark = current;

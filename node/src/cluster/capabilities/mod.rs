@@ -3,6 +3,9 @@
 //! Nodes exchange their capabilities in hellos. Comparing them determines the order of candidates
 //! in an election, each key's fault tolerance, and whose hardware signer ("device") is tried next
 //! after a failure.
+//!
+//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
+//! sign of a restored or cloned disk.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -243,6 +246,7 @@ pub(super) fn should_withdraw_failed_keys(
 /// The one with the oldest failure is the most likely to have recovered. If several failed on that
 /// same message, prefer one that may still deliver the signature, and otherwise the last one tried.
 fn next_to_retry(failures: &[FailedAttempt]) -> Option<FailedAttempt> {
+    // Attempts sort by log entry, and their outcomes from worst to best.
     let oldest = failures.iter().min()?;
     failures
         .iter()

@@ -5,6 +5,11 @@
 //! requested signatures soonest. Every transfer interrupts signing, though, so a leader stays
 //! unless a successor is clearly better.
 //!
+//! A node is *draining* while it shuts down. Its *preferences* are the advantages that it has apart
+//! from keys, such as a fast disk or mains power. Its *trial keys* are those that its hardware
+//! signer ("device") failed to sign with, but would try again as the leader. `keys_as_leader` adds
+//! them to its usable keys.
+//!
 //! **Invariant:** a transfer never gives up something that a more urgent [`Reason`] would win back.
 //! That is why leadership settles.
 

@@ -3,6 +3,9 @@
 //! Those versions have no announcements, only a single message about a *lost cluster*: one that has
 //! been replaced through recovery. This module translates between the two, so that the same rules
 //! apply to every version.
+//!
+//! In an announcement, `stopped` is empty unless the sender has been fenced, and `majority` is
+//! empty unless the sender can reach a quorum.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -8,6 +8,9 @@
 //!
 //! This file caches the announcements that the node has received. Every node also relays them in
 //! its hellos, so that the leader can evaluate them against its own state before each grant.
+//!
+//! Verdicts are ordered by severity. `GiveWay` (defer to the other cluster) and those above it hold
+//! back signing. `Disable` and those above it rest on proof, and change the replicated state.
 
 mod fencing;
 mod history;

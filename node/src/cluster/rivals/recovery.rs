@@ -25,6 +25,7 @@ pub(super) async fn run(cluster: &Cluster) {
         tick.tick().await;
 
         // Relayed announcements may have been trimmed, so use only those received directly.
+        // `handover` turns a fenced node's report into the command that records it.
         let mut commands: Vec<_> = rivals.with_announcements(|local, _| {
             rivals
                 .refresh_cache(local)
@@ -73,6 +74,7 @@ async fn sign_fencing_order(cluster: &Cluster) -> Option<OperatorCommand> {
         .rivals
         .with_local_cluster(|local| next_missing_order(local, &own))?;
     let FencingRequest { key, cluster: id } = request;
+    // `Stop` requests a fencing order, and `None` means that no peer forwarded the request.
     let Reply::Proven { proof } = signer.sign(SignerRequest::Stop(request), None).await else {
         return None;
     };

@@ -1,5 +1,10 @@
 //! A snapshot of what this node knows about its cluster, combining Raft's metrics with the peers'
 //! hellos. Forwarding, the leadership policy, health checks and status reports all read from it.
+//!
+//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
+//! sign of a restored or cloned disk. A peer's *liveness* grades the age of its last hello, from
+//! `Fresh` to `Silent`. `peers` never contains this node, so several methods take a missing entry
+//! to mean this node.
 
 #[cfg(test)]
 pub(super) mod tests;

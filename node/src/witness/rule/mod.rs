@@ -4,6 +4,10 @@
 //! never decrease. In a state that a quorum has confirmed as current, everything that this cluster
 //! has signed is therefore at or below the watermark. A valid signature on anything else must come
 //! from another holder of the secret key.
+//!
+//! The signer that this cluster replaced held the key legitimately, so only recent messages count.
+//! They are judged against the chain's head and the key's *first level*, the lowest that this
+//! cluster can sign.
 
 use rules::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;

@@ -17,6 +17,10 @@
 //!
 //! *Closing* a level raises the watermarks past all of its rounds.
 //!
+//! In an announcement, `stopped` is empty unless the sender has been fenced, and `majority` lists
+//! the voters that the sender can reach, provided that they form a quorum. A key's *first level* is
+//! the lowest that it can sign, and the key is *new* until it has signed at or above that level.
+//!
 //! **Invariant:** only proof can change stored state or stop a key that is already signing.
 
 use std::collections::BTreeSet;
