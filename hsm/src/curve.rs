@@ -55,6 +55,7 @@ pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmErr
     };
 
     // Try the bare point first, because it can start with the same bytes as an octet string.
+    // Tezos keys are compressed points, hence the `true`.
     let read = |point| PublicKey::from_raw(curve, &convert_point(curve, point, true)?).ok();
     read(value).or_else(|| read(unwrapped)).ok_or_else(|| {
         let length = value.len();

@@ -88,11 +88,14 @@ pub(crate) enum HsmRequest {
     /// Deletes the keys with this ID, to roll back a failed change.
     Discard { id: Vec<u8> },
     /// Encrypts the secret part, and returns the result in the secret part.
+    /// `label` selects the sealing key, and `bound_to` is associated data that `Unseal` must
+    /// repeat.
     Seal { label: String, bound_to: String },
     /// Reverses `Seal`.
     Unseal { label: String, bound_to: String },
 }
 
+/// The type of a *sealing key*, which encrypts secrets and can't leave the token.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) enum SealingKind {
     Aes,

@@ -133,6 +133,7 @@ impl PeerRecord {
         self.boot = Some(hello.boot);
         self.vote = hello.vote;
         self.committed = self.committed.max(hello.committed);
+        // A wildcard such as `0.0.0.0` doesn't say where to reach the peer.
         if hello.address.is_specific() {
             self.address = Some(hello.address.to_string());
         }
@@ -140,6 +141,7 @@ impl PeerRecord {
     }
 
     /// Returns whether a mutant is active that discards the record before checking this message.
+    /// Mutants are deliberate bugs that the simulator must detect, and never run in production.
     fn mutant_forgets_record(&self, hello: &Hello) -> bool {
         let is_other_boot = self.boot.is_some_and(|boot| boot != hello.boot);
         let accepts_other_boot =

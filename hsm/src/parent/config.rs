@@ -1,4 +1,8 @@
 //! The settings for connecting to a token.
+//!
+//! A *token* is the PKCS#11 device or partition that holds the keys. The *module process* is the
+//! child process that loads the vendor's PKCS#11 library, and a *ceremony* is a one-off operation
+//! such as generating a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

@@ -6,6 +6,9 @@
 //! and a retry would fail in the same way.
 //!
 //! Safety doesn't depend on this lock, so a process that can't acquire it continues without it.
+//!
+//! A *module* is a vendor's PKCS#11 library, and a *ceremony* is a one-off operation such as
+//! generating a key.
 
 use std::fs::{File, TryLockError};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The interface through which the node supplies PINs and remembers the outcome of logins.
+//!
+//! A PKCS#11 token locks after a few wrong PINs, so no process may retry a PIN that the token has
+//! rejected, even after a restart.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

@@ -1,4 +1,6 @@
 //! Spawns a module process, and reaps it when it exits.
+//!
+//! The *module process* is the child process that loads the vendor's PKCS#11 library.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -1,4 +1,7 @@
 //! The health of a token and its keys, as the supervisor publishes it.
+//!
+//! A *token* is the PKCS#11 device or partition that holds the keys, and the *supervisor* is the
+//! background task that keeps it connected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

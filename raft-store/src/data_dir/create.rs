@@ -1,4 +1,8 @@
 //! Creates, resets and erases data directories, for `quorate init` and `quorate erase`.
+//!
+//! A node's *key* is the one that authenticates it to its peers, not a baking key, and its
+//! *fingerprint* is the hash of the public key. `mirror` is the path of the rollback guard's
+//! optional copy on another volume.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -142,6 +146,7 @@ impl DataDir {
 
 /// Moves a node's files into a new subdirectory, and returns its path unless there were no files.
 fn archive_node(path: &Path) -> io::Result<Option<PathBuf>> {
+    // Include the temporary files that an interrupted atomic write can leave behind.
     let files: Vec<PathBuf> = NODE_FILES
         .iter()
         .chain(&AUXILIARY_FILES)

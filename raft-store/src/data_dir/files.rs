@@ -35,6 +35,7 @@ pub(crate) trait Files: Debug + Send + Sync {
     ) -> io::Result<bool>;
 
     /// Checks the free space, and creates or releases the reserve accordingly.
+    /// The reserve is a placeholder file that is deleted to free up space on a full disk.
     fn check_disk(&self) -> DiskHealth;
 
     /// Opens the database, and syncs what was read.

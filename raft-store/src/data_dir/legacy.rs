@@ -115,11 +115,13 @@ fn stage_files(
         staging.write(SNAPSHOT, &read(&path.join(SNAPSHOT))?)?;
     }
 
+    // Only a cluster member has replicated state to convert.
     if let ClusterState::Bound(_) = identity.cluster {
         let log = staging
             .open_database(&guard)
             .map_err(|error| error.with_path(staging.path(), path))?;
         check_guard(&log, &guard)?;
+        // Format 0 accepts the same entries as format 1, but keeps that build's rate limit.
         let log_format = if is_5d0fd31 { 0 } else { 1 };
         state_machine::legacy::convert(&log, log_format)?;
     }

@@ -17,6 +17,9 @@
 //!   converting/       staged files while an older version's directory is being converted
 //! ```
 //!
+//! A *peer record* holds the highest values that a peer has reported, so that a restored or cloned
+//! peer can be detected.
+//!
 //! **Invariant:** only an explicit [`DataDir::create`] initializes a directory. [`DataDir::open`]
 //! fails if anything is missing, incomplete, foreign or corrupt, rather than assuming that the node
 //! has never signed.

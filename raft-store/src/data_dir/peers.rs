@@ -1,4 +1,8 @@
 //! The in-memory table of peer records, which is saved along with the rollback guard.
+//!
+//! A *peer record* holds the highest values that a peer has reported, so that a restored or cloned
+//! peer can be detected. These include its *boot*: a counter and a nonce that identify one run of
+//! the peer. The record also holds the peer's last known address.
 
 use std::{collections::BTreeMap, sync::Arc};
 

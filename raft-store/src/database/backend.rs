@@ -1,4 +1,8 @@
 //! The interface that RocksDB and the simulated disk both implement.
+//!
+//! A `Completion` notifies the task that is waiting for a write. The database runs it through its
+//! `Progress`, which tracks how much of the log is durable. *Sequence numbers* count the database's
+//! writes, and are unrelated to Raft's log indexes.
 
 use std::{fmt::Debug, io, path::Path};
 

@@ -1,5 +1,9 @@
 //! The startup check of a database: its rows must decode, and the vote, log and snapshot must be
 //! consistent with each other.
+//!
+//! An entry is *purged* when it is dropped from the start of the log because a snapshot covers it.
+//! An *extent* says how far the durable vote, log and commit position reach. A *mutant* is a
+//! deliberate bug that the simulator must detect. None is active in production.
 
 use std::path::PathBuf;
 

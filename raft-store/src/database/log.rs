@@ -3,6 +3,12 @@
 //! Writes are queued and synced in the background. An appended entry is readable immediately from
 //! the [`EntryCache`], so a leader can replicate it in parallel with its own fsync.
 //!
+//! The database's `Progress` holds the *extent*: the synced vote and end of the log, plus the
+//! commit position. Each queued write carries an `Effect`, which updates the extent after the sync.
+//! The `Inventory` is what the database contained when it was opened.
+//!
+//! A *mutant* is a deliberate bug that the simulator must detect. None is active in production.
+//!
 //! **Invariant:** openraft is told that an entry or a vote is stored only after it has been synced.
 
 use std::fmt::Debug;

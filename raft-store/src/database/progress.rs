@@ -149,6 +149,7 @@ impl Progress {
 #[cfg(feature = "memory")]
 impl Completion {
     /// Returns whether a mutant is active that acknowledges this write without syncing it.
+    /// Mutants are deliberate bugs that the simulator must detect.
     pub(crate) fn skips_sync(&self) -> bool {
         match self.effect {
             Effect::Appended { .. } => mutant::active(Mutant::AppendNotSynced),

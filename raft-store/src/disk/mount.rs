@@ -60,12 +60,14 @@ impl Mount {
     /// Returns the mount that contains `path`. Like the kernel, this walks down from the root, so
     /// it skips mounts that a later mount has shadowed.
     pub(super) fn containing<'a>(mounts: &'a [Self], path: &Path) -> Option<&'a Self> {
+        // A root is a mount whose parent isn't in the table.
         let mut current = mounts
             .iter()
             .filter(|mount| !mounts.iter().any(|parent| mount.is_child_of(parent)))
             .find(|root| path.starts_with(&root.point))?;
 
         loop {
+            // Of two siblings on the path, the shallower one hides the deeper one.
             let child = mounts
                 .iter()
                 .filter(|mount| mount.is_child_of(current) && path.starts_with(&mount.point))

@@ -1,4 +1,9 @@
 //! Implements [`Database`] on a [`MemoryDisk`], in place of RocksDB.
+//!
+//! A batch goes to the disk's `live` image, which the process reads, and stays `pending` until a
+//! sync adds it to the `durable` image, which survives a power cut. An *epoch* identifies one
+//! simulated process. The disk's *driver*, if it has one, is the simulator's hook for deciding when
+//! a queued write is synced.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -93,6 +98,7 @@ impl Database for MemoryDatabase {
         let Some(completion) = completion else {
             return Ok(());
         };
+        // This is true only for a deliberate bug that the simulator must detect.
         if completion.skips_sync() {
             drop(state);
             self.progress.complete([completion]);

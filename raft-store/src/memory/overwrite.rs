@@ -1,4 +1,7 @@
 //! In-place writes to small files, which a power cut can tear.
+//!
+//! The simulated disk applies such a write at once to both its `live` image, which the process
+//! reads, and its `durable` one. Tearing then undoes or damages the write after the fact.
 
 use std::time::Duration;
 

@@ -103,6 +103,7 @@ impl Connection {
     fn sync(&self) -> u64 {
         // Read the number first, because the sync might not cover a concurrent write.
         let sequence = self.db.latest_sequence_number();
+        // `true` makes RocksDB fsync the WAL after flushing it.
         if let Err(error) = self.db.flush_wal(true) {
             disk::exit_on_io_error("fsync of the write-ahead log", &self.path, &error);
         }

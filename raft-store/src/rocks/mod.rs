@@ -36,6 +36,7 @@ pub fn create(path: &Path) -> Result<(), StoreError> {
 
     let db = DB::open_cf_descriptors(&options, path, families())
         .map_err(|error| StoreError::from_rocksdb(path, &error))?;
+    // `true` makes RocksDB fsync the WAL after flushing it.
     db.flush_wal(true)
         .map_err(|error| StoreError::from_rocksdb(path, &error))?;
     drop(db);

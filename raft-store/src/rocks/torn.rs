@@ -11,6 +11,11 @@
 //! the zeros are trimmed before RocksDB opens the database, and every check that detects a short
 //! log still applies: the guard, [`check_gaps`], and the synced lengths in RocksDB's manifest.
 //!
+//! A scanned log (`Wal`) has three sizes: `readable.end` is where its readable records end, `used`
+//! also includes any unreadable data after them, and `length` also includes the trailing zeros.
+//! `readable.first` and `readable.last` are *sequence numbers*, which RocksDB assigns to writes
+//! consecutively.
+//!
 //! **Invariant:** the truncation is tried on a copy first, so a database that fails the check is
 //! left unchanged.
 //!

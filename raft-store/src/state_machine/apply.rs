@@ -2,6 +2,9 @@
 //!
 //! [`rules::apply`] makes every decision. This module adds the bookkeeping around it: the state
 //! hash, the last applied entry and the audit events.
+//!
+//! A *row* is one named, encoded piece of the state, such as a key or a high watermark. The state
+//! hash is the XOR of the hashes of all rows.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -66,6 +69,7 @@ fn apply_payload(
             check_format(proposal, entry.log_id)?;
 
             let mut proposal = Cow::Borrowed(proposal);
+            // A deliberate bug, never active in production, that makes one node's state diverge.
             if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(NodeId(2)) {
                 let later = proposal.at_s.saturating_add(1);
                 proposal.to_mut().at_s = later;

@@ -1,4 +1,6 @@
 //! Migrates the state of versions up to 0.4.0, which stored it in RocksDB, to a snapshot.
+//!
+//! A *row* is one named, encoded piece of the state, such as a key or a high watermark.
 
 use std::io;
 
@@ -23,6 +25,7 @@ pub(super) fn migrate_rows(log: &Log) -> io::Result<()> {
         &meta,
         &snapshot_format::write_snapshot(meta.last_log_id, &state)?,
     )?;
+    // `None` keeps all log entries.
     log.delete_legacy_rows(None)
 }
 

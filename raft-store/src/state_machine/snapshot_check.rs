@@ -3,6 +3,9 @@
 //! Raft already guarantees this as long as no node loses committed entries. A snapshot that fails
 //! the check therefore comes from a different history, and installing it could lead to double
 //! signing (R2).
+//!
+//! A key's *generation* increases when an operator's command changes the key. At its own level and
+//! round, a *granted* watermark allows one message, and a *closed* one allows none.
 
 use std::io;
 
@@ -23,6 +26,7 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
     }
 
     for (id, old) in &current.nodes {
+        // A node keeps its key, and its status only moves forward through the variants.
         let new = incoming.nodes.get(id);
         let is_preserved = new.is_some_and(|new| {
             new.member.fingerprint == old.member.fingerprint && new.status >= old.status

@@ -1,4 +1,6 @@
 //! A hash of the applied state, used to detect diverging nodes and incomplete snapshots.
+//!
+//! A *row* is one named, encoded piece of the state, such as a key or a high watermark.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,6 +4,10 @@
 //! [`Grant`] (may be signed), [`Signed`] (has a valid signature) and [`Released`] (may leave the
 //! node). A message without a high watermark goes directly from [`Permit`] to [`Released`].
 //!
+//! A `Ticket` counts its request as in progress until it is dropped, so that a command such as
+//! disabling a key can wait for the request. Each type passes the ticket on to the next. A *mutant*
+//! is a deliberate bug that the simulator must detect. None is active in production.
+//!
 //! **Invariant:** only this file constructs a `Grant` or a `Permit`, each in one place, and only
 //! from the outcome of a committed entry that this node proposed.
 #![expect(

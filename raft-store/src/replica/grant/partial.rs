@@ -1,5 +1,9 @@
 //! Permission to produce a partial signature with this node's share of a threshold key.
 //!
+//! A `Ticket` counts its request as in progress until it is dropped, so that a command such as
+//! disabling a key can wait for the request. A *mutant* is a deliberate bug that the simulator must
+//! detect. None is active in production.
+//!
 //! **Invariant:** nothing here trusts the requesting node. A compromised leader controls the
 //! replicated state, so the baker's authorized keys come from this node's own configuration.
 
