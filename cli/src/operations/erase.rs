@@ -1,4 +1,7 @@
 //! Deletes a node and its secrets, after checking that no cluster needs it.
+//!
+//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. `status.removal`
+//! is another node's claim that the cluster has carried on without this one.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,8 @@
 //! How guided commands end: with the cluster's own list of problems, and the operator's next step.
 //!
+//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. A problem's
+//! `cost` is its severity, and more serious ones compare as smaller.
+//!
 //! **Invariant:** no command judges the cluster's health itself, so none can contradict
 //! `quorate status`.
 

@@ -1,4 +1,7 @@
 //! Gathers the status of the local node, and of every cluster that this host bakes with.
+//!
+//! A *connection* is what `quorate connect` has stored for one cluster. It includes the load
+//! balancer through which this host's baker reaches that cluster.
 
 use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
@@ -168,6 +171,7 @@ async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<N
         Some(Ok(overview)) => Ok(NodeStatus::Running(Box::new(overview))),
         // Without access to the socket, we can't tell whether the node is down.
         Some(Err(error)) if is_access_denied(config) => Err(error),
+        // `false`: we haven't verified the node's setup, so we must not advise replacing the node.
         Some(Err(_)) | None => Ok(NodeStatus::Down(
             local_node::diagnose_outage(machine, config, false).problem,
         )),
@@ -235,6 +239,7 @@ async fn cluster_status(machine: &Machine, connection: &Connection, mode: Mode) 
 }
 
 async fn probe_load_balancer(url: &str, mode: Mode) -> Result<(), Finding> {
+    // `true`: `quorate connect` manages this load balancer, which affects the suggested fix.
     if let Ok(outcome) = timeout(mode.time_limit(), load_balancer::probe(url, true)).await {
         return outcome;
     }

@@ -1,4 +1,7 @@
 //! Checks that a wallet can authenticate its requests, if the cluster requires that.
+//!
+//! An *authorized key* is a separate key in the baker's wallet, with which Octez signs its
+//! requests. Each of the cluster's keys lists the authorized keys that it accepts.
 
 use node::facts::RosterKey;
 use status::Severity;
@@ -22,6 +25,7 @@ pub(super) async fn check(
     let Ok(listed) = get(&format!("{url}/authorized_keys"), None).await else {
         return;
     };
+    // Authentication is required only if the reply lists a key hash.
     if listed.status != 200 || !listed.body.contains("tz") {
         return;
     }

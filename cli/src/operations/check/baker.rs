@@ -1,5 +1,13 @@
 //! Checks a baker host by sending requests through its load balancer, as Octez does. Nothing is
 //! signed.
+//!
+//! A *connection* is what `quorate connect` has stored for one cluster. Its *frontend* is where its
+//! load balancer listens. A *roster* is a node's unauthenticated description of its cluster's nodes
+//! and keys.
+//!
+//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. Its
+//! *needed keys* are its delegates' active and pending keys that the cluster holds. It is *in use*
+//! if one of its bakers is running or starts at boot, and *idle* otherwise.
 
 use std::path::Path;
 
@@ -281,6 +289,7 @@ impl BakerCheck<'_> {
 
 /// A key that an idle wallet has or needs.
 struct WantedKey {
+    /// Whether the key is expected to attest.
     is_due: bool,
     /// Whether another baker on this host can sign with it.
     has_successor: bool,
@@ -302,6 +311,7 @@ fn should_use(
         return true;
     }
 
+    // The wallet has switched to another cluster, and has no use for this one's keys.
     let has_moved = !keys.iter().any(|key| client.has_or_needs_key(key.key))
         && inventory
             .connections

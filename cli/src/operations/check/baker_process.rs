@@ -1,4 +1,8 @@
 //! Checks that a wallet's baker is running, starts at boot, and keeps up with a redundant baker.
+//!
+//! The cluster tells bakers apart by the *authorized key* that authenticates their requests.
+//! `RosterKey::bakers` has the last level signed for each of them. Threshold keys (`shared`) are
+//! left out of the comparison, because they must have only one baker.
 
 use node::facts::RosterKey;
 use status::phrasing::join_with_and;

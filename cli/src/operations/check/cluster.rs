@@ -2,6 +2,8 @@
 //!
 //! The node supplies its own problem list. We add what needs root, such as searching for other
 //! signers, or fresher data from the chain than the node has.
+//!
+//! A problem's `cost` is its severity, and more serious ones compare as smaller.
 
 use node::admin::KeyReports;
 use node::config::Config;
@@ -59,6 +61,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Statu
     Ok(())
 }
 
+/// Returns whether there is a leader, and no known problem keeps this node behind it.
 fn has_current_state(status: &Status) -> bool {
     let applied = |id| {
         status
@@ -154,6 +157,7 @@ impl Cluster<'_> {
         };
         let mut needed =
             diagnose_registered_keys(&registered, chain, enrolled, &self.status.rivals);
+        // Skip the keys for which the node already reports a serious problem.
         needed.retain(|new| {
             !problems
                 .iter()

@@ -1,4 +1,14 @@
 //! Checks that a baker has all of its keys, and that the cluster has signed for it.
+//!
+//! The nodes report when they last signed for this host (`HostReports`). This file works out which
+//! baker those signatures were for, has `judge` turn that into a `Verdict`, and explains the
+//! verdict to the operator.
+//!
+//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. Its
+//! *needed keys* are its delegates' active and pending keys that the cluster holds. An *instance*
+//! is one running baker, whose keys are *stale* if its wallet has changed since it started. A
+//! `RosterKey` is a node's description of an enabled key: `attested` lists recent levels, newest
+//! first, and `bakers` has the last level signed for each authorized key.
 
 use std::time::Duration;
 

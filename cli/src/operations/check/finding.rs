@@ -1,4 +1,7 @@
 //! One result of `quorate check`: a problem and the code that identifies it.
+//!
+//! In a `Problem`, `what` is the diagnosis, `next` is the fix and `cost` is the severity.
+//! `Severity::Nothing` marks a mere hint.
 
 use std::fmt;
 

@@ -1,4 +1,7 @@
 //! Finds out whether this host runs a node, is a baker host, or both.
+//!
+//! A *connection* is what `quorate connect` has stored for one cluster. Its *slot* names its files:
+//! a record of the cluster, and an HAProxy configuration.
 
 use status::Severity;
 

@@ -1,4 +1,7 @@
 //! Brings the cluster's own headline and problems into the report on a baker host.
+//!
+//! A problem's `cost` is its severity, and more serious ones compare as smaller.
+//! `report.is_connecting` is set when these checks run at the end of `quorate connect`.
 
 use status::{Code, Outlook, Problem, Severity};
 
@@ -31,6 +34,7 @@ pub(super) async fn check(report: &mut Report, record: &ConnectionRecord, strict
                 add_problem(report, problem, strictness);
             }
         }
+        // The node is too old to serve its problem list.
         View::Legacy(legacy) => {
             report.set_headline(legacy.headline());
             if legacy.is_alerting && !report.is_connecting {

@@ -25,6 +25,7 @@ pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
                 "If it has your key, stop it permanently",
             ));
         }
+        // These addresses denied having the keys, or gave no clear answer.
         DetectedSigner::Listens(_) | DetectedSigner::Unclear(..) => return None,
     };
 

@@ -52,6 +52,7 @@ pub(crate) fn run(
         check_responding(&status, &leave)?;
         confirm_stranding(&status, &leave, prompt)?;
         for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
+            // A node that is already leaving needs no second confirmation.
             if is_reachable(&status, old) && old.status < NodeStatus::Leaving {
                 prompt.confirm(&format!(
                     "{} is running. Remove it permanently?",

@@ -1,4 +1,8 @@
 //! Checks that a membership change won't cost the cluster its quorum or cut off a baker.
+//!
+//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum.
+//! `status.load_balancers` maps each host that sends health checks to the running nodes that it
+//! checks.
 
 use std::collections::BTreeSet;
 
@@ -80,6 +84,7 @@ pub(crate) fn confirm_stranding(
         .iter()
         .filter(|node| !leave.contains(&node.id))
         .count();
+    // A baker host follows a change only if a majority of the nodes that it knows vouch for it.
     if remaining <= voters.len() / 2 {
         output::paragraph(
             "Too few nodes remain to vouch for the new ones, so run `quorate connect ADDRESS` on \

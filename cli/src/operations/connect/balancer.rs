@@ -1,4 +1,9 @@
 //! Finds or creates the load balancer for a cluster, and starts it.
+//!
+//! A *connection* is what this host stores for one cluster: a record of its nodes, keys and
+//! wallets, and an HAProxy configuration. Its *slot* names those files, and its *frontend* is where
+//! HAProxy listens. The *follower* (`quorate connect --follow`) keeps them up to date. A *roster*
+//! is a node's unauthenticated description of its cluster's nodes and keys.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -130,6 +135,7 @@ pub(super) async fn start(
 /// Finds out whether an existing load balancer's cluster is still running, or still needed.
 async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
     let listen = old.record.listen;
+    // Ask only at the addresses that the new cluster hasn't taken over.
     let mut remaining = old.record.clone();
     remaining
         .nodes

@@ -1,4 +1,8 @@
 //! Works out the commands that connect one wallet, and whether we can safely run them ourselves.
+//!
+//! Connecting a wallet means importing each of its `Target`'s keys as a remote key at the load
+//! balancer's address (the `Frontend`). The wallet may also need an *authorized key*, with which
+//! its baker authenticates requests.
 
 use status::Severity;
 use status::phrasing::capitalize;
@@ -21,6 +25,7 @@ pub(super) struct Change<'a> {
     url: Option<String>,
     /// The entries that still bypass the load balancer.
     pub(super) replaced: Vec<&'a Alias>,
+    /// The aliases to import: those in `replaced`, and one for each key that the wallet lacks.
     pub(super) imports: Vec<(String, PublicKeyHash)>,
     create_authorized_key: Option<ShellCommand>,
 }
@@ -40,6 +45,7 @@ impl<'a> Change<'a> {
         let signing = client.aliases.iter().filter(|alias| {
             target.has_key(alias.key) && alias.signing_method != SigningMethod::WatchOnly
         });
+        // A baker in a container with its own network can't use a loopback URL, even if it is ours.
         let needs_external_url =
             url.is_some() && client.bakers.iter().any(|baker| baker.has_own_network());
         let replaced = Vec::from_iter(signing.filter(|alias| {
@@ -106,6 +112,8 @@ impl<'a> Change<'a> {
             return None;
         }
 
+        // An entry that bypasses the load balancer risks slashing. A missing one only costs
+        // rewards.
         let cost = if self.replaced.is_empty() {
             Severity::Now
         } else {
@@ -156,6 +164,7 @@ impl<'a> Change<'a> {
         client
             .running_bakers()
             .find_map(|baker| match baker.service {
+                // Adding keys takes only a restart, but the baker must stop before one is replaced.
                 Some(_) if self.replaced.is_empty() && can_restart(baker) => None,
                 Some(_) => stop_command(baker).err(),
                 None => Some(format!(

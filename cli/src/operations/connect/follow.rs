@@ -1,5 +1,9 @@
 //! `quorate connect --follow`: keeps the load balancers of this host up to date with their
 //! clusters.
+//!
+//! Each cluster has a *connection*: a record of the nodes that we trust, and an HAProxy
+//! configuration. Its *slot* names those files. In each round, we ask the trusted nodes for their
+//! signed node lists, and adopt the list that a majority of them vouch for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

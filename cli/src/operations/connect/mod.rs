@@ -1,5 +1,10 @@
 //! Sets up the baker host's load balancer, and points its wallets at it.
 //!
+//! A *connection* is what this host stores for one cluster: a record of its nodes, keys and
+//! wallets, and an HAProxy configuration. A *roster* is a node's unauthenticated description of its
+//! cluster's nodes and keys. The *inventory* lists this host's connections, bakers and signers. A
+//! `WalletClient` is a wallet (an Octez base directory) together with its bakers.
+//!
 //! **Invariant:** a wallet changes only after the operator's confirmation, and is backed up before
 //! any entry is replaced. Entries are found by their key, never by guessing an alias.
 
@@ -320,6 +325,8 @@ fn leaves_baker_behind(
 
     let frontend = connection.frontend();
     let may_use_other_signer = |client: &WalletClient<'_>| {
+        // A baker reads its keys only at startup, so it may still use a signer that its wallet no
+        // longer names.
         let is_stale = client
             .running_bakers()
             .any(|baker| client.has_changed_since_start_of(baker));

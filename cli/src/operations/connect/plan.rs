@@ -1,5 +1,8 @@
 //! Decides which commands point this host's wallets at the load balancer.
 //!
+//! A `Target` is a wallet and the keys that it should request, and a `Change` is what that takes.
+//! An *old signer* is another signer on this host that may have those keys.
+//!
 //! **Invariant:** if one baker's wallet has to be left to the operator, the plan runs no command at
 //! all. That baker still needs its old signer, and switching only the other bakers would put two
 //! signers to use. A baker whose wallet we can't see may be unrelated, so it only keeps the old
@@ -102,6 +105,7 @@ impl Plan {
 
         if !change.imports.is_empty() {
             output::paragraph(&introduce(client));
+            // Find out whether octez-client works before anything is stopped.
             self.changes.insert(0, client.probe_command());
 
             // A baker keeps its keys in memory. If we are interrupted, it must be off rather than

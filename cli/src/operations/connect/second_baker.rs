@@ -2,6 +2,11 @@
 //!
 //! The cluster tells redundant bakers apart by their authorized keys, so each needs its own. The
 //! usual mistake is to copy the first baker's wallet.
+//!
+//! A *roster* is a node's unauthenticated description of its cluster's nodes and keys. For each
+//! key, `bakers` has the last level signed for each authorized key, and `attested` lists recent
+//! levels, newest first. A `WalletClient` is a wallet (an Octez base directory) together with its
+//! bakers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -40,6 +45,7 @@ pub(super) async fn check(
             .iter()
             .filter(|client| client.may_bake(clients) && client.has_or_needs_key(key.key))
             .collect();
+        // No wallet has the key yet, but `connect` may be about to give it to the only baker.
         if users.is_empty()
             && (named.contains(&key.key) || roster.sole_non_companion_key().is_some())
         {

@@ -1,4 +1,8 @@
 //! Decides which wallets should request which of the cluster's keys.
+//!
+//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. It *needs* the
+//! active and pending keys of its delegates. The *roster* is a node's description of the cluster,
+//! including its enabled keys.
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
@@ -19,6 +23,7 @@ pub(super) struct Target<'a> {
     /// Whether a baker may use this wallet.
     pub(super) bakes: bool,
     pub(super) keys: Vec<&'a RosterKey>,
+    /// Whether this is the wallet of the host's only baker, which receives any unassigned keys.
     pub(super) is_only_baker: bool,
     /// Whether another baker on this host has one of the keys.
     has_twin: bool,
@@ -56,6 +61,7 @@ pub(super) fn assign_keys<'a>(
             .filter(|key| user_count(*key) == 0 && (can_add_unasked || named.contains(key))),
     );
 
+    // An ambiguous choice of baker is an error only if we must give it a key.
     let only_baker = match WalletClient::only_baker(clients) {
         Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
         found => found.ok(),
@@ -109,6 +115,7 @@ impl Target<'_> {
         self.is_only_baker && self.keys.iter().any(has_other)
     }
 
+    /// Returns a command that requests a harmless signature, if the wallet is allowed to.
     pub(super) fn test_command(&self) -> Option<ShellCommand> {
         let client = self.client;
         if !client.has_baker() || client.unrunnable_reason.is_some() {

@@ -1,6 +1,9 @@
 //! Tests failover by pausing this node and checking that the other nodes keep signing.
 //!
 //! A paused node is the hardest failure to detect, because its ports still accept connections.
+//!
+//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. A problem's
+//! `cost` is its severity, and more serious ones compare as smaller.
 
 mod pause;
 mod replies;

@@ -97,6 +97,7 @@ impl Tally {
     }
 
     fn record_reply(&mut self, reply: RequestOutcome, now: Duration) -> Result<(), String> {
+        // Only consensus messages have a kind and a level.
         let Some((kind, level)) = reply.place else {
             return Ok(());
         };

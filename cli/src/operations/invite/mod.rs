@@ -3,6 +3,8 @@
 //! The node stores the invitation and does the work of adding the machines and sending them the
 //! keys. This process only creates the invitation, confirms it and watches it, so an interrupted
 //! command can resume.
+//!
+//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum.
 
 pub(crate) mod wait;
 
@@ -44,6 +46,8 @@ impl Invite {
             return next_steps::show_balancer_update(machine, "each new node");
         };
 
+        // `finished` holds the node's errors, and `guests` are the machines that used the
+        // invitation.
         let failures = invitation.finished.unwrap_or_default();
         if failures.is_empty() {
             next_steps::show_health(machine).await?;
@@ -141,6 +145,8 @@ impl Invite {
         confirm_stranding(status, &replaces, self.prompt)?;
 
         let (keys, _) = enrolled::enabled(machine).await?;
+        // A confirmation lists the keys that the new nodes may receive. `--yes` gives it in
+        // advance.
         let confirmed = self.prompt.assumes_yes().then_some(keys);
         if let Some(pending) = pending
             && pending.replaces == replaces

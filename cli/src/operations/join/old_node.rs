@@ -1,4 +1,7 @@
 //! Decides whether `quorate join` can retire the node that is already on this machine.
+//!
+//! Retiring a node sets its data aside permanently, to make room for a new one. `status.may_fail`
+//! is the cluster's fault tolerance, or `None` without a quorum.
 
 use node::exit::ExitError;
 use node::peers::invitation::JoinResponse;

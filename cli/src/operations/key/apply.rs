@@ -1,4 +1,8 @@
 //! Changes the enrolled keys to match a keys file.
+//!
+//! A keys file declares each key's policy, and whether the key is enabled. A key's *first level* is
+//! the lowest level at which it may sign on a chain. The *observation period* is the levels that a
+//! key sits out so that another signer can be detected.
 
 use std::path::Path;
 
@@ -74,6 +78,7 @@ pub(super) async fn check_plan(
 ) -> Result<()> {
     plan::check(reports, steps).map_err(nothing_changed)?;
 
+    // `deterministic` mode is unsafe for a key in an HSM (a token), whose signatures can vary.
     let deterministic: Vec<_> = steps
         .iter()
         .filter_map(|step| key_set_to_deterministic(&step.command))

@@ -3,6 +3,10 @@
 //! Every command names the key's generation, which increases with each change. If someone else
 //! changes the key while our confirmation prompt is open, the cluster therefore refuses our
 //! command.
+//!
+//! The *observation period* is the levels that a key sits out so that another signer can be
+//! detected. The *roster* is the node's description of the cluster, which shows who has been baking
+//! with each key.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -83,6 +87,7 @@ impl KeyChange {
             if let Some(baking) = self.find_if_baking(roster.as_ref()) {
                 warnings.extend(lockout_warning(baking, &authorized_keys));
             }
+            // An additional authorized key, beyond the first, may be meant for a redundant baker.
             if authorized_keys.len() > policy.authorized_key_hashes().len().max(1)
                 && !reports.has_share(key)
             {

@@ -113,6 +113,7 @@ pub(crate) async fn availability(
                 keys.push(key);
             }
         }
+        // Unlike the first request, this one has the nodes delete their old shares.
         shares = responding_nodes(node.shares(true).await?);
         statuses = node.key_status(&keys).await;
     }

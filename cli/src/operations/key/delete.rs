@@ -1,4 +1,6 @@
 //! Deletes full keys from this node, provided that it doesn't need them to sign.
+//!
+//! A *full key* is an ordinary secret key, as opposed to a share of a threshold key.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -90,6 +92,7 @@ async fn check_shares_can_sign(
     own_id: NodeId,
     key: PublicKeyHash,
 ) -> Result<()> {
+    // `false` only lists the shares, without deleting old ones.
     let shares = responding_nodes(node.shares(false).await?);
     let statuses = node.key_status(&[key]).await?;
 

@@ -1,4 +1,9 @@
 //! Enrolls keys, with first levels from the chain or from the previous signer.
+//!
+//! Enrolling a key commits its signing policy to the cluster, and enables it. A key's *first level*
+//! is the lowest level at which it may sign on a chain. The *observation period* is the levels that
+//! a key sits out so that another signer can be detected. A key's *generation* increases with each
+//! change, so that the cluster can refuse a command that is based on outdated state.
 
 use std::collections::BTreeSet;
 
@@ -32,6 +37,7 @@ use crate::{Result, migrate};
 pub(crate) struct Enroll {
     pub(crate) keys: Vec<KeyRef>,
     pub(crate) companion: Option<KeyRef>,
+    /// The octez-node whose chain head determines the first level.
     pub(crate) head: Option<OctezNode>,
     pub(crate) watermarks: Vec<WatermarkSource>,
     pub(crate) old_signer: Vec<OldSigner>,
@@ -324,6 +330,7 @@ fn is_unchanged(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
 
 /// Returns whether the key's watermarks are at least as high as `import`.
 fn is_covered(enrolled: &KeyPolicyReport, import: &ImportedWatermark) -> bool {
+    // An import without a round covers its whole level, and one without a kind covers every kind.
     let imported = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
     Kind::ALL
         .iter()

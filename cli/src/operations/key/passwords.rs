@@ -1,4 +1,7 @@
 //! Decrypts a secret with a password from a file, from the keystore or from a prompt.
+//!
+//! The passwords that `quorate key split` generates use the format of an `InvitationCode`, which
+//! can detect typos.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -34,6 +37,7 @@ pub(crate) struct Passwords {
 pub(crate) enum SecretKind {
     Key,
     Share,
+    /// The offline key from which `quorate key split` creates shares.
     FullKey,
     /// A `whole.key` from version 0.6.0, in Octez's format. Its owner may have chosen a password
     /// that looks generated.

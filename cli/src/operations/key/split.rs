@@ -156,6 +156,7 @@ impl Split {
 
         if let Some(path) = &self.full_key_file {
             let password = generate_password()?;
+            // `false` records that the password was generated rather than chosen.
             FullKeyFile::new(keys, password.as_bytes(), false, number)?.write(path)?;
             return Ok(Storage {
                 new_file: Some(path.clone()),
@@ -200,6 +201,7 @@ impl Split {
         let path = self.out.join(FULL_KEY_FILE);
 
         let number = self.number_after(0);
+        // `true` records that the operator chose the password, which keeps later splits flat too.
         FullKeyFile::new(keys, password.as_bytes(), true, number)?.write(&path)?;
         Ok(Storage {
             new_file: Some(path),
@@ -404,6 +406,7 @@ fn check_empty(dir: &Path) -> Result<()> {
     }
 }
 
+/// Borrows the format of invitation codes, which detects typos in a password copied from paper.
 fn generate_password() -> Result<String> {
     Ok(InvitationCode::random().map_err(ExitError::io)?.to_string())
 }

@@ -1,4 +1,8 @@
 //! Takes a baker's keys over from its old signer, for `quorate setup`, `key add` and `key rotate`.
+//!
+//! Enrolling a key commits its signing policy to the cluster, and lets it sign from a *first level*
+//! above the chain head. Callers store the secrets and choose the authorized keys first, so that
+//! the baker's downtime begins only when the old signer has to stop.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -192,6 +196,7 @@ impl<'a> PendingEnrollment<'a> {
 
         let _progress = Progress::start("Enrolling the keys");
         let chains = Chains::Listed([first_level(&self.octez_node).await?].into());
+        // During `setup`, the cluster is created only now that every check has passed.
         self.machine.bootstrap_single().await?;
         let node = self.machine.admin_client()?;
         let reports = node.keys().await?;
@@ -227,6 +232,7 @@ impl<'a> PendingEnrollment<'a> {
             KeyRole::Companion => false,
         };
         if can_sign_operations {
+            // This allows `octez-client sign message`, which `quorate connect` uses as a test.
             policy.operations = Some([OperationName::FailingNoop].into());
         }
 

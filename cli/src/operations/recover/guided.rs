@@ -2,6 +2,9 @@
 //!
 //! It creates a one-node cluster from a surviving disk or from backups. `setup` then adds the other
 //! nodes as usual.
+//!
+//! `OldCluster` is what those sources say about the lost cluster. They may be outdated, so each key
+//! resumes at a *first level* that is `MARGIN` levels above the highest known one.
 
 use std::path::PathBuf;
 use std::slice;
@@ -86,6 +89,7 @@ pub(crate) async fn from_survivor(
 
     recovery_files::archive(machine)?;
     machine.stop().await?;
+    // Save the watermarks before replacing the node, so that an interrupted recovery can resume.
     recovery_files::export_disk(machine)?;
     recovery_files::store_backups(machine, backups)?;
     machine.create(&[]).await?;

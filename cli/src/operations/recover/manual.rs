@@ -1,4 +1,7 @@
 //! The manual disaster recovery, into a new cluster that the operator has already created.
+//!
+//! `OldCluster` is what the backups and surviving disks say about the lost cluster. A key's
+//! *first level* is the lowest level at which it may sign on a chain.
 
 use node::config::Config;
 use node::octez_node::OctezNode;
@@ -17,7 +20,9 @@ use crate::{Result, migrate};
 pub(crate) struct ManualRecovery {
     pub(crate) old: OldCluster,
     pub(crate) octez_nodes: Vec<OctezNode>,
+    /// First levels that the operator has chosen. They can only raise the computed ones.
     pub(crate) given_levels: Vec<(ChainId, Level)>,
+    /// The number of levels to skip above the highest known one.
     pub(crate) margin: u32,
     pub(crate) prompt: Prompt,
 }

@@ -1,4 +1,8 @@
 //! Enrolls the keys of a lost cluster in a new one.
+//!
+//! `OldCluster` is what the backups and surviving disks say about that cluster, and `old.lost` also
+//! covers the clusters that it had replaced. `FirstLevels` determines the level at which each key
+//! resumes signing.
 
 use std::mem;
 
@@ -36,6 +40,7 @@ pub(super) async fn restore(
             SignatureMode::Auto if !reports.auto_signatures_available => {
                 enrollment.policy.signatures = SignatureMode::Recorded;
             }
+            // This mode is unsafe if a new node has the key in an HSM, whose signatures can vary.
             SignatureMode::Deterministic => {
                 let hash = enrollment.public_key.hash();
                 let statuses = node.key_status(&[hash]).await?;

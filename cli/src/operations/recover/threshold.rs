@@ -1,5 +1,7 @@
 //! Preserves the guarantees of threshold keys across a recovery: no node holds the full key, and
 //! shares from a retired split stay unusable.
+//!
+//! A split is *retired* once it has been deleted or superseded by a newer one.
 
 use node::admin::ExportedKey;
 use node::config::Config;
@@ -18,6 +20,7 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
     let _progress = Progress::start("Checking the key shares");
     for key in old.threshold_keys() {
         let hash = key.public_key_hash;
+        // `false` only lists the shares, without deleting old ones.
         let shares = node.shares(false).await?;
         let resplit = format!(
             "run `{}` on the offline computer, and import the new shares",

@@ -27,6 +27,7 @@ pub(super) async fn run(
             nodes: Vec::new(),
             prompt,
         };
+        // With `--yes`, this prints the join command and returns `None` instead of waiting.
         let Some(invitation) = invite.invite(machine, &resume_command(setup)).await? else {
             next_steps::show_health(machine).await?;
             return next_steps::show_connect(machine, "When both have joined,", &[]);

@@ -68,6 +68,8 @@ impl Setup {
         invite::wait::finish_adding_nodes(machine).await?;
 
         let mut status = machine.status().await?;
+        // A node that is still waiting for a bootstrap or a join must not start a cluster of its
+        // own.
         if !status.bootstrap_on.is_empty() || status.is_stuck_joining() {
             return Err(next_steps::no_quorum(&status));
         }

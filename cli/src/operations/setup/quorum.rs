@@ -39,6 +39,7 @@ pub(super) async fn rule_out_other_causes(
     prompt: Prompt,
 ) -> Result<Status> {
     let status = machine.admin_client()?.status().await?;
+    // Another node claims that this one was removed, so only an explicit recovery may continue.
     if status.removal.is_some() && goal == Goal::Setup {
         return Err(no_quorum(&status));
     }

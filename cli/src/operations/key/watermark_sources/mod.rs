@@ -140,6 +140,7 @@ pub(crate) fn gather(
         }
     }
 
+    // A file that only names a DynamoDB table is fine if an export was passed as well.
     if table_rows.is_empty() {
         errors.extend(not_exported);
     } else {
