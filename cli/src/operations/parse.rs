@@ -123,7 +123,9 @@ pub(crate) fn pasted_value<T: FromStr<Err: Display>>(text: &str) -> Result<T, St
 pub(crate) fn key_hash(text: &str) -> Result<PublicKeyHash, String> {
     let parsed = pasted_value(text);
     if parsed.is_err() && !text.split(is_separator).any(looks_like_key) {
-        return Err("expected a tz address (tz1... to tz4...), not a wallet alias".to_owned());
+        return Err(
+            "expected a tz address (tz1... to tz4...); aliases are not supported".to_owned(),
+        );
     }
     parsed
 }

@@ -171,18 +171,39 @@ pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
         && Activity::from_last_attestation(key) != Activity::Unconfirmed
         && rejections_since_attesting(facts, key).all(may_be_foreign);
 
-    // A new signature ends an outage, in which several levels went unsigned. A late baker signs
-    // all along, so only the levels that the chain monitor has since checked count in its favor.
-    let attested = key.attested_levels.iter();
-    let was_outage = attested
-        .clone()
-        .filter_map(|level| missed.get().checked_sub(level.get()))
-        .all(|distance| distance >= WARNING_MISSES);
-    let confirmed = attested
-        .filter(|level| **level > missed && key.head.is_some_and(|(head, _)| **level < head))
-        .count();
+    // A new signature ends an outage. A late or crashing baker signs all along, so only the levels
+    // that the chain monitor has since checked count in its favor.
+    is_attesting
+        && (was_single_outage(key, missed)
+            || confirmed_attestations_since(key, missed) >= RECOVERY_ATTESTATIONS)
+}
 
-    is_attesting && (was_outage || confirmed >= RECOVERY_ATTESTATIONS)
+/// Returns whether the recent misses lie in one run of several unsigned levels.
+fn was_single_outage(key: &KeyFacts, last_miss: Level) -> bool {
+    let attested = key.attested_levels.iter();
+    let Some(attested_before) = attested.filter(|level| **level <= last_miss).max() else {
+        return true;
+    };
+
+    last_miss.get().abs_diff(attested_before.get()) >= WARNING_MISSES
+        && key
+            .recent_misses
+            .levels()
+            .all(|missed| missed > *attested_before)
+}
+
+/// Counts the attestations after `last_miss` that the latest count of misses already covers.
+fn confirmed_attestations_since(key: &KeyFacts, last_miss: Level) -> usize {
+    let (Some((head, head_age_s)), Some(check_age_s)) = (key.head, key.miss_check_age_s) else {
+        return 0;
+    };
+
+    let unchecked_levels = check_age_s.saturating_sub(head_age_s) / BLOCK_TIME_S;
+    let checked_head = u64::from(head.get()).saturating_sub(unchecked_levels);
+    key.attested_levels
+        .iter()
+        .filter(|level| **level > last_miss && u64::from(level.get()) < checked_head)
+        .count()
 }
 
 /// Says how long a key has gone without attesting, and what the chain shows.

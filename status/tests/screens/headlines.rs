@@ -262,6 +262,29 @@ proptest! {
 }
 
 #[test]
+fn a_baker_in_a_crash_loop_has_not_recovered() {
+    let mut key = key(7);
+    for depth in (1..40).step_by(4) {
+        past_outage(&mut key, 3, depth);
+    }
+    key.miss_streak = 30;
+
+    assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+}
+
+#[test]
+fn a_new_head_without_a_new_count_of_misses_shows_no_recovery() {
+    let mut key = key(7);
+    key.head = Some((level(HEAD), 0));
+    key.miss_check_age_s = Some(60);
+    key.miss_streak = 20;
+    key.recent_misses
+        .record((HEAD - 30..HEAD - 10).map(level), true);
+
+    assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+}
+
+#[test]
 fn the_recovery_of_one_key_hides_no_urgent_problem() {
     for (name, trouble) in SITUATIONS {
         let mut facts = healthy(3);
