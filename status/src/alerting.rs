@@ -67,7 +67,10 @@ impl AlertState {
 
 /// Groups the causes of lost fault tolerance, because one failing node can alternate between them.
 const fn topic(code: Code) -> Code {
-    if matches!(code, Code::Balancer | Code::KeyNeeded | Code::NewProtocol) {
+    if matches!(
+        code,
+        Code::Balancer | Code::KeyNeeded | Code::NewProtocol | Code::SharedBakers
+    ) {
         code
     } else {
         Code::NoSpare

@@ -208,6 +208,18 @@ fn imminent_problems_trigger_an_alert_once_a_day() {
 }
 
 #[test]
+fn an_unrelated_problem_does_not_delay_the_alert_for_a_dead_node() {
+    let dies_after_an_hour = |quarter| {
+        if quarter < 4 * 60 {
+            "two bakers of a shared key"
+        } else {
+            "dead node"
+        }
+    };
+    assert_eq!(pauses(dies_after_an_hour)[..2], [(15, 24), (75, 84)]);
+}
+
+#[test]
 fn only_a_lasting_recovery_restarts_the_grace_period() {
     let reboots = |quarter| {
         if quarter % 64 < 56 {
