@@ -87,7 +87,6 @@ impl Headline {
 
         // The alert for missed attestations outlasts the outage that caused them.
         let has_recovered = evidence.has_recovered()
-            && !facts.is_stale()
             && problems
                 .iter()
                 .all(|problem| problem.code == Code::Missed || !problem.stops_baking());

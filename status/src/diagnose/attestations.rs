@@ -166,7 +166,8 @@ pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
     let Some(missed) = key.recent_misses.newest() else {
         return false;
     };
-    let is_attesting = key.recent_misses.is_exact()
+    let is_attesting = !facts.is_stale()
+        && key.recent_misses.is_exact()
         && last_level(key) > Some(missed)
         && Activity::from_last_attestation(key) != Activity::Unconfirmed
         && rejections_since_attesting(facts, key).all(may_be_foreign);
@@ -182,7 +183,8 @@ pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
 fn was_single_outage(key: &KeyFacts, last_miss: Level) -> bool {
     let attested = key.attested_levels.iter();
     let Some(attested_before) = attested.filter(|level| **level <= last_miss).max() else {
-        return true;
+        // A node that has restarted since then can't tell what was signed.
+        return false;
     };
 
     last_miss.get().abs_diff(attested_before.get()) >= WARNING_MISSES
@@ -198,7 +200,9 @@ fn confirmed_attestations_since(key: &KeyFacts, last_miss: Level) -> usize {
         return 0;
     };
 
-    let unchecked_levels = check_age_s.saturating_sub(head_age_s) / BLOCK_TIME_S;
+    let unchecked_levels = check_age_s
+        .saturating_sub(head_age_s)
+        .div_ceil(BLOCK_TIME_S);
     let checked_head = u64::from(head.get()).saturating_sub(unchecked_levels);
     key.attested_levels
         .iter()
