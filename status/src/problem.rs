@@ -8,6 +8,8 @@ use tezos::PublicKeyHash;
 use crate::{Code, Severity};
 
 /// Something that is wrong, and how to fix it.
+///
+/// The field names are part of the released JSON output, so `cost`, `what` and `next` can't change.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Problem {
     pub code: Code,

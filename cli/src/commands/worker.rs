@@ -20,6 +20,8 @@ pub(super) fn run(file: &Path) -> Result<()> {
     match Task::receive()? {
         Task::CheckConfig => reply(check_config(file)),
         Task::CreateNode(join) => {
+            // The parent command (`setup`, `join` or `recover`) obtains any confirmation that
+            // replacing a node needs before it sends this task.
             let options = Init {
                 join,
                 recreate: true,
@@ -39,6 +41,7 @@ fn import_key(file: &Path) -> Result<()> {
     let import = Import {
         secret: SecretInput::default(),
         shares: ShareImport::default(),
+        // The guided commands always use the first `[[keystore]]`, and numbering starts at 1.
         keystore: KeystoreNumber(1),
         name: KeyName::default(),
     };

@@ -102,6 +102,7 @@ fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
     if options.hsm {
         // Use a separate cluster, because a later run without `--hsm` couldn't access these keys.
         plan.dir.push("hsm");
+        // The IDs of the nodes that keep their keys in a SoftHSM token: all three.
         plan.tokens = vec![1, 2, 3];
     }
     Ok(plan)
@@ -141,6 +142,7 @@ async fn supervise(cluster: &mut Cluster) -> Result<()> {
     loop {
         for id in 1..=3 {
             let node = cluster.node(id)?;
+            // `try_wait` returns each exit only once, so a node left stopped isn't reported again.
             let Some(status) = node.try_wait()? else {
                 continue;
             };

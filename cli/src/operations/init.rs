@@ -32,6 +32,8 @@ pub(crate) struct Init {
 pub(crate) fn run(file: &Path, options: Init) -> Result<String> {
     let config = Config::load(file)?;
     config.check_disks()?;
+    // The packaged service runs with the default configuration. Any other file describes a node
+    // that may run as a different user, so its directories keep their owner.
     if file == Path::new(DEFAULT_CONFIG_PATH) {
         give_directories_to_service(&config)?;
     }

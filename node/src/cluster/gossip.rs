@@ -311,6 +311,7 @@ impl Gossip {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
                     let has_returned = peers.record_exchange(id, member.address, trust, round_trip);
+                    // Raft may have backed off before this exchange established mutual trust.
                     if has_returned {
                         raft_node.resume_replication(id).await;
                     }
@@ -340,6 +341,7 @@ impl Gossip {
         let times = &self.context.times;
         let request = self.next_hello(raft_node);
         let (previous_hello, timeout) = self.context.peers.read(id, |peer| {
+            // On a new connection, a hello takes three round trips. The fourth is a margin.
             let mut timeout = plus_round_trips(times.peer_timeout(), 4, peer.rtt());
             if peer.call_error.is_some() {
                 // The last call may have failed because the latency is higher than we measured.

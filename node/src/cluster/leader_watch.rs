@@ -284,6 +284,7 @@ impl LeaderMonitor {
     fn reaches_quorum(&self) -> bool {
         let view = self.context.view.borrow();
         let live_peers = view.live_voters(Liveness::Fresh, &self.context.times);
+        // Count this node too.
         let reached = live_peers.len().saturating_add(1);
         reached.saturating_mul(2) > view.voters.len()
     }
@@ -500,6 +501,7 @@ impl LeaderMonitor {
 
 /// Starts a pre-vote, which Raft follows with an election if a quorum grants it.
 async fn start_pre_vote(raft_node: &RaftNode) {
+    // `true` asks for the pre-vote.
     raft_node.raft.trigger().elect(true).await.ok();
 }
 

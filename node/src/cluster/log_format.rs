@@ -70,6 +70,9 @@ impl Cluster {
 
 /// Activates the format for a command that a follower has forwarded. Versions up to 0.7.0 leave
 /// that to the leader.
+///
+/// `Ok` means that the caller should propose the command, even if nothing was activated. Only the
+/// sender keeps an unreadable command out of the log, as `Cluster::propose` does before forwarding.
 pub(super) async fn activate_format_for_forwarded(
     context: &Context,
     replica: &Replica,
@@ -83,6 +86,8 @@ pub(super) async fn activate_format_for_forwarded(
 
     match check_support(context, replica, format) {
         Ok(()) => {}
+        // The rules decide under the current format. They accept a second baker, whose format
+        // `activate_pending_format` activates later, and refuse a command in an inactive format.
         Err(FormatUnavailable::Outdated(_)) => return Ok(()),
         // Every version takes this to mean that nothing was proposed, and retries.
         Err(FormatUnavailable::Unreported(_)) => {
@@ -90,6 +95,8 @@ pub(super) async fn activate_format_for_forwarded(
         }
     }
 
+    // Don't rule out a downgrade for a command that will be refused when it is applied. The barrier
+    // makes the prediction use current state, which a new leader may not have yet.
     replica.read_barrier(deadline).await?;
     if predict_refusal(context, replica, command).is_some() {
         return Ok(());
@@ -102,6 +109,7 @@ pub(super) async fn activate_format_for_forwarded(
     result.map(drop)
 }
 
+/// Treats format 0, where none has been committed yet, as the initial format, as the rules do.
 pub(super) fn is_active(replica: &Replica, format: u16) -> bool {
     format <= replica.state().format.max(INITIAL_FORMAT)
 }
@@ -150,11 +158,14 @@ fn check_support(
     replica: &Replica,
     format: u16,
 ) -> Result<(), FormatUnavailable> {
+    // Unlike `is_active`, this distinguishes format 0 from the initial format, so that
+    // `activate_pending_format` checks every node before committing that one too.
     if replica.state().format >= format {
         return Ok(());
     }
 
     let view = context.view.borrow();
+    // This node doesn't know the membership yet, so it can't tell whose reports are missing.
     if view.voters.is_empty() {
         return Err(FormatUnavailable::Unreported(replica.node_id()));
     }

@@ -146,6 +146,7 @@ impl Cluster {
 
         // If every quorum has a slow disk, timing out only makes the baker's retry add another
         // commit. Wait longer instead, but stay within the load balancer's timeout.
+        // A request needs up to two commits: one for the watermark and one for the signature.
         let fsyncs = view
             .quorum_fsync
             .saturating_mul(2)

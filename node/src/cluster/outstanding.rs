@@ -68,6 +68,8 @@ impl Cluster {
 
     fn outstanding_now(&self, index: u64) -> OutstandingGrants {
         let view = self.0.context.view.borrow().clone();
+        // Outside a cluster there are no node IDs, but an empty result would mean that no grants
+        // remain. Real IDs start at 1, so 0 serves as a placeholder.
         let Some(replica) = self.replica() else {
             return OutstandingGrants {
                 waiting: BTreeMap::from([(NodeId(0), OutstandingReason::NotHeard)]),

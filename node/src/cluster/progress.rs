@@ -78,6 +78,7 @@ impl ProgressTracker {
 
         let limit = times.stuck_threshold();
         let quorum_fsync = view.latencies(times).quorum_fsync();
+        // Timeouts are extended by this value, and waiting longer for a stuck quorum wouldn't help.
         view.quorum_fsync = if quorum_fsync > limit {
             Duration::ZERO
         } else {

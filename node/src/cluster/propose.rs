@@ -121,6 +121,7 @@ impl Cluster {
             match result {
                 Ok(committed) => {
                     let index = committed.entry.index;
+                    // The command is committed even if this wait times out, so ignore the result.
                     raft_node.replica.wait_until_applied(index, deadline).await;
                     return Ok(committed);
                 }
@@ -153,6 +154,7 @@ impl Cluster {
             .call(leader, ForwardedAction::Confirm, time_left(deadline))
             .await
             .unwrap_or(Err(CommitError::NotLeader { leader: None }));
+        // A leader that has applied nothing leaves nothing to wait for.
         let Some(index) = response? else {
             return Ok(());
         };

@@ -82,6 +82,7 @@ impl Cluster {
             return report;
         }
 
+        // A peer waits only `operator_deadline` for this report, including the queries above.
         let timeout = self.0.context.times.operator_deadline.div_f32(2.0);
         let deletion = spawn_blocking({
             let keyring = Arc::clone(keyring);

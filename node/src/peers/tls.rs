@@ -33,6 +33,10 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const ALPN_CLUSTER: &[u8] = b"quorate";
 
 /// Announcements between possibly competing clusters. Any key is accepted.
+///
+/// That is safe because this protocol carries no Raft or signing requests, and an unknown sender
+/// needs a baking key's signature to fence a node or disable a key. The name dates from when it
+/// carried only fencing ("stop") orders, and released versions depend on it.
 pub(super) const ALPN_DISCOVERY: &[u8] = b"quorate-stop";
 
 /// `quorate join`. Any key is accepted, and both ends then prove that they know the invitation

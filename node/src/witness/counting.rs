@@ -75,6 +75,8 @@ impl<'a> Counter<'a> {
         let poll = self.start_poll_if_due(&hashes).await;
 
         for hash in hashes {
+            // A key without an entry triggers an early poll. Mark it as polled even if the poll
+            // failed or skips this key, or it would trigger another one on every tick.
             self.caches.entry(hash).or_default();
             self.update_key(hash, replica, poll.as_ref()).await;
         }
@@ -90,6 +92,7 @@ impl<'a> Counter<'a> {
         }
 
         let node = self.synced_node()?;
+        // Set this first, so that a failed RPC also waits a minute for its retry.
         self.polled_at = Some(Instant::now());
         let position = node.cycle_position().await.ok()?;
         Some(Poll {
@@ -102,6 +105,7 @@ impl<'a> Counter<'a> {
 
     /// Ignores a stuck octez-node, which would keep reporting that nothing has been missed.
     fn synced_node(&self) -> Option<&'a OctezNode> {
+        // The level is `None` unless octez-node is synced.
         self.head.level()?;
         self.config.octez_node.as_ref()
     }
@@ -121,8 +125,10 @@ impl<'a> Counter<'a> {
         tally.set_time(now_s);
         self.update_from_chain(&mut tally, &key, poll).await;
 
-        // Once the chain is visible, the poll counts only the blocks that were actually included.
+        // `key` lists all recent levels every time, and `add` skips those already counted.
         tally.attestations.add(&key.attestations);
+        // Despite its name, `day` holds the cycle once the chain is visible. The poll then counts
+        // the blocks that were actually included, so signed blocks are only a fallback.
         if self.config.octez_node.is_none() || matches!(tally.day, TallyPeriod::Date(_)) {
             tally.blocks.add(&key.blocks);
         }
@@ -152,6 +158,8 @@ impl<'a> Counter<'a> {
             .or_insert_with(MissTracker::new);
         tracker.observe(tally, key);
 
+        // `update` returns false if octez-node is behind the head in the tally, in which case its
+        // count of misses is stale too.
         let should_check = match poll {
             Some(poll) => {
                 poll.update(tally, key, self.caches.entry(key.hash).or_default())
@@ -201,6 +209,8 @@ impl<'a> Counter<'a> {
         };
 
         let known = self.witness.0.records.lock().tallies.get(&hash).cloned();
+        // A tally for a different chain starts over, but keeps the version so that it supersedes
+        // the peers' copies.
         let version = match known {
             Some(tally) if tally.chain == chain => return Some((tally, activity)),
             Some(tally) => tally.version,

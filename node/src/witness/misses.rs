@@ -136,6 +136,7 @@ impl MissTracker {
 
         let new_misses = refresh(node, delegate, tally, key, now_s).await;
         self.has_failed = new_misses.is_none();
+        // These misses are intended. The tally has absorbed them, so they won't look new later.
         if self.was_observing {
             return 0;
         }
@@ -165,6 +166,7 @@ async fn refresh(
     if tally.missed.is_some_and(|missed| missed.levels != count) {
         let position = node.cycle_position().await.ok()?;
         let is_current = tally.set_head(position.level, now_s);
+        // `set_head` rejects a head below the tally's, because the count is then stale too.
         if !is_current {
             return None;
         }

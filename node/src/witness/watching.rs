@@ -155,6 +155,8 @@ impl Witness {
 
     /// Disables a key if `find_proof` returns a message that only another signer can have signed.
     /// `shown_by` is the node that announced the message, or `None` if it came from the mempool.
+    ///
+    /// Returns `Some` if the proof was confirmed, whether or not the command then committed.
     async fn disable_if_proven(
         &self,
         hash: PublicKeyHash,
@@ -321,6 +323,7 @@ impl KeyWatch {
         replica: &Replica,
         mempool: &impl Mempool,
     ) -> Option<Vec<MempoolPreattestation>> {
+        // Without a start head, nothing in the mempool could count as proof.
         self.start_head?;
         let key = replica.state().keys.get(&hash).cloned()?;
         if key.generation != self.generation {
@@ -349,6 +352,7 @@ impl KeyWatch {
 
         let response = mempool.preattestations(hash).await;
         self.error = response.as_ref().err().cloned();
+        // Count the poll as unseen until our own preattestation turns up below.
         if is_signing {
             self.unseen_polls = self.unseen_polls.saturating_add(1);
         }

@@ -97,6 +97,8 @@ impl EnrollArgs {
     }
 }
 
+/// Prints `unchanged` if nothing was committed, one log entry if a single key was requested, and
+/// otherwise an array, even if only one of the keys changed. Scripts may rely on each shape.
 fn print_json(enrolled: &Enrolled) -> Result<()> {
     match enrolled.committed.as_slice() {
         [] => output::json(&serde_json::json!({ "unchanged": true })),

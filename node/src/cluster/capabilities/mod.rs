@@ -70,6 +70,7 @@ impl Capabilities {
             draining: hello.draining,
             disk: hello.disk,
             power: hello.power,
+            // This depends on the other voters' hellos, so `View::live_voters` fills it in.
             reached_by: BTreeSet::new(),
         })
     }
@@ -129,6 +130,8 @@ impl Capabilities {
         if !self.is_voting_only {
             preferences.insert(Preference::Keystore);
         }
+        // A node reports a single disk state, and `Full` overrides `Slow`. A full disk therefore
+        // isn't known to be fast, whereas `AlmostFull` is reported only if it isn't slow.
         if matches!(self.disk, DiskHealth::Healthy | DiskHealth::AlmostFull) {
             preferences.insert(Preference::FastDisk);
         }
@@ -221,6 +224,7 @@ pub(super) fn should_withdraw_failed_keys(
 ) -> bool {
     let own_failure = own.last_failure();
     let own_message = own_failure.map(|failure| failure.message);
+    // Withdrawing a key makes a leader step down, so consider only peers that could replace it.
     let alternatives = peers
         .values()
         .filter(|peer| peer.can_take_over() && peer.can_try_all_keys_of(own));
@@ -228,7 +232,7 @@ pub(super) fn should_withdraw_failed_keys(
     let mut failures = Vec::new();
     for node in alternatives.chain([own]) {
         let Some(failure) = node.last_failure() else {
-            // A device that hasn't failed always goes first.
+            // A device that hasn't failed always goes first, so withdraw if ours has failed.
             return own_failure.is_some();
         };
 
@@ -238,6 +242,7 @@ pub(super) fn should_withdraw_failed_keys(
         }
     }
 
+    // Every device has failed. Keep the keys only if ours is the one to retry.
     next_to_retry(&failures) != own_failure
 }
 

@@ -62,6 +62,7 @@ const fn first_wait(reason: Reason, times: &Times) -> Duration {
         Reason::MissingKey | Reason::Leaving | Reason::Rotation => Duration::ZERO,
         Reason::Stalled | Reason::Slow => times.deadline,
         Reason::DifferentKeys | Reason::Healthier => times.transfer_interval,
+        // Two minutes by default.
         Reason::Trial | Reason::Faster => times.transfer_interval.saturating_mul(12),
     }
 }

@@ -221,6 +221,7 @@ impl Leadership {
             }
             // The advantage must show in the requests of several levels.
             Reason::Faster => {
+                // Wait up to one more interval for a pause, where a transfer delays no request.
                 let intervals = if situation.is_between_levels { 1 } else { 2 };
                 let needed = times.transfer_interval.saturating_mul(intervals);
                 state
@@ -304,6 +305,7 @@ impl Leadership {
             return false;
         };
         let view = self.context.view.borrow().clone();
+        // A new term means that an election has ended the transfer.
         if view.term != term {
             return false;
         }

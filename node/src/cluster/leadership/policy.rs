@@ -246,6 +246,7 @@ impl Situation {
         if is_proven && has_better_keystore {
             return Some(Reason::Healthier);
         }
+        // Giving up a preference would let `Healthier` move leadership straight back.
         if !successor_preferences.is_superset(&own_preferences) {
             return None;
         }
@@ -279,6 +280,7 @@ impl Situation {
 
         let latency = self.signing_latency(self.leader);
         let saving = latency.saturating_sub(self.signing_latency(id));
+        // The saving must also exceed 20% of the current latency.
         if saving > SAVING_MIN && saving.saturating_mul(5) > latency {
             return Some(Reason::Faster);
         }
@@ -357,6 +359,7 @@ impl Situation {
             return false;
         };
 
+        // Allow 25% more than the successor's last signature took, counting at most one deadline.
         let limit = needed.min(self.times.deadline).mul_f32(1.25);
         waited < limit && !mutant::active(Mutant::SlowDeviceIsBroken)
     }

@@ -180,6 +180,7 @@ impl Rivals {
     /// Returns the records for the next hello. They include the probed minutes, so that a new
     /// member doesn't restart the 30 days.
     pub(super) fn history_batch(&self) -> SigningHistory {
+        // If the records don't fit in one hello, the clock selects a different batch each second.
         let round = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
         let history = self.history.lock();
         SigningHistory {

@@ -111,6 +111,7 @@ impl Rivals {
                 .await;
             return;
         }
+        // A sender outside any cluster, such as `fetch_announcement`, competes for no key.
         if announcement.cluster.is_none() {
             return;
         }

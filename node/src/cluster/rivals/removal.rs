@@ -58,6 +58,7 @@ impl Cluster {
 
         let context = &self.0.context;
         let capabilities = self.capabilities();
+        // The fault tolerance is `None` exactly when fewer than a quorum are responding.
         let has_quorum = context
             .view
             .borrow()

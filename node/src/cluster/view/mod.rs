@@ -126,6 +126,7 @@ impl View {
             .collect();
         Latency {
             disk: self.last_fsync.max(self.oldest_pending_age),
+            // The view has no keystore timings. `Gossip` and `Leadership` fill this in.
             keystore: None,
             rtts,
         }
@@ -158,6 +159,8 @@ impl View {
         if !self.keeps_up(candidate) || mutant::active(Mutant::ElectionIgnoresDisks) {
             return Duration::ZERO;
         }
+        // An election takes three fsyncs in a row, and a node that exceeds the threshold for any of
+        // them is stuck.
         self.latencies(times)
             .election(candidate)
             .min(times.stuck_threshold().saturating_mul(3))
@@ -213,6 +216,9 @@ impl View {
             return true;
         }
 
+        // An acknowledgment can wait for a quorum's fsync and for the network. The multipliers are
+        // margins rather than a count of steps: with the defaults, a leader on fast disks and links
+        // counts as followed for a second, longer than its followers would wait for it.
         let ack_time = times.election_max.saturating_add(self.quorum_fsync);
         let limit = self.plus_round_trips(ack_time.saturating_mul(2), 4);
         self.quorum_ack_at
@@ -269,6 +275,8 @@ impl View {
     }
 
     /// Returns the capabilities of each responding voter, using `own` for this node.
+    ///
+    /// Fault tolerance is computed from these, so only the hello of a trusted boot counts.
     pub(crate) fn responding_capabilities(
         &self,
         own: &Capabilities,
@@ -369,6 +377,9 @@ impl View {
 
     /// Returns the capabilities of the other voters that haven't exited and whose liveness is
     /// `worst` or better.
+    ///
+    /// Unlike `responding_capabilities`, this doesn't check trust: `from_peer` uses the last hello
+    /// even if its boot has since been distrusted. `successors` adds its own check.
     pub(super) fn live_voters(
         &self,
         worst: Liveness,
@@ -437,6 +448,9 @@ impl View {
             let append_time = latencies
                 .rtt(self.own_id.unwrap_or_default(), *id)
                 .saturating_add(latencies.disk(*id));
+            // `acked_at` is a send time, so it is one append old when the acknowledgment arrives,
+            // and can be two old before the next one does. Allowing three leaves a margin. The
+            // first bound counts only the network, and the second also covers a slow disk.
             let limit = self
                 .plus_round_trips(times.election_max, 3)
                 .max(append_time.saturating_mul(3));

@@ -136,6 +136,8 @@ impl RaftNetworkV2<Types> for Link {
         };
 
         // A peer that responds with a different vote has rejected the snapshot.
+        // Otherwise, remember how much of the log it now has, so that we can detect a rollback if
+        // it later reports less.
         if response.vote == vote
             && let Some(last) = last_included
         {
@@ -172,6 +174,7 @@ fn encode_snapshot(
         meta: snapshot.meta,
         data: Vec::new(),
     };
+    // `encode_form` first converts openraft's types to a form whose wire layout we control.
     let frame = codec::encode_form(&request).map_err(|error| network_error(&error))?;
 
     match join_snapshot(&frame, &data) {

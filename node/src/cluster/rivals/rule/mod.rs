@@ -264,6 +264,7 @@ impl LocalCluster<'_> {
         let mut forged_count: usize = 0;
         let mut unknown_count: usize = 0;
 
+        // The caller has already looked for a fencing order (row 1), and no other row uses them.
         announcement.orders.clear();
         for mut claim in std::mem::take(&mut announcement.claims) {
             if !seen.insert((claim.key, claim.chain)) {

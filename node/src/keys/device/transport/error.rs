@@ -74,6 +74,7 @@ impl From<ClientError> for UpstreamError {
             }
             ClientError::AllNodesFailed { mut attempts } => match attempts.pop() {
                 Some(last) => Self::from(last),
+                // Unreachable: a client has at least one node, and records each failed attempt.
                 None => Self::refused(""),
             },
         }
