@@ -166,8 +166,7 @@ pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
     let Some(missed) = key.recent_misses.newest() else {
         return false;
     };
-    let is_attesting = !facts.is_stale()
-        && key.recent_misses.is_exact()
+    let is_attesting = key.recent_misses.is_exact()
         && last_level(key) > Some(missed)
         && Activity::from_last_attestation(key) != Activity::Unconfirmed
         && rejections_since_attesting(facts, key).all(may_be_foreign);

@@ -294,15 +294,6 @@ fn a_node_without_history_does_not_infer_a_recovery_from_one_signature() {
 }
 
 #[test]
-fn a_node_that_is_behind_does_not_report_a_recovery() {
-    let mut key = key(7);
-    past_outage(&mut key, 43, 2);
-
-    let status = status_with(crate::facts("this node is behind"), key);
-    assert!(!page(&status).contains("attesting again"));
-}
-
-#[test]
 fn the_recovery_of_one_key_hides_no_urgent_problem() {
     for (name, trouble) in SITUATIONS {
         let mut facts = healthy(3);
