@@ -5,6 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Returns the deadline that is `duration` from now.
+///
+/// On overflow, the deadline has already expired, so don't pass `Duration::MAX` to mean "never".
+/// Real timeouts are far too short to overflow, and those from peers are capped before this call.
 pub(crate) fn after(duration: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(duration).unwrap_or(now)

@@ -111,6 +111,8 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
             let exchange = Exchange {
                 started: Instant::now(),
                 is_outdated: false,
+                // `in_current_process` lets the simulator pause or kill the task together with its
+                // node. It has no effect in production.
                 task: tasks.spawn(in_current_process(async move {
                     gossip.exchange(&raft_node, id, &member).await
                 })),
@@ -283,6 +285,7 @@ impl Gossip {
                 self.context.stop(ExitError::new(Exit::Damaged, message));
             }
             PeerTrust::Removed => self.context.stop(self.context.leave()),
+            // `Duplicate` can be temporary, so `stop_if_duplicate` acts only if it persists.
             PeerTrust::Trusted | PeerTrust::Duplicate(_) | PeerTrust::Foreign(_) => {}
         }
     }
@@ -311,7 +314,9 @@ impl Gossip {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
                     let has_returned = peers.record_exchange(id, member.address, trust, round_trip);
-                    // Raft may have backed off before this exchange established mutual trust.
+                    // `has_returned` means that this exchange established mutual trust with the
+                    // peer's current boot, typically after either node started. Raft messages were
+                    // rejected until then, so replication may have backed off.
                     if has_returned {
                         raft_node.resume_replication(id).await;
                     }

@@ -31,7 +31,9 @@ pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
     let context = &cluster.0.context;
     let mut logged_errors = BTreeMap::new();
     loop {
-        // The members' real IDs aren't known yet, so use their positions to tell them apart.
+        // The members' real IDs aren't known yet, so their positions stand in for them. A wrong ID
+        // is harmless: TLS authenticates a member by its fingerprint, and connections are cached by
+        // ID and member together, so a later call can't reach the wrong node.
         for (position, member) in (1..).zip(&members) {
             match request_binding(context, position, member).await {
                 Ok(binding) => {
@@ -71,7 +73,10 @@ async fn request_binding(
     codec::decode(&response.body).map_err(|error| error.to_string())
 }
 
+/// Saves the binding and then starts Raft, so that after a crash the node restarts as a member.
 async fn bind(cluster: &Cluster, binding: ClusterBinding) -> Result<(), ExitError> {
+    // Despite its name, this lock covers every way of binding a node and starting Raft, which must
+    // happen only once. `start_raft` requires its caller to hold it.
     let _guard = cluster.0.bootstrapping.lock().await;
     cluster.0.context.data_dir.bind(binding.clone())?;
     tracing::info!(me = binding.me.0, "joined the cluster");

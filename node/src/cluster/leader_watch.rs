@@ -230,6 +230,9 @@ impl LeaderMonitor {
     }
 
     /// Advances the startup checks, and returns whether this node should stand for election now.
+    ///
+    /// The candidate filter and the discovery period guard against double signing, so they come
+    /// first. The last check only gives more useful nodes a head start.
     pub(super) fn poll_eligibility(&self, raft_node: &RaftNode) -> bool {
         let last_entry = raft_node.log.durable().last;
         self.candidate_filter
@@ -393,6 +396,10 @@ impl LeaderMonitor {
     }
 
     /// Stands for election repeatedly, until this node or another one is the leader.
+    ///
+    /// Standing at the wrong moment can undo an election that is about to succeed. So whenever its
+    /// turn comes, this node first looks for signs of one: a new term, then a vote that may be
+    /// waiting for a disk. It starts a pre-vote only if there is neither and it is eligible.
     async fn campaign(&self, raft_node: &RaftNode) {
         let times = &self.context.times;
         let started = Instant::now();

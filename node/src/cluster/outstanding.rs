@@ -48,8 +48,8 @@ impl OutstandingGrants {
 }
 
 impl Cluster {
-    /// Waits until every voter has applied the entry at `index` and holds no grant from before it,
-    /// or until `deadline`. Returns the nodes that may still hold one.
+    /// Waits until every member that isn't still joining has applied the entry at `index` and holds
+    /// no grant from before it, or until `deadline`. Returns the nodes that may still hold one.
     pub async fn wait_for_outstanding_grants(
         &self,
         index: u64,

@@ -333,7 +333,8 @@ impl Cluster {
 /// Returns how long a starting node waits for its peers' hellos before it votes.
 ///
 /// The first hello takes three round trips, and the node hasn't measured its links yet, so it
-/// allows for the highest supported latency.
+/// allows for the highest supported latency. Only two are added, because the default `peer_timeout`
+/// already covers the third.
 fn initial_hello_timeout(times: &Times) -> Duration {
     if mutant::active(Mutant::ListensTooShort) {
         return times.peer_timeout();

@@ -164,7 +164,8 @@ impl Capabilities {
         !self.draining && can_sign
     }
 
-    /// Returns whether the node could take over from a leader that lacks a key.
+    /// Returns whether the leadership policy can hand over to this node. Unlike `may_lead`, this
+    /// ignores keys, which callers compare themselves, and rules out a full disk.
     pub(super) fn can_take_over(&self) -> bool {
         !self.draining && self.disk != DiskHealth::Full
     }

@@ -247,6 +247,9 @@ impl Leadership {
 
     /// Steps down for the best successor, and waits until another node leads. Slow disks extend the
     /// deadline.
+    ///
+    /// This serves shutdowns and operators' requests, where staying isn't an option. It therefore
+    /// uses only the policy's ranking, and accepts a successor that is worse than this node.
     pub(super) async fn transfer(&self, deadline: Instant) -> Result<NodeId, TransferError> {
         let mut views = self.context.view.subscribe();
         let (raft_node, to) = loop {

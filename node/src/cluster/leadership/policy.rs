@@ -10,8 +10,24 @@
 //! signer ("device") failed to sign with, but would try again as the leader. `keys_as_leader` adds
 //! them to its usable keys.
 //!
+//! Three separate tests apply to a follower:
+//!
+//! - It is a *successor* if it could be elected: it follows this leader, keeps up with the log and
+//!   is trusted by a quorum. The caller checks this, and keys play no part.
+//! - It `can_take_over` if it isn't draining and its disk isn't full. Every transfer that `decide`
+//!   returns requires this, unless the leader is being removed.
+//! - It `may_lead` if it isn't draining and can sign with at least one enabled key, or there are
+//!   none. Despite the name, this says that it would be useful, not that it has permission.
+//!
+//! `decide` finds at most one reason per successor, trying `urgent_reason` before `routine_reason`,
+//! and then picks the successor with the most urgent reason that isn't backed off.
+//!
 //! **Invariant:** a transfer never gives up something that a more urgent [`Reason`] would win back.
-//! That is why leadership settles.
+//! That is why leadership settles, although the next leader runs the same policy. In effect, all
+//! nodes value the same things in the same order: requested keys, not being stalled or slow, other
+//! keys, preferences, and finally small savings in latency. A `Trial` is a deliberate exception,
+//! which the backoff limits. A leader that is hung or being removed can also give up keys, because
+//! it is no successor while that lasts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +80,8 @@ pub(super) struct Decision {
     pub(super) reason: Reason,
 }
 
-/// Why a leader steps down, from the most urgent reason to the least.
+/// Why a leader steps down, from the most urgent reason to the least. This order chooses between
+/// successors. It differs from the order in which `routine_reason` tests a single successor.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Reason {
     MissingKey,
@@ -150,6 +167,7 @@ impl Situation {
                 Reverse(requested),
                 !node.may_lead(),
                 latency_if_slow,
+                // Most usable keys, then having a keystore, most preferences, and the lowest ID.
                 node.rank(id),
             )
         });
@@ -175,6 +193,13 @@ impl Situation {
     }
 
     /// Returns a reason for which the baker is losing signatures, or soon will be.
+    ///
+    /// Keys come first, because a late signature is better than none. For the same reason, a
+    /// stalled or slow leader stays if the successor would serve the baker worse, unless it is hung
+    /// and delivers nothing anyway.
+    ///
+    /// Trial keys count only for the leader. Otherwise, a node on trial would step down for a
+    /// missing key before it had tried its device.
     fn urgent_reason(&self, id: NodeId, successor: &Capabilities) -> Option<Reason> {
         let own_keys = self.own.keys_as_leader();
         let successor_keys = self.enabled(successor.usable_keys());
@@ -183,6 +208,7 @@ impl Situation {
         let loses_key = own_keys
             .difference(&successor_keys)
             .any(|key| is_requested(key) || self.requested_keys.is_empty());
+        // A leader without any key has nothing to lose, so it needn't wait for a request.
         let gains_key = successor_keys
             .difference(&own_keys)
             .any(|key| is_requested(key) || own_keys.is_empty());
@@ -219,6 +245,22 @@ impl Situation {
     }
 
     /// Returns a reason for a leader that is delivering to step down anyway.
+    ///
+    /// Each step protects what the later ones must not give up:
+    ///
+    /// 1. Reject a successor with a much slower network or a stalled disk, which would hand
+    ///    leadership back as `Slow` or `Stalled`.
+    /// 2. Accept a *proven* successor (one that has all of our keys and isn't slow) if it has more
+    ///    keys, even at the cost of preferences. It can't return leadership for those, because we
+    ///    lack one of its keys and so aren't proven.
+    /// 3. Reject a successor that lacks any of our preferences.
+    /// 4. Offer an unproven successor at most a `Trial`.
+    /// 5. Any remaining successor has the same keys and at least our preferences, so a lesser
+    ///    reason is enough: `Leaving`, `Healthier`, `Rotation` or `Faster`.
+    ///
+    /// Draining counts only in step 5, so a draining leader keeps signing rather than hand over to
+    /// a worse node. That doesn't block the shutdown, which after `drain_wait` bypasses `decide`
+    /// and transfers to the first of `ranked_successors`.
     fn routine_reason(&self, id: NodeId, successor: &Capabilities) -> Option<Reason> {
         let own_keys = self.own.keys_as_leader();
         let successor_keys = self.enabled(successor.usable_keys());
@@ -241,6 +283,8 @@ impl Situation {
         let is_proven = successor_keys.is_superset(&own_keys)
             && !is_slow_to_elect
             && !self.is_much_slower(id, self.leader);
+        // A proven successor's keys are a superset of ours, so `!=` means that it has more. The
+        // second test matters when neither node has a usable key, such as before enrollment.
         let has_better_keystore =
             successor_keys != own_keys || (self.own.is_voting_only && !successor.is_voting_only);
         if is_proven && has_better_keystore {

@@ -1,10 +1,31 @@
-//! Maintains `last-signed.json`: each key's latest signature, which serves as proof against a
-//! competing cluster, and how long each retired node has been probed.
+//! Maintains `last-signed.json`: each baking key's latest signature, and how long each retired node
+//! has been probed. Nodes share both in their hellos, so that any member can stand in for another.
 //!
-//! A *retired* node is one that was removed, fenced or forgotten. A key's *era* changes whenever
-//! the key is changed or a node is added.
+//! # Signatures
 //!
-//! Nodes share these records in their hellos, so that any of them can present the proof.
+//! Anyone can claim to be using a key, but only a holder can sign with it. Our announcements
+//! therefore include each key's latest attestation or preattestation. A rival verifies it and
+//! compares it with its own watermarks. If the rival can't have signed that message and hasn't
+//! moved past its level, another signer is at least as far along, so the rival disables the key.
+//! Only the latest signature is kept, because it convinces the most rivals.
+//!
+//! # Eras
+//!
+//! Signatures are normally saved once a minute, so a power cut can lose the latest ones. An older
+//! signature still works against a rival that was restored from an even older disk image. But
+//! consider a single node that grows to three, and is later restored from an image taken just
+//! before. It has a quorum on its own, and only a signature made after that image disables its key.
+//!
+//! A key therefore enters a new *era* whenever an operator's command changes it or a node is added,
+//! and the first signature of an era is shared and saved right away. Eras affect only that timing,
+//! and rivals never see them.
+//!
+//! # Retired nodes
+//!
+//! A *retired* node was removed, fenced, or *forgotten*: dismissed by the operator with `quorate
+//! cluster forget` after a recovery. It could still return from an old disk, so for 30 days we
+//! *probe* its address, exchanging announcements with whichever node answers. The elapsed time is
+//! saved so that a restart doesn't reset it.
 //!
 //! **Invariant:** this file never authorizes a signature. A node that loses it only has less
 //! evidence to present.
@@ -34,6 +55,7 @@ const PROBE_MINUTES: u32 = 30 * 24 * 60;
 #[derive(Debug, Default)]
 pub(super) struct History {
     signatures: BTreeMap<(PublicKeyHash, ChainId), LatestSignature>,
+    /// Named `called_minutes` in `SigningHistory`, where the name is part of the stored format.
     probed_minutes: BTreeMap<Member, u32>,
 }
 
@@ -57,6 +79,7 @@ impl History {
     }
 
     fn merge(&mut self, other: SigningHistory) {
+        // All members count the same minutes, so take the highest count rather than the sum.
         for (node, minutes) in other.called_minutes {
             let known = self.probed_minutes.entry(node).or_default();
             *known = minutes.max(*known);
@@ -69,6 +92,7 @@ impl History {
     /// Keeps a signature if it is the latest for its key and chain. Returns whether it is the first
     /// of its [era](SignatureRecord::era).
     fn insert(&mut self, record: SignatureRecord) -> bool {
+        // Blocks and generic operations aren't announced, and yield `None` here.
         let Some(message) = record.last.message() else {
             return false;
         };
@@ -106,6 +130,7 @@ impl History {
             .is_none_or(|minutes| *minutes < PROBE_MINUTES)
     }
 
+    /// Expired entries stay in the map, or `track_retired` would start their 30 days again.
     fn count_minute(&mut self) {
         for minutes in self.probed_minutes.values_mut() {
             *minutes = minutes.saturating_add(1).min(PROBE_MINUTES);
@@ -144,6 +169,7 @@ pub(in crate::cluster) async fn save_history_periodically(rivals: Arc<Rivals>) {
         let current = rivals.history.lock().snapshot();
         let is_due = minute_has_passed && (save_failed || current != saved);
         if is_due || eras(&current) != eras(&saved) {
+            // `saved` advances even on failure, so that we retry once a minute, not on every tick.
             save_failed = !rivals.save_history();
             saved = current;
         }
@@ -203,6 +229,7 @@ impl Cluster {
     /// Records a released signature, so that it can be announced to other clusters.
     pub(crate) fn record_last_signed(&self, last: LastSigned) {
         let rivals = &self.0.rivals;
+        // The signature is worth keeping even if its era is unknown.
         let era = self.current_era(&last.key).unwrap_or_default();
         let starts_era = rivals.history.lock().insert(SignatureRecord { last, era });
         if starts_era {
@@ -210,7 +237,12 @@ impl Cluster {
         }
     }
 
-    /// Returns a number that increases whenever `key` is changed or a node is added.
+    /// Returns a number that increases whenever `key` is changed or a node is added. Neither term
+    /// ever decreases, so the sum changes whenever one of them does.
+    ///
+    /// Removed nodes keep their records in `state.nodes`. Replacing a node therefore starts an era,
+    /// although the cluster's size stays the same. A removal alone doesn't, and the next signature
+    /// waits for the periodic save.
     fn current_era(&self, key: &PublicKeyHash) -> Option<u64> {
         let state = self.replica()?.state();
         let nodes_ever_added = u64::try_from(state.nodes.len()).ok()?;

@@ -97,6 +97,10 @@ impl Rivals {
     }
 
     /// Handles an announcement from the node whose TLS key is `sender`.
+    ///
+    /// Fencing orders are checked first, because they are valid whoever delivers them, and because
+    /// `verify` strips them. Nothing is cached before `verify`, because verdicts assume that every
+    /// remaining signature is valid.
     async fn on_announcement(
         self: &Arc<Self>,
         sender: Fingerprint,

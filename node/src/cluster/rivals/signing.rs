@@ -50,6 +50,7 @@ impl Cluster {
             }
 
             if rival.verdict == Verdict::GiveWay {
+                // `None` leaves the request to the signing rules, which still apply after `Ok`.
                 let ours = rivals.with_local_cluster(|local| {
                     // A message that its watermark already covers must not use up the deferral.
                     if local.state.keys.get(&key)?.may_have_signed(message) {

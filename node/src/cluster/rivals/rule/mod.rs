@@ -17,6 +17,12 @@
 //!
 //! *Closing* a level raises the watermarks past all of its rounds.
 //!
+//! The evidence limits the response, because anyone who can reach the peer port can send an
+//! announcement. A signature by the baking key can only come from one of its holders, so it counts
+//! even if the sender has no quorum. A node key, which TLS authenticates, identifies the sender as
+//! a member or a lost node. Without either, a claim can at most delay a new key, which gives an
+//! established cluster time to produce the signature for row 3.
+//!
 //! In an announcement, `stopped` is empty unless the sender has been fenced, and `majority` lists
 //! the voters that the sender can reach, provided that they form a quorum. A key's *first level* is
 //! the lowest that it can sign, and the key is *new* until it has signed at or above that level.
@@ -178,6 +184,9 @@ impl LocalCluster<'_> {
         if is_fenced || !theirs.enabled {
             return None;
         }
+        // If only they have the key enabled, there is no conflict. `Elsewhere` makes us fail
+        // requests instead of refusing them, so that a load balancer tries their nodes. That is
+        // pointless if they have no quorum (`Stranded`).
         let ours = match self.claim(theirs.key, chain) {
             Some(ours) if ours.enabled => ours,
             _ if has_quorum => return Some(Verdict::Elsewhere),
