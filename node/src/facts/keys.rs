@@ -39,7 +39,8 @@ struct Sources<'a> {
     state: &'a StateRef<'a>,
     records: &'a WitnessRecords,
     now_s: u64,
-    /// The age at which a response from octez-node is ignored. It allows for one failed poll.
+    /// The age at which a response from octez-node is ignored. Polls are a minute apart, so two and
+    /// a half minutes allow for one that fails.
     stale_after_s: u64,
 }
 

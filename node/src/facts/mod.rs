@@ -299,6 +299,9 @@ impl Observer {
     }
 
     /// Returns whether this node has just started and some peers have yet to accept it.
+    ///
+    /// Meanwhile, the status doesn't report those peers as failed. A peer that is really down looks
+    /// the same, so this lasts for at most 20 status messages, or 10 s by default.
     fn is_connecting(&self, view: &View) -> bool {
         let times = &self.config.times;
         let knows_all =

@@ -54,6 +54,8 @@ impl Observer {
             return;
         };
 
+        // Merging the file like a peer's report restores its proofs after a restart, and drops
+        // those whose key an operator has since changed.
         let on_disk = WitnessRecords {
             findings: stored.clone(),
             ..WitnessRecords::default()

@@ -115,6 +115,10 @@ impl Announcement {
     }
 
     /// Merges the report of another fenced member into this fenced node's announcement.
+    ///
+    /// The successor cluster closes every level that the fenced nodes may have signed, and their
+    /// logs can differ in length. The merged report therefore keeps the higher level of each claim,
+    /// including claims that only the other member knows.
     pub(crate) fn merge_fenced_report(&mut self, other: &Self) {
         for member in self.members.values() {
             if other.stopped.contains(&member.fingerprint) {

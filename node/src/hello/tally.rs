@@ -191,13 +191,16 @@ impl Tally {
         self.attestations = LevelCounter::starting_at(first_level);
         self.blocks = LevelCounter::starting_at(first_level);
         self.blocks_missed = None;
+        // The chain's count restarts with the cycle. With `None` instead of zero, `set_missed`
+        // would take the cycle's first misses for a baseline.
         if let Some(missed) = &mut self.missed {
             missed.levels = 0;
         }
     }
 
     /// Records the chain's total of missed attestations, and returns the increase since the last
-    /// poll.
+    /// call. The first total is only a baseline, because its misses could be from any time in the
+    /// cycle.
     pub(crate) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
         let previous = self.missed.replace(MissedAttestations { levels, at_s });
         let Some(previous) = previous else {
@@ -211,8 +214,13 @@ impl Tally {
     }
 
     /// Updates the streak with the attestations that were missed in the past minute.
+    ///
+    /// New misses extend the streak, unless they show that the baker is down, which ends it. A
+    /// minute without misses ends it only once either recovery threshold has been reached.
     pub(crate) fn update_miss_streak(&mut self, new_misses: u32) {
         let streak = &mut self.missing;
+        // The count restarts with each period, so it can be below `attested`. `signed` is then only
+        // a sign of change, not an exact number.
         let signed = self.attestations.count.abs_diff(streak.attested);
 
         // A small baker rarely has attestation rights, so one minute without a miss proves little.

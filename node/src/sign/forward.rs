@@ -115,6 +115,8 @@ impl Forwarder {
             // Prefer a reply that has already arrived, even if the leader has changed since.
             biased;
             result = forwarding => result.unwrap_or_else(|error| {
+                // `NotLeader` makes the caller retry. That is safe even if the leader has signed,
+                // because the same message yields the same signature.
                 tracing::debug!(%error, "could not forward a request");
                 Failed::NotLeader { leader: Some(leader) }.into()
             }),

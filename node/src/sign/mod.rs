@@ -288,7 +288,12 @@ impl SignPath {
     }
 
     /// Checks a request against its key's policy, and signs it if the cluster authorizes it.
+    ///
+    /// `Ok` isn't always a decision: threshold signing returns its failures as replies, and the
+    /// caller treats both forms alike.
     async fn decide(&self, context: &mut RequestContext<'_>) -> Result<Reply, Failed> {
+        // Our state differs from a voter's and may be the wrong one, so it can justify neither a
+        // signature nor a refusal.
         if let StateCheck::Inconclusive { node, entry } = self.cluster.view().borrow().state_check {
             return Err(Failed::StatesDiffer { node, entry });
         }
@@ -349,6 +354,10 @@ impl SignPath {
     }
 
     /// Signs a block, preattestation or attestation, after committing its high watermark.
+    ///
+    /// The commit reserves the level and round for good, so the checks that the replicated rules
+    /// can't make come first: the chain's head, competing clusters, a threshold key's
+    /// authentication and the keystore.
     async fn sign_consensus(
         &self,
         allowed: AllowedConsensus,
@@ -365,6 +374,8 @@ impl SignPath {
             return Ok(context.refuse(refusal));
         }
 
+        // This must precede the keystore check. A leader that lacks the key steps down at once only
+        // if it knows that the key is in use.
         self.record_demand(key, context.origin);
         // Hold back if a competing cluster may be signing with the same key.
         self.cluster.wait_for_rivals(key, message).await?;
@@ -517,7 +528,9 @@ fn decode(request: &SignRequest) -> Result<policy::Request, Refusal> {
     }
 }
 
-/// Returns whether `reply` is a transient failure that the client's node should retry.
+/// Returns whether `reply` is a transient failure that the client's node should retry: one that an
+/// election, a leadership transfer or a keystore restart can resolve before the deadline. Other
+/// failures are left to the baker and its load balancer.
 const fn should_retry(reply: &Reply) -> bool {
     matches!(
         reply,

@@ -43,6 +43,7 @@ impl Signers {
         // The state must be unlocked before `signer` reads it again.
         let mode = {
             let state = self.replica.state();
+            // An unknown key is left for the rules to refuse when the entry is applied.
             let Some(enrolled) = state.keys.get(&key) else {
                 return Ok(());
             };
@@ -157,6 +158,10 @@ impl Signers {
 
     /// Returns the last failure of the local hardware signer for `key`, if another node's device
     /// should be tried before this one is used again.
+    ///
+    /// A device may refuse a message that it has already seen, so a retry belongs on another one.
+    /// The local device is used anyway if it is due for a trial, or if no peer's device is a better
+    /// choice, so that one device is always left to try.
     fn failure_deferred_to_peer(&self, key: &PublicKeyHash) -> Option<SignError> {
         let failure = self.keyring.device_failure(key)?;
 

@@ -140,6 +140,7 @@ impl ThresholdSigner {
         partials.add(own_id, Ok(sign_with_shares(&shares, &own_grant)));
 
         while let Some(joined) = responses.join_next().await {
+            // A task that panicked costs one shareholder's response, and the rest may suffice.
             let Ok((node, response)) = joined else {
                 continue;
             };
@@ -209,8 +210,10 @@ impl ThresholdSigner {
 
     /// Produces this node's partial signatures for `peer`, or explains why it won't.
     ///
-    /// The peer may be compromised, so this node checks everything itself, in the order that
-    /// `docs/dev/shared-keys.md` specifies.
+    /// The peer may be compromised, so this node checks for itself that the baker sent the request
+    /// and that its own state has granted the message. Authentication comes first, so a forged
+    /// request never occupies a waiting slot. The retirement check follows the wait, during which
+    /// this node could be fenced or removed. See also `docs/dev/shared-keys.md`.
     pub(super) async fn sign_for_peer(
         &self,
         peer: NodeId,
@@ -275,6 +278,7 @@ impl ThresholdSigner {
         shares: &[Arc<Share>],
         request: &SignRequest,
     ) -> Result<AuthenticatedRequest, Refusal> {
+        // Any share will do, because every split of a key has the same public key.
         let share = shares.first().ok_or(Refusal::UnknownKey)?;
         let trusted_keys = self.keyring.share_authorized_keys(&request.key);
 

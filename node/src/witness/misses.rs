@@ -1,17 +1,32 @@
-//! Detects missed attestations within three levels, and finds their exact levels.
+//! Detects missed attestations, and finds their levels.
 //!
 //! Octez's default access list hides attestation rights, so we watch the delegate's count of missed
 //! levels instead. Block `n + 1` increments it if the delegate had rights at level `n` and its
 //! attestation is absent. A delegate without rights therefore never raises a false alarm, and a
 //! lagging octez-node only delays the report.
 //!
-//! The count is read once a minute while the key is attesting, and every ten seconds while it is
-//! quiet. Every second check also reads the head, because a stalled octez-node counts no misses.
-//! Any further RPCs are made only when the count changes.
-//!
 //! The results go into the key's *tally*, the counts that nodes share in their hellos. Misses
 //! during the *observation period*, the levels before a newly enabled key's first level, are
-//! intended. `witness_interval` is 5 s by default.
+//! intended.
+//!
+//! # Schedule
+//!
+//! The leader visits each key on a one-second *tick*. A *check* reads the count, and happens:
+//!
+//! - with every *poll*, the refresh of the whole tally once a minute. This finds attestations that
+//!   were signed but not included.
+//! - every ten seconds while the key is *quiet*, meaning that it attests no new levels. This finds
+//!   a stopped baker within three levels of its first miss.
+//!
+//! These times assume the default `witness_interval` of 5 s. On each tick, the caller uses
+//! `MissTracker` in this order:
+//!
+//! 1. `observe`, while the tally still has its previous head.
+//! 2. The poll, if there is one, and otherwise `is_due`. The tick ends here if the poll finds that
+//!    octez-node lags, or if no check is due.
+//! 3. `detect_stall`, because an unchanged count proves nothing if octez-node has stalled.
+//! 4. `check`, which needs more than one RPC only if the count has changed.
+//! 5. `finish_minute`, only after a poll. It comes last so that the minute includes this check.
 
 use std::time::Duration;
 
@@ -36,7 +51,7 @@ pub(super) struct MissTracker {
     /// Whether new misses could belong to the key's observation period.
     was_observing: bool,
     missed_this_minute: u32,
-    /// The head at the last reading, and when it was first seen.
+    /// The last head that `detect_stall` saw, and when it first saw that level.
     head: Option<(Level, Instant)>,
     head_read_at: Instant,
 }
@@ -54,7 +69,8 @@ impl MissTracker {
         }
     }
 
-    /// Records the key's progress. Call this before anything advances the tally's head.
+    /// Records the key's progress. Call this before anything advances the tally's head: new misses
+    /// can date back to the previous head, so that is the one to compare with the first level.
     pub(super) fn observe(&mut self, tally: &Tally, key: &KeyActivity) {
         if key.highest_level != self.highest_level {
             self.highest_level = key.highest_level;
@@ -83,7 +99,9 @@ impl MissTracker {
         polled_head: Option<Level>,
         witness_interval: Duration,
     ) {
-        // About three levels. Reading the head at every check would cost over 2 MB a day.
+        // A head that is unchanged for about three levels has stalled. The same time spaces out our
+        // requests: at 17.5 s, only alternate checks of a quiet key read the head. Doing so in all
+        // of them would cost over 2 MB a day.
         let patience = witness_interval.mul_f64(3.5);
         let should_read = tally.missed.is_some() && self.head_read_at.elapsed() >= patience;
         let head = if polled_head.is_none() && should_read {
@@ -107,7 +125,7 @@ impl MissTracker {
                 tally.is_stalled = false;
                 self.head = Some((head, self.head_read_at));
             }
-            // A new leader keeps its predecessor's verdict until it has two readings.
+            // A new leader keeps its predecessor's verdict until it has two heads to compare.
             None => self.head = Some((head, self.head_read_at)),
         }
     }
@@ -186,19 +204,23 @@ async fn refresh(
     }
 
     let mut levels = locate(node, delegate, head, count.saturating_sub(new_misses)).await;
+    // A partial search counts as exact, because it finds the newest misses first, and the status
+    // compares the newest miss with the key's last attestation. Older misses remain in the count,
+    // but their levels go unlisted.
     let is_exact = !levels.is_empty();
     if !is_exact {
         // The misses could be at any earlier level, so we can no longer vouch for those.
         tally.recent_misses.tracked_since = Some(head);
     }
 
+    // Drop the observation period only now, so that its misses don't look like a failed search.
     levels.retain(|level| Some(*level) >= key.first_level);
     tally.recent_misses.record(levels, is_exact);
     Some(new_misses)
 }
 
 /// Walks back from the head until the count is down to `known`, and returns the missed levels. The
-/// result is incomplete if octez-node doesn't serve earlier blocks.
+/// oldest are left out if they lie beyond `SEARCH_DEPTH`, or if octez-node doesn't serve a block.
 async fn locate(node: &OctezNode, delegate: PublicKeyHash, head: Level, known: u32) -> Vec<Level> {
     let mut missed = Vec::new();
     let mut next_count = None;

@@ -97,6 +97,8 @@ impl Poll<'_> {
         cache.minutes_to_rights_retry = cache.minutes_to_rights_retry.saturating_sub(1);
         cache.minutes_to_refresh = cache.minutes_to_refresh.saturating_sub(1);
 
+        // The delegate is looked up anew in each cycle, when consensus keys can change. The tally
+        // keeps the previous answer until that succeeds.
         if !cache.has_delegate
             && let Some(delegate) = self.find_delegate(key, cache).await
         {
@@ -187,6 +189,10 @@ impl Poll<'_> {
     }
 
     /// Checks who baked each newly final block that this key signed or had the right to bake.
+    ///
+    /// Signing a block doesn't mean that the chain adopted it, so only final blocks are counted.
+    /// Without the rights, we can still confirm the blocks that the key signed, but can't tell how
+    /// many it missed, and `blocks_missed` is `None`.
     async fn count_blocks(&self, tally: &mut Tally, key: &KeyActivity, cache: &mut CycleCache) {
         if cache.baking_rights.is_none() && cache.minutes_to_rights_retry == 0 {
             cache.baking_rights = self.node.baking_rights(key.hash, cache.cycle).await.ok();

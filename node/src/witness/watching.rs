@@ -6,6 +6,11 @@
 //!
 //! An *interval* is `witness_interval`, 5 s by default. A key's *generation* counts the commands
 //! that have been applied to it.
+//!
+//! The signer that this cluster replaced may have left legitimate preattestations in the mempool.
+//! Each key's *watch* therefore first obtains a *start head*, a block baked after the watch began,
+//! and accepts only later levels as proof. A new generation needs a new start head, because the key
+//! may have been disabled and used elsewhere in between.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -304,6 +309,9 @@ impl KeyWatch {
     }
 
     /// Lowers a start head that was forged too high, which would otherwise hide a signer forever.
+    ///
+    /// The cached level can itself predate the watch at first. Using it that early could make the
+    /// previous signer's last messages count as proof, so the correction waits.
     fn correct_start_head(&mut self, mempool: &impl Mempool, times: &Times) {
         let settled_after = times
             .witness_interval
@@ -343,6 +351,7 @@ impl KeyWatch {
         } else {
             self.quiet_intervals.saturating_add(1)
         };
+        // Polling a key that is signing mainly tests the mempool: it should show our own message.
         if is_signing || self.quiet_intervals > UNUSED_INTERVALS {
             if self.intervals_since_slow_poll < WITNESS_POLLS_PER_MINUTE {
                 return None;

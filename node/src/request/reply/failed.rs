@@ -78,14 +78,19 @@ pub enum Failed {
         /// The entry at which the states differ.
         entry: u64,
     },
-    /// A task exited without a reply, because of a bug.
+    /// A task exited without a reply, because of a bug. Retrying can't double sign, as the message
+    /// says, but nothing suggests that it would succeed, so the status is 500.
     #[error("internal error in {place}; the message may have been signed, but it is safe to retry")]
     Internal {
         /// The component that failed.
         #[serde(deserialize_with = "deserialize_line")]
         place: String,
     },
-    /// A competing cluster may be signing with the same key.
+    /// A competing cluster may be signing with the same key. Despite the name, it can be any other
+    /// cluster, not just one that a recovery has replaced.
+    ///
+    /// This isn't a refusal, because the conflict often clears quickly, and because only a failure
+    /// makes a load balancer try another node, which may belong to the cluster that is signing.
     #[error("{reason}")]
     LostClusterSigns {
         /// The complete message, which names the other nodes and says what to do.
@@ -96,7 +101,8 @@ pub enum Failed {
 
 impl Failed {
     pub(super) fn describe(&self) -> ErrorDescription {
-        // Octez retries only after a 502, so use that status whenever a retry could succeed.
+        // Octez retries only after a 502, so use that status if the cause may pass soon, or if a
+        // load balancer may find a node that it doesn't affect.
         let (status, reason) = match self {
             Self::NoLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NoLeader),
             Self::NotLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NotLeader),

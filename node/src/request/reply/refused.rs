@@ -24,7 +24,10 @@ pub struct Refused {
 
 impl Refused {
     pub(super) fn describe(&self, context: RefusalContext<'_>) -> ErrorDescription {
-        // A refusal is final, and Octez retries none of these statuses.
+        // A refusal is the cluster's decision, so another node would give the same answer, and
+        // Octez retries none of these statuses. That includes `WaitsForBaker`, where no request
+        // stays pending: the cluster records this baker's consent, and the signature goes to the
+        // baker whose request supplies the last consent needed.
         let (status, reason) = match &self.refusal {
             Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, Reason::Malformed),
             Refusal::UnknownKey => (StatusCode::NOT_FOUND, Reason::UnknownKey),
