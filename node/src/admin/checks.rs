@@ -55,6 +55,11 @@ fn check_first_levels(chains: &Chains) -> Result<(), String> {
 }
 
 /// Refuses to lower a first level to the chain head or below, where another signer may have signed.
+///
+/// The state machine keeps a lowered first level above this cluster's own watermarks, but knows
+/// nothing of what a previous signer has signed. This check covers only the chain of the configured
+/// octez-node, and only if the policy already allows that chain. Raising a first level permits
+/// nothing new, so it works even while octez-node is down.
 async fn check_above_head(
     admin: &Admin,
     key: PublicKeyHash,

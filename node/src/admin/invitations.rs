@@ -101,6 +101,7 @@ impl Admin {
             );
         }
 
+        // Start over with the names, unless this updates an invitation that already has guests.
         if new.as_ref().is_none_or(|new| new.guests.is_empty()) {
             state.reserved_names.clear();
         }
@@ -223,6 +224,10 @@ impl Admin {
     /// Takes the next step in adding the confirmed nodes and delivering their keys.
     ///
     /// Returns `None` if the caller should try again later, or the permanent failures when done.
+    ///
+    /// Each call derives its step from the replicated membership, and skips the keys that a node
+    /// can already sign with. It is therefore safe to repeat after a restart or a proposal with an
+    /// unknown outcome, which is why transient errors just become `None`.
     async fn advance_join(&self, invitation: &Invitation) -> Option<Vec<String>> {
         let keys = invitation.confirmed.as_ref()?;
         let join: Vec<_> = invitation
@@ -329,6 +334,8 @@ pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
         for failure in &failures {
             tracing::warn!("{failure}");
         }
+        // Storing the result can fail harmlessly. Either the operator has replaced the invitation,
+        // or it remains unfinished and the next tick tries again.
         let finished = Invitation {
             finished: Some(failures),
             ..invitation.clone()

@@ -37,6 +37,8 @@ impl Admin {
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>, String> {
+        // A secret can't be taken back, and a stale membership could still list a node that has
+        // been removed.
         if !self.catch_up(self.cluster.request_timeout()).await {
             return Err(
                 "there is no quorum to confirm the cluster's members, so nothing was sent; run \
@@ -173,6 +175,9 @@ impl KeyReceiver for Admin {
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>> {
         Box::pin(async move {
+            // A new node may not have applied the enrollment yet. Unlike the sender, we can
+            // continue without a quorum: keys are never forgotten, so stale state can't make one
+            // look enrolled by mistake.
             self.catch_up(self.cluster.request_timeout()).await;
             if !self.is_enrolled(&key) {
                 return Err(

@@ -69,6 +69,9 @@ pub fn key_set_to_deterministic(command: &OperatorCommand) -> Option<PublicKeyHa
 
 /// Fails if any node holds `key` in an HSM or a hardware signer, which can't sign in deterministic
 /// mode. Unreachable nodes are skipped.
+///
+/// Skipping them is safe because this check only protects availability. Each node's keyring refuses
+/// to use such a keystore for a `deterministic` key anyway.
 pub fn check_no_token_has(
     key: PublicKeyHash,
     statuses: &[NodeKeyStatus],

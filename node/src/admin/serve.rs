@@ -272,6 +272,9 @@ async fn reload(
 
 /// Returns whether this node can open its key files. `keystores` is the `Debug` form of the
 /// caller's keystore settings, which must match the ones that this node is running with.
+///
+/// This is a shortcut for the CLI, because the node has to decrypt only the files that have
+/// changed. After `false`, the CLI opens the files itself, so no error message is needed.
 async fn can_open_key_files(
     State(admin): State<Arc<Admin>>,
     Json(keystores): Json<String>,

@@ -135,6 +135,8 @@ impl SignerService {
             RequestError::Malformed(format!("Failed to parse the request body: {error}"))
         })?;
 
+        // The reply to a test says that the key is enrolled, so an unknown key must take the normal
+        // path and be refused there.
         let is_test =
             bytes.starts_with(&[OPERATION_MAGIC_BYTE]) && bytes.len() <= OPERATION_HEAD_BYTES;
         if is_test && self.path.replica().state().keys.contains_key(&key) {

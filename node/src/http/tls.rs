@@ -99,6 +99,9 @@ impl Certificate {
     }
 
     /// Reloads the files, and returns whether the certificate has changed.
+    ///
+    /// Unlike `open`, this rejects a certificate outside its validity period, because there is an
+    /// old one to fall back on. One that isn't valid yet is picked up by a later reload.
     fn renew(&self) -> Result<bool, ExitError> {
         let new = read(&self.files)?;
         if new.cert == self.current.read().cert {

@@ -16,6 +16,9 @@
 //!
 //! **Invariant:** only the sender can start a delivery. No message requests a secret key, and no
 //! `Receipt` contains one.
+//!
+//! The single-use keys provide secrecy but no authentication. That comes from the peer connection,
+//! and it's up to the caller to decide which nodes may receive which keys.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -3,6 +3,10 @@
 //! A background task unseals the files at startup and on every reload, retrying until it succeeds.
 //! It logs in to the token through a `Ceremony`, which runs the vendor's library in a child
 //! process. Signing doesn't involve the token, so that process exits once the files are unsealed.
+//!
+//! Once unsealed, a key keeps signing from memory even if the token later fails or can't decrypt
+//! its file, so that a reload during an HSM outage doesn't stop the baker. Deleting the file does
+//! take effect at the next reload, with or without the token.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -167,6 +171,7 @@ impl Unsealer {
                         .await
                         .unwrap_or_default()
                 }
+                // A token can lock after a few wrong PINs, so don't retry this one on a timer.
                 Err(error) if error.is_pin_error() => self.wait_for_pin().await,
                 Err(_) => {
                     let request = timeout(backoff.min(BACKOFF_MAX), self.refresh.recv()).await;

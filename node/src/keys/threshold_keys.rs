@@ -9,6 +9,11 @@
 //!
 //! **Invariant:** information from other nodes can only revoke trust. Only the operator of this
 //! host can grant it.
+//!
+//! The asymmetry is safe because a false revocation can only stop the key from signing, whereas
+//! false trust would let the leader pose as the baker. For the same reason, a revocation lasts even
+//! if the policy lists that authorized key again. Otherwise, the leader could reinstate a stolen
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -158,8 +163,11 @@ impl ThresholdKeys {
         }
     }
 
-    /// Returns the authorized keys that `record` must revoke unless its policy lists them. A key
-    /// that has never been used isn't among them, because it may be about to be added.
+    /// Returns the authorized keys that `record` must revoke unless its policy lists them.
+    ///
+    /// An authorized key that no policy has listed yet isn't among them. The operator trusts a new
+    /// one on each node and adds it to the policy in separate steps, and it must survive in
+    /// between.
     fn revocable_for(&self, record: &TrustRecord) -> BTreeSet<PublicKeyHash> {
         let mut revocable = record.used.clone();
 
@@ -246,7 +254,8 @@ impl SplitHistory {
             return true;
         }
 
-        // An unnumbered split counts as older than any numbered one.
+        // An unnumbered split counts as older than any numbered one. If two different splits have
+        // the same number, the one that was recorded first wins, as in `add`.
         let number = share.split.as_ref().map(|split| split.number);
         self.newest
             .as_ref()

@@ -48,6 +48,8 @@ const OUTSIDERS_MAX: usize = 32;
 const PER_OUTSIDER_MAX: usize = OUTSIDERS_MAX / 4;
 
 /// The number of file descriptors that incoming peer connections can occupy.
+///
+/// Members count twice, because their handshakes and their connections have separate pools.
 pub const OPEN_FILES_MAX: usize = 2 * MEMBERS_MAX + OUTSIDERS_MAX;
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -13,6 +13,12 @@
 //! A node applies the same rules to itself before it stands for election. They only withhold votes,
 //! so Raft's safety is unaffected, and the voter with the longest log always qualifies. Phase 2
 //! ignores learners, which may have a longer log but can't be elected.
+//!
+//! Phase 2 compares durable logs because an entry can be committed before any surviving node knows
+//! that it is. It considers only live voters, since waiting for an uncommitted entry that only a
+//! dead node has would block every election. A committed entry, by contrast, stays required even
+//! after the peer that reported it has failed. "Longest" follows Raft's ordering: by the last
+//! entry's term, and then by its index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

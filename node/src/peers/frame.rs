@@ -136,6 +136,7 @@ impl Header {
         let text = tezos::sanitize::single_line(&String::from_utf8_lossy(&body));
         let error = match self.code {
             NOT_HANDLED => CallError::NotHandled(text),
+            // An unfamiliar code doesn't prove that the request had no effect.
             _ => CallError::Unknown(text),
         };
         Ok(Err(error))
@@ -164,6 +165,7 @@ pub(super) async fn write_request(
         .iter()
         .position(|candidate| *candidate == kind)
         .and_then(|index| u8::try_from(index).ok())
+        // A kind that is missing from the array gets a code that the peer rejects as unknown.
         .unwrap_or(u8::MAX);
     write_frame(writer, code, id, message.boot, &message.body).await
 }

@@ -110,6 +110,11 @@ impl DiskSpeed {
     }
 }
 
+/// Collects the capabilities other than the disk's speed and the power supply.
+///
+/// `can_sign` gets an entry for every enabled key, usable or not. It must be filled in before
+/// `add_devices`, which relies on it to ignore the failures of disabled keys. Failed keys are
+/// withdrawn last, because that decision compares the result with the peers' capabilities.
 fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealth) -> Capabilities {
     let view = cluster.view().borrow().clone();
     let mut capabilities = Capabilities {

@@ -1,5 +1,9 @@
 //! Stops a node without losing a request: the load balancer stops sending new ones, another node
 //! becomes the leader, and this node finishes those in progress (R33).
+//!
+//! Three signals mark the stages, always in this order: `started`, `stop_signing` and `finished`.
+//! The signer API stays open during the leadership transfer, so that late requests are forwarded
+//! instead of rejected. Raft stops last, because the requests in progress still need it.
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,7 +43,8 @@ impl Drain {
         self.stop_signing.subscribe()
     }
 
-    /// Sets whether the signer API has requests in progress.
+    /// Sets whether the drain must wait for the signer API. This is true from when the API starts
+    /// serving until it has stopped and its last request has finished, even while it is idle.
     pub(super) fn set_in_progress(&self, in_progress: bool) {
         self.in_progress.send_replace(in_progress);
     }
@@ -70,6 +75,8 @@ impl Drain {
     }
 }
 
+/// Hands leadership to another node if this one leads. A failure doesn't prevent the shutdown,
+/// because the peers start an election when they see this process exit.
 async fn transfer_leadership(cluster: &Cluster, times: &Times) {
     if !cluster.view().borrow().is_leader {
         return;

@@ -40,6 +40,8 @@ impl LateKeys {
     /// Opens the keystores. Transient errors are tolerated only under systemd.
     pub(super) fn open(node: &Config) -> Result<Self, ExitError> {
         let config = node.keystores.as_slice();
+        // Identify the files first, so that a volume that is mounted while we open them still
+        // counts as a change.
         let files = file_ids(config);
         let (keyring, opened) = Keyring::open(config);
 
@@ -67,8 +69,9 @@ impl LateKeys {
         })
     }
 
-    /// Reloads the keystores when their files change, and reports any upstream signer that others
-    /// can reach. Runs until aborted.
+    /// Reloads the keystores when a key directory, a password or PIN file, or a PKCS#11 module
+    /// appears or is replaced. Adding a key to a directory doesn't trigger this. Also reports any
+    /// upstream signer that others can reach. Runs until aborted.
     pub(super) async fn watch(mut self, faults: Faults, ticker: Ticker) {
         let mut opened_at = Instant::now();
         loop {
@@ -117,6 +120,7 @@ impl LateKeys {
 fn is_transient(error: &ExitError, config: &[KeystoreConfig]) -> bool {
     match error.exit {
         Exit::Io => true,
+        // A missing key directory or module is reported as a configuration error.
         Exit::Config => file_ids(config).contains(&None),
         Exit::Failed | Exit::Damaged | Exit::Identity | Exit::Password => false,
     }

@@ -125,6 +125,8 @@ impl DeviceSigner {
             })
     }
 
+    /// Returns the device's earlier signature for exactly this message. The cache can't bypass the
+    /// watermark or the verification, because its signatures leave only through a new grant.
     fn cached_signature(&self, request: &ConsensusRequest) -> Option<Signature> {
         let state = self.device.state.borrow();
         let key = state.keys.get(&self.key.hash())?;

@@ -3,6 +3,14 @@
 //! A *device* is an upstream signer together with whatever holds its keys. Three things can go
 //! wrong: an *outage* makes the whole device unreachable, a key can fail its *health check*, which
 //! involves no consensus message, and a key has a *failure* if it didn't sign a consensus message.
+//!
+//! The three are separate because they have different effects and end in different ways:
+//!
+//! - An outage makes every key unavailable, and ends with any response.
+//! - A failed check makes one key unavailable until a check passes.
+//! - A failure leaves the key available, in case no other node can sign. A device can pass checks
+//!   and still refuse consensus messages, so a passing check clears a failure only if the previous
+//!   check failed. Otherwise, it takes a valid consensus signature or `quorate key reload`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -83,6 +91,10 @@ impl DeviceState {
     }
 
     /// Returns the failed or overdue attempt of a key that passed its last health check.
+    ///
+    /// The nodes compare these attempts to pick the device that tries next, and prefer one that has
+    /// the signature or may still deliver it. A late response changes that outcome, so it is
+    /// derived here rather than stored with the failure.
     pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<FailedAttempt> {
         let key = self.keys.get(hash)?;
         if !matches!(key.last_check, Some(Ok(_))) {
@@ -241,6 +253,8 @@ pub(super) struct Failure {
 }
 
 /// The place of a message in the order in which a baker normally signs.
+///
+/// The derived ordering depends on the order of the fields, and is meaningful only within a chain.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Position {
     chain: ChainId,

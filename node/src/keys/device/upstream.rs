@@ -2,6 +2,12 @@
 //!
 //! An *outage* lasts from a request that gets no timely response until the next response. During
 //! one, signing requests fail immediately, and only health checks reach the signer.
+//!
+//! A request has two time limits. After `Device::timeout`, its caller gives up so that another node
+//! can sign. The request itself keeps the queue locked until `RESPONSE_TIME_MAX`, because the
+//! device may still be working on it. Signing callers have no timer of their own: `exchange`
+//! declares the outage, and `unless_unreachable` then releases them all, including those that are
+//! still queued.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -9,6 +9,20 @@
 //! An *authorized key* is one with which a baker authenticates its requests. The *trust state*
 //! records which of those can use this node's shares, and which splits are retired. It is local, so
 //! that a compromised leader can't grant that trust.
+//!
+//! A node sets its keyring up in four steps:
+//!
+//! 1. `open` decrypts the key files. This happens before the node contacts its peers, so that a
+//!    wrong password stops the startup.
+//! 2. `with_trust_state` loads the trust state from the data directory.
+//! 3. `start` connects to tokens and devices in the background. Their keys are missing until they
+//!    respond, and `changes` announces them.
+//! 4. `set_node` follows once the node is in a cluster, because only then does it have an ID.
+//!
+//! Holding a share doesn't make it usable, so there are several views. `all_shares` and
+//! `held_shares` cover everything that is loaded, which status reports and deletion need. `shares`
+//! returns those that this node may sign with. `usable_held_shares` also considers the key's
+//! policy, and is what the node advertises in its capabilities.
 
 mod trust;
 
@@ -259,6 +273,11 @@ impl Keyring {
         Ok(signer)
     }
 
+    /// Returns the first keystore that has the full key, along with its signer.
+    ///
+    /// An unreachable token can't say which keys it holds, so its problem may be why this key is
+    /// missing. We therefore claim that the node lacks the key only if no keystore reports a
+    /// problem.
     fn find(&self, key: &PublicKeyHash) -> Result<(&dyn Keystore, Arc<dyn Signer>), SignError> {
         let mut problems = KeystoreProblems::default();
         for store in self.stores() {
@@ -295,7 +314,8 @@ impl Keyring {
         }
     }
 
-    /// Returns the public keys that this node can sign with now, alone or with other nodes.
+    /// Returns the public key of every available full key and every loaded share. A listed key can
+    /// still be unusable under its policy or the trust state, which `status` reports.
     pub fn public_keys(&self) -> Vec<PublicKey> {
         let unique: BTreeMap<_, _> = self
             .stores()
@@ -455,6 +475,9 @@ impl Keyring {
     }
 
     /// Returns the shares of `key` that this node can use, from oldest to newest.
+    ///
+    /// Older splits are included until their shares are deleted. The nodes import a new split one
+    /// at a time, and until enough of them have it, only the old one can sign.
     pub fn shares(&self, key: &PublicKeyHash) -> Result<Vec<Arc<Share>>, SignError> {
         let mut shares = self.all_shares(key);
         let Some(newest_holder) = shares.last().map(|share| share.holder()) else {

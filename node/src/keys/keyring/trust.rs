@@ -88,6 +88,9 @@ impl TrustStore {
 
     /// Records any newer splits that peers report, and applies revocations from the replicated
     /// state.
+    ///
+    /// The node calls this whenever it refreshes its capabilities. A failed save is therefore only
+    /// logged, and the next call retries it.
     pub(super) fn sync(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
         let result = self.update(|records| {
             let state = replica.state();
@@ -118,6 +121,9 @@ impl TrustStore {
     }
 
     /// Applies `change` in memory, and saves it along with any earlier changes whose save failed.
+    ///
+    /// `change` can run twice: on the records in memory, and again on those in the file. An error
+    /// means that the change is in effect, but wouldn't survive a restart yet.
     pub(super) fn update(&self, change: impl Fn(&mut ThresholdKeys)) -> Result<(), ExitError> {
         let mut saved = lock_blocking(&self.saved);
         let previous = self.snapshot();

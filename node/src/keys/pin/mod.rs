@@ -10,6 +10,14 @@
 //!   file.
 //! - `*.lock` serializes the logins to a token, or keeps a PKCS#11 module from being loaded while a
 //!   key is created.
+//!
+//! The marker exists because some modules report a wrong PIN and an outage alike. The `hsm` crate
+//! limits the retries after such a failure, and is more lenient with a PIN that has worked before.
+//! A missing marker therefore errs on the safe side, whereas a missing rejection costs an attempt.
+//!
+//! For each login, that crate calls `lock_login`, `read` and `was_rejected`, and holds the lock
+//! until it has recorded any rejection, so that two processes don't both try the same wrong PIN.
+//! `was_accepted` and `set_accepted` refer to the PIN from the latest `read`.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,9 @@
 //! The readiness checks behind `/readyz` and `/leader`.
+//!
+//! Readiness tells a load balancer whether to send requests here, and never authorizes a signature.
+//! An election affects all nodes at once, so failing immediately without a leader would empty the
+//! load balancer's pool. The `Leader` check therefore has a grace period, which a node gets only
+//! after it has seen a leader.
 
 use rules::NodeId;
 use rules::health::DiskHealth;
@@ -150,7 +155,8 @@ fn passes_key_check(facts: &HealthFacts, role: NodeRole) -> bool {
             .iter()
             .all(|rival| rival.verdict != Verdict::Elsewhere);
     }
-    // A follower needs no keys, because it forwards its requests.
+    // A follower needs no keys, because it forwards its requests. For a leader, a key whose failed
+    // device is due for another try counts too, since that try needs a request.
     role != NodeRole::Leader || !facts.capabilities.keys_as_leader().is_empty()
 }
 

@@ -89,7 +89,8 @@ struct Call {
 struct InFlight {
     /// Where to deliver each response, keyed by frame ID.
     callers: Mutex<BTreeMap<u32, oneshot::Sender<Response>>>,
-    /// When the first request since the latest response was sent.
+    /// When the first request since the latest response was sent. Any response resets this, because
+    /// it measures whether the connection is alive, not how long one request is taking.
     waiting_since: Mutex<Option<Instant>>,
 }
 

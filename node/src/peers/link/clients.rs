@@ -24,11 +24,17 @@ pub struct Clients {
     /// The interval between Raft heartbeats.
     pub heartbeat: Duration,
     /// The highest log index whose commit the followers must learn of without delay.
+    ///
+    /// Threshold signing raises it, because a follower can't produce a partial signature until it
+    /// has applied the entry.
     pub urgent_commit_index: watch::Sender<u64>,
 }
 
 impl Clients {
     /// Sends a request to exactly the address in `member`, whether or not the peer is trusted.
+    ///
+    /// Status messages need this, because they are what establishes trust and finds a peer that has
+    /// moved. Anything whose response counts toward a quorum must use `call_trusted`.
     pub async fn call(
         &self,
         to: NodeId,

@@ -122,6 +122,11 @@ struct Pipeline {
 impl Pipeline {
     /// Waits for the next response, sending more requests in the meantime if that is worthwhile.
     /// Returns `None` when openraft has no more requests.
+    ///
+    /// Responses are returned in the order of their requests. Requests are delayed or skipped only
+    /// while nothing is in flight, so those waits never hold up an acknowledgment.
+    /// `search_shortcut` must see a request before `coalesce`, which would skip the search step as
+    /// redundant.
     async fn next_outcome(&mut self) -> Option<Outcome> {
         if self.in_flight.is_empty() {
             if self.needs_commit_delay() {

@@ -12,6 +12,10 @@
 //!
 //! **Invariant:** at most one boot of a peer is trusted at a time, and never one with a lower boot
 //! counter than an earlier one.
+//!
+//! The kind of rejection matters, because the peer acts on it. `RolledBack` makes it shut down at
+//! once, so that verdict needs proof. `Duplicate` stops it only if we keep repeating the verdict,
+//! and therefore covers whatever a quick restart or a delayed hello could also explain.
 
 mod liveness;
 mod outage_log;
@@ -135,6 +139,11 @@ impl PeerTable {
 
     /// Checks a hello against everything known about the peer, and advances the peer's persistent
     /// record if it passes.
+    ///
+    /// The persistent record must come last, because passing that check also updates it. If a clone
+    /// got that far, its higher boot counter would be recorded, and the original would then look
+    /// rolled back. The identity comes first, since another cluster's log positions say nothing
+    /// about this peer.
     fn check_and_record(
         &self,
         state: &PeerState,
@@ -231,6 +240,9 @@ impl PeerTable {
 
     /// Permanently distrusts a boot that has lost data while running, which means that its machine
     /// was restored from a memory snapshot.
+    ///
+    /// Such a process keeps its boot, and its hellos can still pass the other checks. Without
+    /// `restored`, its next hello could make it trusted again.
     pub(crate) fn record_restore(&self, peer: NodeId, boot: Boot, evidence: &str) {
         let reason = format!("{evidence}: its machine was restored from a snapshot");
 

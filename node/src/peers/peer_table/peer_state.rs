@@ -4,6 +4,11 @@
 //! a counter that increases at every start. A *clone* runs from a copy of the peer's data
 //! directory. The peer's *persistent record*, which is kept outside this entry, contains the
 //! highest values that it has reported.
+//!
+//! Trust has two directions. `trusted`, `untrusted` and `restored` are our verdicts on the peer's
+//! boots, and `reported_trust` is its verdict on us. `trusted` and `untrusted` can both be set, as
+//! when a clone runs alongside the original, so `untrusted_because` alone doesn't mean that the
+//! peer's messages are rejected.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::Discriminant;
@@ -206,6 +211,8 @@ impl PeerState {
     ///
     /// A clone looks just like a restart, so the trusted boot keeps its place until it has exited,
     /// announced its shutdown, or sent nothing for `timeout`.
+    ///
+    /// `None` doesn't mean that `boot` is trusted. It must still pass the checks for a rollback.
     pub(super) fn detect_clone(&self, boot: Boot, timeout: Duration) -> Option<String> {
         let trusted = self.trusted?;
         if trusted == boot {
