@@ -39,6 +39,9 @@ impl FencingOrder {
     }
 
     /// Returns whether `signatures` contains a valid signature of this order by an enrolled key.
+    ///
+    /// One is enough, because whoever made it can already sign with one of our keys. The order
+    /// names its target, so it can't be replayed against another cluster.
     pub fn has_valid_signature(&self, state: &State, signatures: &FencingSignatures) -> bool {
         // The sender isn't trusted yet, so limit how many signatures it can make us verify.
         signatures

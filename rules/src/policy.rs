@@ -137,7 +137,7 @@ pub fn allow_possession(state: &State, request: &PossessionRequest) -> PolicyDec
 }
 
 /// Decides whether a key can sign a fencing order, which is allowed only against a cluster that
-/// this one has replaced.
+/// this one has replaced. An unknown cluster has no refusal of its own, and yields `UnknownKey`.
 #[must_use]
 pub fn allow_fencing_order(state: &State, request: &FencingRequest) -> PolicyDecision {
     let Some(key) = state.keys.get(&request.key) else {
@@ -331,6 +331,9 @@ pub fn find_authenticating_key<'a>(
     })
 }
 
+/// Refuses a key that anyone could use, if the request arrived over plain HTTP on a listener that
+/// is restricted to authenticated requests. The listener leaves this check to the leader, because a
+/// follower's copy of the policy may be stale.
 const fn check_authorized_only(key: &EnrolledKey, authorized_only: bool) -> Result<(), Refusal> {
     if authorized_only && key.policy.authorized_keys.is_empty() {
         return Err(Refusal::NoAuthorizedKeys);

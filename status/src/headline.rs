@@ -75,7 +75,12 @@ impl Headline {
         }
     }
 
-    /// `problems` must be sorted, most serious first.
+    /// Chooses the headline. `problems` must be sorted, most serious first.
+    ///
+    /// An urgent problem comes first, so that the headline explains the alert that is firing. A
+    /// *stale* node, which has stopped applying entries, then declines to judge, because its
+    /// outdated state would make every key look idle. Only after that does the keys' activity
+    /// decide.
     pub(crate) fn diagnose(facts: &Facts, problems: &[Problem]) -> Self {
         let evidence = Evidence {
             facts,
@@ -188,6 +193,9 @@ struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
+    /// Chooses the title for an urgent problem. The first arms cover problems that need their own
+    /// title whether or not the cluster is signing. The rest describe the effect on the baker, and
+    /// claim a complete outage only if no key is even partly working.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "most problems have the same effect"
@@ -305,6 +313,8 @@ impl Evidence<'_> {
         ))
     }
 
+    /// Explains why nothing is being signed although no key is known to be missing attestations. A
+    /// key that has gone quiet could be an outage, so it outranks one that is waiting to start.
     fn idle(&self) -> Headline {
         let unconfirmed = self.find(Activity::Unconfirmed);
         if let Some(headline) = unconfirmed.and_then(silence) {
@@ -352,6 +362,7 @@ impl Evidence<'_> {
     /// Returns the age in seconds of the newest signature, if it's that recent and there is a
     /// leader.
     fn signature_within(&self, minutes: u64) -> Option<u64> {
+        // Tests shorten minutes, but a signature always counts as recent for a real one.
         let limit_s = self.facts.minutes_to_seconds(minutes).max(60);
         self.facts
             .enabled_keys()

@@ -142,6 +142,7 @@ labels! {
 
 impl Reason {
     /// Returns whether Quorate couldn't reach a decision, as opposed to deciding not to sign.
+    /// `Other` sorts last, so a reason from a newer version counts as a failure.
     pub fn is_failure(self) -> bool {
         self >= Self::NoLeader
     }

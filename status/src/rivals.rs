@@ -33,6 +33,10 @@ pub struct OtherSignerProof {
 }
 
 /// This cluster's response to a key in another cluster's announcement, from least to most severe.
+///
+/// Callers compare verdicts, so the order matters. Up to `Elsewhere`, the key isn't enabled here.
+/// `Warn` and `Page` both keep signing, because an unproven claim could come from anyone, but
+/// `Page` means that the other cluster also reports a quorum, and so could sign now.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {

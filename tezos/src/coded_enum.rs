@@ -1,6 +1,8 @@
 //! A macro for enums that are written as a name in text and as a one-byte code in stored data.
 //!
-//! The codes are explicit, so that reordering the variants can't change the stored bytes.
+//! The codes are explicit, because they are stored. Declare the variants in the order of their
+//! codes: `ALL` and `Ord` follow the declaration, and `Ord` determines the order of stored sets and
+//! maps.
 
 /// Declares an enum whose variants have the form `Variant = code "name"`, and implements `Display`,
 /// `FromStr` and the serde traits for it.

@@ -12,6 +12,10 @@
 //! received for each message kind. `mutant::active` guards a deliberate bug for the simulator to
 //! find, and is always false in production.
 //!
+//! A request goes through `admit`, then the caller's watermark check, and finally `record_grant` or
+//! `explain_refusal`, all while one entry is applied. Only a new preattestation needs consent,
+//! because repeating one publishes nothing that the key hasn't already been allowed to sign.
+//!
 //! **Invariant:** once a baker has received an attestation, the key signs no preattestation for a
 //! later round of that level unless that baker requests it, or an operator removes the baker.
 

@@ -1,9 +1,10 @@
 //! Applies committed log entries to the replicated state. This is where the cluster decides whether
 //! to sign.
 //!
-//! Every node applies every entry, so these functions must be deterministic. Their only notion of
-//! time is `at_s`, the timestamp that the leader put in the entry. All changes to high watermarks
-//! go through this file.
+//! Every node applies every entry, so these functions must be deterministic. That includes nodes of
+//! different versions, so changing the effect of an existing entry requires a new log format. The
+//! only notion of time is `at_s`, the timestamp that the leader put in the entry. All changes to
+//! high watermarks go through this file.
 //!
 //! An *advance* asks to raise a watermark for one message, a *record* stores that message's
 //! signature, and a *permit* allows a message that has no watermark. Nothing can be signed at a
@@ -59,6 +60,10 @@ pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
 }
 
 /// Decides whether a consensus message can be signed for `baker`.
+///
+/// `baker` is the authorized key that authenticated the request. With redundant bakers, their
+/// checks come before the watermark's, because even a replayed attestation can lock the baker that
+/// receives it.
 fn apply_advance(
     state: &mut State,
     baker: Option<PublicKeyHash>,
@@ -145,6 +150,8 @@ fn advance_watermark(
     }
 
     // The message is above the watermark, or the first of its kind on this chain.
+    // Only such a message is subject to the limits, because a retry neither raises a level nor adds
+    // a chain.
     let raised_at_s = if format == 0 {
         limits::check_legacy_rate(key, request, at_s)?
     } else {

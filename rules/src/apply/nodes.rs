@@ -36,6 +36,7 @@ pub(super) fn change(
         node.status = node.status.max(NodeStatus::Leaving);
     }
 
+    // Only the final size counts, so that one command can replace a node by adding another.
     let size = nodes
         .values()
         .filter(|node| node.status.is_in_target_membership())

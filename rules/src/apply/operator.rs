@@ -46,6 +46,9 @@ pub(super) fn apply(
     Ok(outcome)
 }
 
+/// Carries out a command. The outcome contains the key's new generation, or 0 if the command
+/// doesn't target one key. No enrolled key has generation 0, because enrolling counts as its first
+/// command.
 fn execute(
     state: &mut State,
     command: &OperatorCommand,
@@ -89,10 +92,15 @@ fn execute(
         OperatorCommand::LostCluster { id, add, signed } => {
             state.lost_clusters.entry(*id).or_default().merge(add);
 
+            // `signed` has the highest levels that the replaced cluster may have signed. Closing
+            // them is safe however late or often they are reported, so generations are neither
+            // checked nor incremented.
             for (key, chain, level) in signed {
                 if let Some(key) = state.keys.get_mut(key) {
-                    // A refusal is expected if there is nothing to close, because the key doesn't
-                    // sign on this chain or is already past the level.
+                    // One key must not keep the others' levels open, so we ignore refusals. None of
+                    // them leaves a level signable: either the key doesn't sign on this chain, it's
+                    // already past the level, or it has too many chains, which is detected only
+                    // after the level has been closed.
                     raise_watermarks(key, *chain, None, *level, at_s).ok();
                 }
             }
@@ -153,6 +161,8 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
         Some(key) => key.clone(),
     };
 
+    // The mode and the chains are compared with the old policy, so they must change before it's
+    // replaced. The imports come last, because the new policy must allow their chains.
     change_signature_mode(&mut key, enrollment.policy.signatures, at_s)?;
     let chains = higher_first_levels(&key.policy.chains, &enrollment.policy.chains);
     change_chains(&mut key, chains.clone(), at_s)?;
@@ -237,6 +247,10 @@ fn edit_policy(key: &mut EnrolledKey, edit: &Edit, at_s: u64) -> Result<(), Refu
 ///
 /// Grants issued in the old mode can still be in flight. Granting the same message again in the new
 /// mode could release a second, different signature for it.
+///
+/// All of those grants are at or below the watermark, so closing up to the next level is more than
+/// they require, and costs a running baker that level's round 0. The margin still can't shrink
+/// without a new log format, because every version must derive the same state from the same log.
 fn change_signature_mode(
     key: &mut EnrolledKey,
     signatures: SignatureMode,
@@ -263,6 +277,9 @@ fn change_signature_mode(
 }
 
 /// Checks that any first level that `chains` lowers stays above the key's high watermarks.
+///
+/// Lowering lets an operator correct a first level that was set too high. Unchanged and raised
+/// first levels are exempt, because the watermarks of a key in use are normally past them.
 fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal> {
     for chain in known_chains(key) {
         if let Some(old_level) = key.policy.chains.first_level(chain)

@@ -29,6 +29,8 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     let first = key.first_level?;
     let notice = format!("starts signing at level {first}");
     let Some((head, age_s)) = highest_level_seen(facts, key) else {
+        // Nothing will tell us when the wait ends, so the notice has to expire. Otherwise, it would
+        // hide a baker that never sends a request.
         let is_new = matches!(key.policy.chains, Chains::Listed(_))
             && key.enrollment_age_s < facts.minutes_to_seconds(ASSUMED_WAIT_MINUTES);
         return is_new.then_some(notice);

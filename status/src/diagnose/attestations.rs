@@ -7,6 +7,13 @@
 //! recent data). The misses are *exact* if the count's latest rise was traced to specific levels. A
 //! rejected request is *foreign* if it didn't come from the baker. A new key's *observation period*
 //! lasts until its *first level*, the lowest that it can sign.
+//!
+//! There are two judgments. `Activity::of` reacts to the first sign of trouble, because the
+//! headline must not claim that a failing key is signing. `diagnose` is slower to raise a problem
+//! from a warning (`Later`) to an alert (`Now`), so that restarting a baker doesn't page anyone.
+//!
+//! Many comparisons here are between `Option`s, in which `None` (no miss, or no signature yet) is
+//! below every level.
 
 use tezos::{Kind, Level};
 
@@ -52,6 +59,9 @@ pub(crate) enum Activity {
 }
 
 impl Activity {
+    /// Returns the first activity that applies. Reasons not to attest come first, because the
+    /// delegate's misses then say nothing about this key. Misses come before the last signature,
+    /// because a recent signature doesn't show that it reached the chain.
     pub(crate) fn of(facts: &Facts, key: &KeyFacts) -> Self {
         if !key.is_expected_to_bake() {
             return Self::Inactive;
@@ -81,6 +91,8 @@ impl Activity {
     }
 }
 
+/// Reports a key that has stopped attesting, or else one that keeps missing some attestations.
+/// `miss_streak` counts the misses since the key last had a clean run.
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let gap_s = attestation_gap_s(key);
     let is_prolonged = gap_s >= facts.minutes_to_seconds(ALERT_MINUTES);
@@ -88,6 +100,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 
     // Without the chain, a long pause has to be treated as an outage.
     let is_presumed_stopped = !sees_chain && !key.monitored_signatures().is_empty() && is_prolonged;
+    // For a key that attests most levels, one minute is already long enough for a warning.
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
         Activity::Stopped => true,
@@ -199,6 +212,8 @@ fn confirmed_attestations_since(key: &KeyFacts, last_miss: Level) -> usize {
         return 0;
     };
 
+    // The count can be older than the head, so estimate where the head was when it was read. An
+    // attestation is included in the next block, so that level itself isn't covered yet.
     let unchecked_levels = check_age_s
         .saturating_sub(head_age_s)
         .div_ceil(BLOCK_TIME_S);
@@ -229,6 +244,8 @@ pub(crate) fn has_recent_miss_check(key: &KeyFacts) -> bool {
         .is_some_and(|age_s| age_s <= THREE_LEVELS_S)
 }
 
+/// Describes a stopped key. The advice blames the baker only after ruling out that its requests are
+/// arriving and being turned down.
 fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
     let problem = Problem::new(Code::BakerSilent, severity, describe_attestation_gap(key));
     if let Some(notice) = activation_notice(facts, key) {
@@ -290,6 +307,7 @@ fn has_missed_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
 /// The fallback for when the leader knows that the count rose, but not at which levels.
 fn count_rose_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
     // A miss that is counted right after the last attestation could be that attestation itself.
+    // The margin is 15 seconds, written as part of a minute because tests shorten minutes.
     let margin_s = facts.minutes_to_seconds(1).div_ceil(4);
     key.missed_attestations.is_some()
         && key
@@ -310,6 +328,8 @@ fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
 }
 
 /// Returns the rejected attestation requests that came after the last attestation.
+/// Refusals below the first level don't count, because the observation period is meant to cause
+/// them.
 fn rejections_since_attesting<'a>(
     facts: &'a Facts,
     key: &'a KeyFacts,
@@ -326,6 +346,8 @@ fn rejections_since_attesting<'a>(
     })
 }
 
+/// Returns whether the chain monitor's data covers the whole pause since the last attestation. Only
+/// then does the absence of misses show that the key had no rights.
 fn is_tracked_since_attesting(key: &KeyFacts) -> bool {
     has_recent_miss_check(key)
         && key

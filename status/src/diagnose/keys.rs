@@ -51,6 +51,8 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     }
     problems.extend(needed);
 
+    // Any problem so far could explain why nothing has been signed. The two after this concern the
+    // future, so they are reported in addition to a key's root cause.
     if problems.is_empty() {
         problems.extend(never_requested(facts, &keys));
     }
@@ -62,6 +64,11 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     problems
 }
 
+/// Returns the problem to fix first for one key.
+///
+/// The checks go from cause to effect. A key that is disabled, unusable, deactivated or without its
+/// consensus key also shows up as refusals or missed attestations, so those come last. Between the
+/// two, the more severe wins, and a tie goes to the refusal because it explains the misses.
 fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let refusal = facts
         .rejections_for(key.hash)
@@ -123,6 +130,7 @@ fn no_enabled_key(facts: &Facts) -> Problem {
 
 /// Reports a disabled key, unless it appears to have been retired or migrated on purpose.
 fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<Problem> {
+    // Our advice is to enable the key, which risks double signing while another cluster claims it.
     if has_rival(facts, key.hash) {
         return None;
     }

@@ -29,6 +29,11 @@ pub use self::nodes::unknown_members_fix;
 use crate::{Code, Facts, OldNode, Problem, Severity, Verdict};
 
 /// Returns all problems, most serious first.
+///
+/// Other signers come first, because a slashing risk matters in any state of the cluster, and the
+/// usual advice for the keys that they have `explained` would be to enable them again. Keys and
+/// bakers are judged only while there is a leader, because without one they would all appear to
+/// have stopped.
 pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     // A node has no ID until it is in a cluster.
     if facts.me.is_none() {

@@ -49,6 +49,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         }
     }
 
+    // A missing leader or lost fault tolerance is only a symptom if a node's problem explains it.
     if problems.is_empty() {
         if can_commit {
             problems.extend(no_fault_tolerance(facts));
@@ -64,6 +65,8 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
+/// Returns whether the leader and a majority of the voters are making progress. Reaching a quorum
+/// isn't enough, because a stuck node responds without storing or applying entries.
 fn can_commit(facts: &Facts) -> bool {
     let working: Vec<_> = facts
         .reachable_voters()
@@ -160,6 +163,10 @@ fn no_quorum(facts: &Facts) -> Problem {
 }
 
 /// Returns the most fundamental reason why a node couldn't take over if another one failed.
+///
+/// Each check relies on the earlier ones: an untrusted or unreachable node's reports can't be taken
+/// as current, a changed address also looks like a cut link, and a node's keys are of no use until
+/// it replicates the log.
 fn root_cause(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
     if let Some(reason) = distrust_reason(facts, node) {
         let state = format!("is not trusted: {reason}");

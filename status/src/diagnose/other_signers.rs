@@ -23,6 +23,9 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 }
 
 /// Returns whether this cluster has no enabled key, and a competing cluster has taken its place.
+///
+/// The competitor must claim one of our keys, or it could be an unrelated cluster. With nothing
+/// enrolled, there is no key to compare, so any competitor counts.
 pub(super) fn is_superseded(facts: &Facts) -> bool {
     facts.enabled_keys().next().is_none()
         && facts

@@ -17,10 +17,17 @@ const REPEATED: u64 = 3;
 /// The possible error when comparing two ages that were rounded to seconds.
 const ROUNDING_S: u64 = 2;
 
+/// Returns the problem, if any, that one group of rejected requests indicates.
+///
+/// Conflicts and undecodable messages are checked before `is_resolved`, because a later signature
+/// doesn't disprove them: a second baker may still be running, and a new protocol may change only
+/// some messages. Anything else is dropped once the key signs again.
 pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Problem> {
     let last = &requests.last;
     let key = requests.asked;
 
+    // A key's summary explains the wait for its first level, and a competing cluster has its own
+    // problem.
     let is_reported_elsewhere = matches!(
         last.reason,
         Reason::BelowFirstLevel | Reason::LostClusterSigns
@@ -115,6 +122,9 @@ fn suggests_new_protocol(facts: &Facts, requests: &RejectionStats) -> bool {
     }
 
     let is_ongoing = last.age_s < facts.minutes_to_seconds(1);
+    // `last.kind` is the metric label, which tells generic operations from unknown types of
+    // message. An undecodable operation doesn't stop baking, but an unknown type could be a new
+    // consensus message.
     if requests.kind.is_none() {
         return last.kind != "operation" && requests.in_a_row >= REPEATED && is_ongoing;
     }

@@ -15,6 +15,8 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = faults(facts);
 
     let differences = differences(facts);
+    // If only some nodes have an octez-node, that difference is the problem to fix, whichever node
+    // happens to lead.
     if !differences.contains_key("octez_node") {
         problems.extend(chain_not_monitored(facts));
     }
@@ -33,6 +35,7 @@ fn faults(facts: &Facts) -> Vec<Problem> {
     for node in facts.nodes.iter().filter(|node| node.is_responsive()) {
         let lacks_key = node.unusable_keys().next().is_some();
         for fault in node.faults() {
+            // The diagnoses of nodes and keys already give these faults as their root causes.
             let is_reported_elsewhere = *fault == Fault::AddressGone
                 || (lacks_key && matches!(fault, Fault::Keystore { .. }));
             if !is_reported_elsewhere {

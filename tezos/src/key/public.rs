@@ -98,7 +98,9 @@ impl PublicKey {
     /// Verifies a signature of `message`. As in Octez, tz4 keys sign the message itself, while
     /// other keys sign its BLAKE2b-256 hash.
     ///
-    /// ECDSA signatures must have a low s, even though Octez accepts a high s for tz3.
+    /// ECDSA signatures must have a low s, even though Octez accepts a high s for tz3. A block's
+    /// hash covers its signature, so releasing both forms would be double baking. To check a
+    /// signature from another signer, normalize it first.
     ///
     /// # Errors
     /// Returns an error if the signature does not verify.

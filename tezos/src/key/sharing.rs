@@ -111,6 +111,7 @@ impl Sharing {
         let (public_key, other_coefficients) =
             coefficients.split_first().ok_or(SharingError::Threshold)?;
 
+        // Stored split numbers sign the resulting ID, so this encoding must not change.
         let mut bytes = format!("quorate sharing 1: {threshold} of {count}").into_bytes();
         bytes.extend(coefficients.iter().flat_map(PublicKey::as_raw));
         bytes.extend(holders.iter().flat_map(|holder| holder.to_be_bytes()));

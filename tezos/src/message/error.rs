@@ -70,6 +70,9 @@ pub enum DecodeError {
 impl DecodeError {
     /// Returns whether the message could be valid in a newer protocol, in which case upgrading
     /// Quorate might help.
+    ///
+    /// A changed layout can cause almost any error, so this excludes only empty messages and those
+    /// that we recognize and refuse on purpose. `unsupported_magic` names the four magic bytes.
     pub const fn may_need_newer_protocol(&self) -> bool {
         !matches!(
             self,
