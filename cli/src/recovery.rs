@@ -6,6 +6,9 @@
 //! - Its **high watermarks** start at the highest level found in the backups, on the surviving
 //!   disks or on the chain. They can never be lowered.
 //! - Its **first level** adds a safety margin. This is only a setting, which the operator can edit.
+//!
+//! The margin is also an observation period: the new cluster signs nothing during those levels,
+//! while its chain monitor looks for signatures from an old cluster that is still running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -47,6 +50,10 @@ pub struct OldCluster {
     /// The highest watermarks in any export.
     signed: HighestLevels,
     /// The highest watermarks or configured first levels in any export.
+    ///
+    /// The new first level builds on this, because an old first level may be all that protects a
+    /// previous signer's levels. The new watermarks build on `signed` instead, so that a first
+    /// level that was set too high doesn't become permanent.
     known: HighestLevels,
 }
 
@@ -148,6 +155,9 @@ impl OldCluster {
     }
 
     /// Checks that too few disks have survived to simply restart the old cluster.
+    ///
+    /// A quorum of disks contains every committed watermark, so a restart loses nothing. Those
+    /// nodes could also sign alongside a recovered cluster if they were ever started.
     pub(crate) fn check_quorum_lost(&self) -> Result<()> {
         let disks = self.surviving_disks.len();
         let voters = self.voters.len();
@@ -195,6 +205,8 @@ impl OldCluster {
         };
 
         // Without a kind or round, a watermark covers every message up to and including its level.
+        // The cluster would refuse an enrollment with more than `IMPORTS_MAX` of them. Any chains
+        // beyond that limit are still protected by their first level, which is higher.
         let imports = self
             .watermarks(hash, &chains, &first_levels.heads)
             .into_iter()
@@ -361,6 +373,9 @@ impl FirstLevels {
     }
 
     /// Returns the first level on one chain. `known` is the highest level in the exports.
+    ///
+    /// `known` alone is never enough, because no margin can cover a backup of arbitrary age. Either
+    /// the head or the operator must say how far the chain has advanced.
     fn for_chain(&self, chain: ChainId, known: Option<Level>) -> Result<Level> {
         let head = self.heads.get(&chain).copied();
         let given = self

@@ -6,6 +6,11 @@
 //!
 //! **Invariant:** only a [`Clearance`] can enroll or enable a key, and only [`Preflight::clear`]
 //! creates one.
+//!
+//! A command creates a `Preflight`, and calls `clear` or `clear_with_prompt` as late as it can,
+//! because a `Clearance` never expires by itself. The `check_*` methods and `signature_to_wait_for`
+//! run only a part of the check, and grant nothing. Even a clearance doesn't prove that there is no
+//! other signer: one on another machine usually shows only through its attestations.
 
 mod hazard;
 mod policy;
@@ -236,6 +241,9 @@ impl Preflight {
     }
 
     /// Refuses, asks or warns as the policy says. Returns whether it asked the operator a question.
+    ///
+    /// All hazards are tested for a refusal first, so that the operator isn't asked a question
+    /// whose answer can't help. Skipping the acknowledged ones is what ends the loop in `clear`.
     fn resolve(&mut self, hazards: Vec<Hazard>) -> Result<bool> {
         if let Some(hazard) = hazards
             .iter()
@@ -300,6 +308,7 @@ impl Clearance {
     ) -> Result<Committed> {
         match activated_key(&command) {
             Some(key) if self.keys.contains(&key) => node.propose_unchecked(command).await,
+            // `propose` rejects every activation, so a key that wasn't cleared fails here.
             Some(_) | None => node.propose(command).await,
         }
     }

@@ -34,6 +34,8 @@ pub(super) enum Response {
     Warn,
 }
 
+/// The first matching row applies, so the two `Restart` rows are exceptions to all the others.
+/// `docs/concepts.md` shows operators the same table, and must change with it.
 #[expect(
     clippy::match_same_arms,
     reason = "each row of the table has its own reason"
@@ -50,8 +52,12 @@ pub(super) const fn respond(
         // The old signer is meant to be running if this resumes a migration that hasn't enrolled
         // the key yet.
         (Hazard::OldSigner(_), Restart, Operator::Present) => Confirm,
+        // A restart is never refused, because the finding may be harmless: a stopped node's keys
+        // are inferred from its files, and we can't tell whether they are enabled.
         (_, Restart, _) => Warn,
 
+        // Unlike the claims below, these come from our own probes of this machine, or of addresses
+        // that the operator or the backup has named.
         (Hazard::OldSigner(_) | Hazard::OldNodeRunning(_), _, _) => Refuse,
 
         // Any program can listen on a port that signers commonly use.
@@ -74,6 +80,7 @@ pub(super) const fn respond(
             KeyCommand | ManualRecovery,
             _,
         ) => Warn,
+        // A guided command derives the first level from the head, so it can't do without one.
         (Hazard::OctezNodeUnavailable(_), Guided, _) => Refuse,
 
         // The operator is about to be asked whether the old signer is off, and can take the warning

@@ -39,6 +39,12 @@ pub(super) async fn old_nodes(old: &OldCluster, status: &Status) -> Vec<Hazard> 
     join_all(probes).await.into_iter().flatten().collect()
 }
 
+/// Returns a hazard if the node at an old address could still sign with the recovered keys.
+///
+/// A voter of the old cluster counts unless it has been fenced, even without a quorum, because its
+/// peers could return. Any other node counts only if it claims one of the keys as enabled. No
+/// response is no hazard, because that is how a lost node looks. It's also how a partitioned node
+/// looks, so the operator must still confirm that the old nodes are off.
 async fn old_node(
     id: NodeId,
     member: &Member,

@@ -75,6 +75,8 @@ pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
         .map(|server| &server.signer);
     let resolved = best_address(&node.signer, last_known).await;
 
+    // A `server` line has no fingerprint. Leave it out, so that an unchanged entry equals the one
+    // parsed from the file and causes no reload.
     let mut server = Node {
         fingerprint: None,
         ..node.clone()
@@ -116,6 +118,7 @@ async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
             }
         }
     }
+    // A node that is down still needs an entry, and a DNS outage must not cost it its address.
     match addresses.first() {
         Some(address) => (*address).into(),
         None => last_known.unwrap_or(name).clone(),

@@ -3,8 +3,8 @@
 //! A baker host runs one load balancer per cluster. The given (`new`) cluster can take over an
 //! existing one, for example after a recovery, so that the wallets can keep their signer URL.
 //!
-//! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or
-//! chain that the new one doesn't.
+//! **Invariant:** a load balancer is never taken from a running cluster that has a key that the new
+//! one lacks, or that is known to share no chain with it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -82,6 +82,12 @@ enum Affinity {
 
 impl Candidate {
     /// Returns `None` if the new cluster must not take over this load balancer.
+    ///
+    /// The order of the tests matters. A cluster always keeps its own load balancer, however its
+    /// keys have changed. The invariant comes next, so that not even `--listen` can cut a baker off
+    /// from a working cluster. A recovery changes the cluster ID, so the later tests recognize a
+    /// successor by its machines (recovery on a survivor) or by its keys (recovery from a backup).
+    /// Keys don't suffice if the chains differ, as one key can also bake on a testnet.
     fn affinity(&self, new: &ClusterProfile, listen: Option<SocketAddr>) -> Option<Affinity> {
         let old = &self.cluster;
         if old.id.is_some() && old.id == new.id {

@@ -71,6 +71,7 @@ impl<'a> WalletClient<'a> {
         let mut bakers = Vec::from_iter(all_bakers().filter(|baker| uses(baker, &wallet.0)));
         bakers.sort_by_key(|baker| (baker.pid.is_none(), !baker.is_enabled));
 
+        // A baker's directory may not exist yet, in which case its user stands in for the owner.
         let user = owner(&wallet.0).or_else(|| bakers.first().map(|baker| baker.user))?;
         // Any user can start a process that looks like a baker and names someone else's wallet.
         bakers.retain(|baker| {
@@ -395,6 +396,8 @@ fn endpoint(baker: Option<&Program>, wallet: &Wallet) -> String {
         .unwrap_or_else(|| DEFAULT_ENDPOINT.to_owned())
 }
 
+/// Returns whether every key of the cluster is restricted to other chains. A cluster without keys
+/// says nothing about its chain, so it rules out none.
 pub(super) fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {
     let is_elsewhere = |key: &RosterKey| {
         key.chains

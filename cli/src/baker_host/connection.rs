@@ -140,6 +140,9 @@ impl Connection {
     }
 
     /// Writes the files that have changed, unless HAProxy rejects the configuration.
+    ///
+    /// The configuration is validated as a draft and then renamed, so that an HAProxy that restarts
+    /// at any point finds a valid file. The caller decides whether to reload HAProxy.
     pub(crate) fn save(&self, _lock: &WriteLock) -> Result<()> {
         let path = self.slot.haproxy_file("cfg");
         let draft = self.slot.haproxy_file("cfg.draft");

@@ -45,6 +45,10 @@ pub(crate) enum Signatures {
 }
 
 /// If a baker's keys have different verdicts, the first one in this order applies.
+///
+/// `Connected` precedes the waiting verdicts because one key's signature shows that the baker
+/// reaches the cluster, while its other keys may just have had no rights. `NeedsRestart` precedes
+/// `Connected` because the key without a signature may be one that the baker hasn't loaded.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Verdict {
     Stopped,
@@ -83,6 +87,7 @@ pub(crate) fn judge(baker: BakerState, keys: &[Signatures]) -> Verdict {
         return verdict;
     }
 
+    // No key is expected to attest yet, but a stopped, cut-off or stale baker still needs fixing.
     let verdict = judge_key(baker, Signatures::None);
     if matches!(
         verdict,
@@ -93,6 +98,12 @@ pub(crate) fn judge(baker: BakerState, keys: &[Signatures]) -> Verdict {
     verdict
 }
 
+/// Judges a baker by one key. The arms go from the strongest evidence to the weakest.
+///
+/// A signature that only this process can have requested comes first, because it disproves what we
+/// infer from its wallet and container. Those inferences come next, so that a signature that may be
+/// another baker's can't hide a broken one. The remaining arms say why there is no proof. Only
+/// `Lapsed` can become `Overdue`, because the other cases have innocent explanations.
 fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
     let age_s_max = match baker {
         BakerState::Stopped => return Verdict::Stopped,

@@ -67,7 +67,9 @@ impl Health {
             responses.push(health);
         }
 
-        // Prefer bad news, because a single node may be the only one to see a slashing risk.
+        // Full views rank first, so that a cut-off node can't make a working cluster look down, and
+        // then overviews, which reveal more. Among equals, prefer bad news, because a single node
+        // may be the only one to see a slashing risk. The name keeps the choice stable.
         responses.into_iter().min_by_key(|health| {
             let is_legacy = matches!(health.view, View::Legacy(_));
             (

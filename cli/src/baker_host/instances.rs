@@ -3,6 +3,10 @@
 //! Bakers on one host differ only in their *authorized key*: the key in their wallet (Octez base
 //! directory) with which they authenticate requests. A `WalletClient` is a wallet together with its
 //! bakers, and a `RosterKey` is an enabled key as the cluster reports it.
+//!
+//! Two separate questions are asked about a pair of bakers. `is_indistinguishable_from` is about
+//! evidence: whether a signature can be credited to one of them. `competes_with` is about harm:
+//! whether they bake the same levels, which we assume if a chain is unknown.
 
 use std::time::Duration;
 

@@ -77,6 +77,8 @@ async fn needed_by(
     // Keep the delegates that this wallet bakes for.
     delegates.retain(|address, keys| {
         let has_current_key = keys.iter().any(|key| client.can_sign_with(key.hash));
+        // After a key rotation, the wallet may hold only the replaced key. The roster still links
+        // that key to its delegate, which is how the wallet gets the successor.
         let has_former_key = own_keys
             .iter()
             .filter(|key| key.key != *address)

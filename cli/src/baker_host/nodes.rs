@@ -2,6 +2,9 @@
 //!
 //! A *roster* is a node's unauthenticated description of its cluster's nodes and keys. A *node
 //! list* contains no keys, and is signed with the sender's identity key.
+//!
+//! Use `best_roster` for diagnosis, where any node's word will do, and `trusted_roster` if the
+//! result will configure a load balancer. Even then, the baking keys in it are unauthenticated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -89,6 +92,9 @@ pub(crate) async fn best_roster(record: &ConnectionRecord) -> Result<Roster, NoR
 
     let addresses =
         |roster: &Roster| BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()));
+    // A quorum ranks first, because a replaced node can't reach one. The ID comparison doesn't
+    // repeat the filter above, which lets a roster through if either side has no ID (version
+    // 0.7.0).
     let credibility = |roster: &&Roster| {
         let agreeing = rosters
             .iter()
@@ -190,6 +196,10 @@ pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
 }
 
 /// Requests a freshly signed node list from every trusted node.
+///
+/// The nonce keeps an old list from being replayed. A second pass asks at the addresses to which
+/// those lists say that trusted nodes have moved, because a move is accepted only once the node has
+/// responded there.
 pub(crate) async fn signed_lists(record: &ConnectionRecord) -> Result<Responses> {
     let mut nonce = [0; 32];
     getrandom::fill(&mut nonce).map_err(ExitError::io)?;
@@ -253,6 +263,9 @@ impl MembershipWatch {
     }
 
     /// Finishes only if the node reports a change.
+    ///
+    /// This is a long poll, which returns 200 for a change and 204 otherwise. Finishing on an error
+    /// would let a dead node end every wait at once.
     async fn watch(&self, node: &Node) -> NodeName {
         let url = format!(
             "http://{}/membership/changes?voters={}",

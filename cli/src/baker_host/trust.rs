@@ -6,6 +6,11 @@
 //!
 //! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed
 //! it. A trusted node keeps its address until it has responded at the new one.
+//!
+//! This keeps one compromised node from redirecting the baker. The majority is counted among the
+//! recorded nodes rather than the listed ones, because a forged list could otherwise supply its own
+//! voters. Each accepted list becomes the trusted set for the next change. After a recovery, no
+//! such majority exists, and the operator must run `quorate connect ADDRESS`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,6 +48,10 @@ pub(crate) enum Refusal {
 }
 
 /// Returns the list that a majority of the trusted nodes have signed.
+///
+/// Votes are counted by identity key, so a node that responds at several addresses counts once.
+/// Unproven moves are undone before the lists are compared, so that nodes that disagree only about
+/// an unusable address still vote for the same list.
 pub(crate) fn decide(
     record: &ConnectionRecord,
     responses: &Responses,
@@ -138,6 +147,8 @@ impl Responses {
         record: &ConnectionRecord,
     ) -> Result<(Fingerprint, &NodeList), &'static str> {
         let signed = match node.fingerprint {
+            // The signature identifies the node, so one that has moved can vote from its new
+            // address.
             Some(pinned) => self
                 .0
                 .values()
@@ -160,6 +171,8 @@ impl Responses {
         {
             return Err("belongs to a different cluster");
         }
+        // An accepted list becomes the trusted set. An empty one could never reach a majority
+        // again, and an unpinned node would give a vote to whoever responds at its address.
         if list.nodes.is_empty() || list.nodes.iter().any(|node| node.fingerprint.is_none()) {
             return Err("sent an incomplete list");
         }

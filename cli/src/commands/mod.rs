@@ -180,6 +180,8 @@ pub fn main() -> ExitCode {
         Command::Worker => worker::run(file),
         Command::Pkcs11Module => return hsm::child::main(),
     };
+    // Discard the unread rest of any pasted secret, even after an error, or the shell would read
+    // it.
     prompt::finish();
 
     if let Err(error) = result {

@@ -79,6 +79,9 @@ pub fn check(current: &KeyReports, steps: &[Step]) -> Result<(), String> {
 }
 
 /// Rebuilds enough of the replicated state to rehearse key commands.
+///
+/// It assumes the newest log format, because the cluster activates a format when a command needs
+/// it. A rehearsal therefore can't tell that a node is too old for a command.
 pub(super) fn to_state(current: &KeyReports) -> State {
     let enrolled = current.keys.iter().filter_map(|report| {
         let enrolled = report.enrolled.as_ref()?;

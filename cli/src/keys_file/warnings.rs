@@ -11,6 +11,10 @@ use super::plan;
 use crate::ui::output;
 
 /// Returns the warnings that would apply after these commands and don't apply already.
+///
+/// Warnings are compared by their text. In the checks below, `reports` always describes the keys
+/// before the commands, so the `dropped_*` checks find nothing in the first pass. A command that
+/// would be refused is ignored here, because committing it reports the refusal.
 pub fn caused_by<'a>(
     reports: &KeyReports,
     commands: impl IntoIterator<Item = &'a OperatorCommand>,

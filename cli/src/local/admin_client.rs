@@ -142,6 +142,8 @@ impl AdminClient {
 
     /// Returns whether the node was started with these keystores and can still open their files.
     pub async fn can_open_key_files(&self, keystores: &[KeystoreConfig]) -> Result<bool> {
+        // The node only compares this text with the `Debug` output of its own keystores. If another
+        // version formats them differently, it answers no, and the caller opens the files itself.
         self.post("/keys/files", &format!("{keystores:?}")).await
     }
 

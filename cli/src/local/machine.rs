@@ -168,6 +168,7 @@ impl Machine {
     /// returns its new location.
     pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>> {
         self.stop().await?;
+        // The task doesn't report where it moves the old node, so predict the name before it runs.
         let old = disk::first_unused_path(&self.config()?.data_dir.join("old-node-"));
         Task::CreateNode(members.to_vec()).run::<()>(&self.config_file)?;
         self.start().await?;

@@ -55,7 +55,8 @@ fn switch_user_prefix(user: Uid) -> Vec<String> {
             .into();
     }
 
-    // `runuser` needs an account, which the owner of a container's volume often lacks.
+    // `runuser` needs an account, which the owner of a container's volume often lacks. Such a user
+    // has no group either, so use 65534 (`nogroup`) rather than keep root's.
     let set_user = format!("--reuid={user}");
     ["setpriv", &set_user, "--regid=65534", "--clear-groups"]
         .map(str::to_owned)

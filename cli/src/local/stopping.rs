@@ -8,6 +8,11 @@
 //!
 //! **Invariant:** every command that stops a baker or signer, whether we run it or only print it,
 //! comes from here.
+//!
+//! Signers get stricter tests than bakers. A baker is stopped only until it's started again, so
+//! only what is running now matters. A signer's unit is disabled for good, because the signer could
+//! double sign if it came back. We must therefore also consider what else that unit would start at
+//! the next boot, and which stopped units would start the signer again.
 
 use std::collections::BTreeSet;
 use std::iter::successors;

@@ -3,6 +3,11 @@
 //! A level or round is *closed* if it counts as signed, and a watermark without a round closes its
 //! whole level. Some signers *misread* the level of tz4 attestations, so we compare those
 //! watermarks with a *trusted* level, which that bug can't have affected.
+//!
+//! A watermark that is too low allows double signing, and one that is too high can never be
+//! lowered. We therefore neither skip nor import an implausible one: it is an error until the
+//! operator enters a replacement. A manual watermark never displaces a plausible one. Both are
+//! imported, and the higher one applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,6 +140,9 @@ impl GatheredWatermarks {
 
 /// Derives the first level that can be signed on each imported chain: the highest imported level,
 /// or the next one if all of its rounds are closed.
+///
+/// If message types tie at that level, one with open rounds wins (`true` sorts last). That is safe
+/// because each type's own watermark still applies, and it lets the baker finish the level.
 pub fn first_levels(imports: &[ImportedWatermark]) -> Result<Chains, String> {
     let imported = imports
         .iter()
@@ -245,6 +253,8 @@ fn covers(imports: &[ImportedWatermark], chain: ChainId, kind: Kind) -> bool {
 }
 
 /// Returns the highest level on each chain that can't have been misread.
+///
+/// Other keys' watermarks count too, because we only need to know roughly where the chain was.
 fn trusted_levels(
     sources: &[(String, Vec<ForeignWatermark>)],
     manual: &[ImportedWatermark],

@@ -60,6 +60,8 @@ pub(super) fn suspicion(
             "it is far from the other watermarks, whose highest level is {trusted_level}"
         ));
     }
+    // A misread level can land near the trusted one by chance. This also rejects one genuine level
+    // in 65,536, which the operator must then enter manually.
     if watermark.level & LOW_HALF == 0 {
         return Some("it is a multiple of 65536, which suggests a misread level".to_owned());
     }

@@ -138,6 +138,8 @@ impl WatermarkFile {
 
             let theirs = (stored_level, stored_round);
             let ours = (i64::from(level.get()), i64::from(round.get()));
+            // Overwriting would lower a watermark. Silently keeping it would hide either a second
+            // signer or a misread level, which could keep octez-signer from signing.
             if theirs > ours {
                 return Err(format!(
                     "{file}: the watermark for {key} on {chain} (level {stored_level}) is ahead \

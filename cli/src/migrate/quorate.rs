@@ -92,6 +92,10 @@ pub fn watermarks(
     let mut imported = Vec::new();
     for key in &backup.keys {
         let watermarks = key.effective_watermarks();
+        // Both are needed: an enabled key keeps signing, and a node without a quorum may have
+        // missed that the key was enabled again. Otherwise, the file can't tell us how far the key
+        // got, so we rely on the operator's first level, and reject only one that is clearly too
+        // low.
         let is_final = backup.confirmed && !key.enabled;
         let is_safe = is_final || chains.is_some_and(|chains| starts_above(chains, &watermarks));
         if keys.contains(&key.public_key_hash) && !is_safe {

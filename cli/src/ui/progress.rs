@@ -65,6 +65,8 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if let Some((updates, thread)) = self.display.take() {
+            // Closing the channel ends the thread. Join it before `suspend` erases the spinner, or
+            // it could draw another one.
             drop(updates);
             thread.join().ok();
             suspend(|| IS_WAITING.store(false, Ordering::Relaxed));

@@ -79,6 +79,9 @@ impl Drop for SilentTerminal {
 
 /// Prompts for a secret, and reads until the input pauses at the end of a line. If `continues` says
 /// that the text is incomplete, this prompts for the rest.
+///
+/// A newline alone can't end the input, because a pasted file has several. An empty answer to the
+/// second prompt returns the text as it is, so that the operator can get out of the loop.
 pub(crate) fn secret(
     question: &str,
     continues: impl Fn(&str) -> bool,
@@ -132,6 +135,8 @@ pub(crate) fn secret(
             Some(BACKSPACE | DELETE) => pop_character(&mut bytes),
             Some(CTRL_U) => bytes.clear(),
             Some(byte) => {
+                // Once the buffer is full, keep overwriting its last byte. Failing now would leave
+                // the rest of the paste to the shell, and we still need to see its final newline.
                 bytes.truncate(SECRET_BYTES_MAX - 1);
                 bytes.push(if byte == b'\r' { b'\n' } else { byte });
             }

@@ -189,6 +189,9 @@ impl Program {
         Some(program)
     }
 
+    /// Recognizes the program that a unit would start. Any word can be the executable here, because
+    /// `ExecStart=` may wrap it in a shell or a container tool. The result has no `service` until
+    /// it has passed through `in_unit`.
     pub(super) fn from_unit(unit: &Unit) -> Option<Self> {
         let invocation = Invocation::from_unit(unit)?;
         let kind = Kind::detect(&invocation.argv, invocation.argv.iter())?;
@@ -398,6 +401,9 @@ impl Program {
         !self.is_baker && signers.iter().any(|signer| self.listens_at(signer))
     }
 
+    /// Uses the best evidence available: the socket path, then the process's open ports, then the
+    /// port on its command line, and finally a guess. A match exempts the program from the search
+    /// for old signers, so we never guess about a running one.
     fn listens_at(&self, signer: &SignerAddress) -> bool {
         let address = self.address();
         if let Some(address) = &address

@@ -57,7 +57,8 @@ pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be
     /// ruled out.
     pub(crate) conflicting_signers: Vec<String>,
-    /// Listeners that could be signers, but don't report any of the keys.
+    /// Listeners that could be signers but don't report any of the keys, and signer programs that
+    /// have or may have a key but weren't seen serving it.
     pub(crate) unidentified_listeners: Vec<String>,
 }
 
@@ -119,6 +120,10 @@ impl LocalNode {
 
 /// Searches the `named` addresses, the signers among `programs`, and the usual signer ports. The
 /// signers that the local node itself uses are left out.
+///
+/// It probes addresses first and reads wallets second, because a response proves that a signer
+/// serves the key, whereas a wallet shows only that it could. A named address is always probed,
+/// because an unclear answer from it must block the activation.
 pub(crate) async fn search<'a>(
     programs: &'a [Program],
     named: &[OldSigner],
@@ -233,6 +238,10 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
 }
 
 impl Scan {
+    /// Separates the findings that block an activation from those that only deserve a warning.
+    ///
+    /// An unclear answer blocks only at a named address, where the operator has told us that there
+    /// was a signer. At an address that we guessed, it could come from any program.
     pub(crate) fn from_detected(
         detected_signers: &[DetectedSigner<'_>],
         named: &[OldSigner],

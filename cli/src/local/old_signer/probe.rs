@@ -124,6 +124,8 @@ impl OldSigner {
         Ok(Probe::LacksKeys)
     }
 
+    /// Returns `false` only if the address is known to be closed. An unreachable host is an error,
+    /// because a signer that we can't reach may still be serving its baker.
     async fn is_listening(&self) -> Result<bool, String> {
         let unreachable = |error| format!("cannot be reached ({error})");
         let (connected, is_local) = match self {
