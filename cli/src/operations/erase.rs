@@ -2,6 +2,10 @@
 //!
 //! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. `status.removal`
 //! is another node's claim that the cluster has carried on without this one.
+//!
+//! The order of the steps matters. The node stops before its final backup, so that the backup
+//! covers everything that it has stored. Passwords are deleted after the keys that they protect,
+//! and `node.toml` goes last, because a second run needs it to find whatever is left.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -103,6 +107,11 @@ fn may_be_member(machine: &Machine, config: &Config) -> bool {
 ///
 /// We never start a stopped node to find out, because its cluster may have been recovered
 /// elsewhere, and both clusters could then sign.
+///
+/// A node is plainly unneeded if it is in no cluster or has no enabled key, and plainly needed if
+/// it has both a quorum and an enabled key. That leaves a node that is stopped or has no quorum. It
+/// may have been replaced, or it may be the last survivor that a recovery needs, and it can't tell
+/// which. A person must then decide, unless there is proof that the key signs without it.
 async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> Result<()> {
     // Wait for the status first: a node that has just started may be about to learn that it was
     // removed.

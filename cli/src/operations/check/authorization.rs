@@ -22,6 +22,7 @@ pub(super) async fn check(
     client: &WalletClient<'_>,
     keys: &[&RosterKey],
 ) {
+    // The callers have already probed this URL, and report it if it is down.
     let Ok(listed) = get(&format!("{url}/authorized_keys"), None).await else {
         return;
     };

@@ -216,6 +216,9 @@ impl BakerCheck<'_> {
         }
     }
 
+    /// Checks that a wallet can bake, unless it isn't meant to: its baker has been superseded, or
+    /// nothing suggests that it has one, as with a wallet for voting. Skipping those is safe,
+    /// because `WalletCheck` has already checked that they don't bypass Quorate.
     async fn check_wallet(&self, report: &mut Report, client: &WalletClient<'_>) {
         let frontend = self.evidence.frontend;
         let requested = client.requested_keys(frontend, self.keys);
@@ -295,6 +298,8 @@ struct WantedKey {
     has_successor: bool,
 }
 
+/// Every key that is due must have a successor. So must at least one key, or a wallet whose keys
+/// are all still pending would count as superseded although nothing has replaced it.
 fn are_taken_over(keys: &[WantedKey]) -> bool {
     keys.iter().any(|key| key.has_successor)
         && keys.iter().all(|key| key.has_successor || !key.is_due)

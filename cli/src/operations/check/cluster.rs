@@ -185,6 +185,7 @@ impl Cluster<'_> {
             // Watermarks that a quorum confirms after we read the chain cover everything that we
             // signed.
             let export = self.node.watermarks().await?;
+            // Unconfirmed watermarks may lag, which would make our own attestation look foreign.
             if !export.confirmed {
                 return Ok(());
             }

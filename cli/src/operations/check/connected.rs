@@ -9,6 +9,10 @@
 //! is one running baker, whose keys are *stale* if its wallet has changed since it started. A
 //! `RosterKey` is a node's description of an enabled key: `attested` lists recent levels, newest
 //! first, and `bakers` has the last level signed for each authorized key.
+//!
+//! A correct wallet proves nothing, because a baker reads its keys only at startup and may still be
+//! signing without Quorate. Only a recent signature that no other baker could have requested shows
+//! that it is connected. Doubtful evidence is therefore reported as unconfirmed.
 
 use std::time::Duration;
 
@@ -132,6 +136,8 @@ impl Evidence<'_> {
         report.extend(unloaded_pending_key(instance));
     }
 
+    /// Narrows the evidence from a wallet to one running baker, by downgrading a signature that
+    /// could have been for another baker on this host.
     fn signatures_for(&self, instance: &BakerInstance<'_>, key: &RosterKey) -> Option<Signatures> {
         let signatures = signatures(Some(instance.client), key, self.nodes)?;
         let Signatures::ForThisHost { age_s } = signatures else {
@@ -143,7 +149,9 @@ impl Evidence<'_> {
             .iter()
             .any(|other| instance.is_indistinguishable_from(other, key));
         // The signature may also have been for a baker that has exited. The sign of that is a
-        // wallet whose watermark keeps rising without the cluster.
+        // wallet whose watermark keeps rising without the cluster. A connected baker's wallet is
+        // briefly ahead too, because Octez stores each level before it asks, so this counts only
+        // after two block times without a signature.
         let has_moved_on = instance.has_stale_keys()
             && age_s > 2 * BLOCK_TIME_S
             && instance.client.wallet.highest_requested_level(key.key)
@@ -321,7 +329,9 @@ fn state_of(instance: &BakerInstance<'_>, frontend: &Frontend) -> BakerState {
     }
 }
 
-/// Returns `None` for a key that isn't expected to sign.
+/// Classifies a key's recent signatures by whom they were for. Returns `None` to leave out a key
+/// that says nothing about the baker: one that has been replaced, or one that is silent but isn't
+/// expected to attest. A single key can decide the verdict, so such a key could distort it.
 fn signatures(
     client: Option<&WalletClient<'_>>,
     key: &RosterKey,
@@ -372,6 +382,11 @@ pub(super) fn is_due(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool
 }
 
 /// Returns how many seconds ago a key last signed for this baker.
+///
+/// There are two sources. The nodes remember when they signed for this host's IP address, which is
+/// all we have without a wallet or authentication. Otherwise, the level signed for the wallet's
+/// authorized key refines that: a missing or old level shows that the signatures were for someone
+/// else, and a current one can stand in for an address that the nodes have forgotten.
 fn signed_s(
     client: Option<&WalletClient<'_>>,
     key: &RosterKey,

@@ -29,6 +29,10 @@ use crate::local::old_signer::NO_KEY;
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(3);
 
 /// Returns whether Quorate responds at the load balancer.
+///
+/// The checks narrow down from the frontend to the node list, the ports and each node's readiness.
+/// The last step skips the nodes that are unreachable or missing from the load balancer, so that
+/// each cause is reported once. Every probe passes `true`, because a connection is always managed.
 pub(super) async fn check(
     report: &mut Report,
     machine: &Machine,

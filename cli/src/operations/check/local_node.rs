@@ -47,6 +47,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
         invalid_config,
     );
 
+    // The check above has already reported a configuration that can't be loaded.
     let config = machine.config().ok()?;
     let status = machine.status().await.ok();
     if status.is_none() {
@@ -99,6 +100,9 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 ///
 /// A wrong setting or password can look like damaged data, so this advises replacing the node only
 /// if the caller has verified its setup.
+///
+/// The causes that we can observe right now come first, because each has its own fix. The last exit
+/// error is the fallback, since it says nothing about a node that is hung or was never created.
 pub(crate) fn diagnose_outage(
     machine: &Machine,
     config: &Config,

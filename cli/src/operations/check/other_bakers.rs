@@ -63,6 +63,11 @@ fn duplicate(bakers: [&BakerInstance<'_>; 2]) -> Finding {
 
 /// Points out every process, container and stopped unit that could hold a baker whose wallet we
 /// haven't seen.
+///
+/// A *suspect* gets a finding, and anything *unchecked* only a note. If the intended baker is
+/// missing, it may well be one of these, so even a disabled unit is a suspect. If it is present,
+/// only a unit that would visibly start another baker at boot is. If the operator has just named
+/// its wallet, nothing is, because naming the wallet is the fix that the finding would suggest.
 pub(super) fn check_hidden(
     report: &mut Report,
     inventory: &HostInventory,

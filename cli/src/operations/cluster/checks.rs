@@ -62,7 +62,9 @@ pub(crate) fn confirm_stranding(
         return Ok(());
     }
 
-    // Load balancers are recognized by their health checks, so per-node probes must be left out.
+    // Load balancers are recognized by their health checks, so a per-node probe looks like one that
+    // knows a single node. If every node has such a checker, we take them all for probes, because
+    // every removal would otherwise seem to strand a baker.
     let stranded: Vec<_> = status
         .load_balancers
         .iter()

@@ -51,6 +51,8 @@ pub(super) async fn select(
     let record = &mut connection.record;
     record.cluster_id = new.id;
     record.nodes = roster.nodes.iter().map(Node::from).collect();
+    // The roster lists only enabled keys. While there are none, keep the recorded ones: an empty
+    // set means "unknown", which would make it easier for another cluster to take this slot.
     if !new.keys.is_empty() {
         record.keys = new.keys;
         record.chains = new.chains;
@@ -133,6 +135,11 @@ pub(super) async fn start(
 }
 
 /// Finds out whether an existing load balancer's cluster is still running, or still needed.
+///
+/// There are three outcomes. A *running* cluster has a quorum and keys on nodes of its own, so only
+/// a cluster with all of those keys may take its load balancer. An *unused* one is unreachable and
+/// no wallet points at it, so even an unrelated cluster may. Anything in between might come back,
+/// and is identified by its recorded keys together with those that the wallets request from it.
 async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
     let listen = old.record.listen;
     // Ask only at the addresses that the new cluster hasn't taken over.

@@ -62,6 +62,8 @@ impl<'a> Change<'a> {
             imports.push((client.alias_for(key.key), key.key));
         }
 
+        // Octez uses one authorized key for all requests, so a wallet that any of the baking keys
+        // accepts needs no new one. A threshold key must stay with its one existing baker.
         let mut create_authorized_key = None;
         if target.is_only_baker
             && !target

@@ -153,6 +153,13 @@ impl Connect {
         errors.into_iter().reduce(merge).map_or(Ok(()), Err)
     }
 
+    /// Connects this host to one cluster, in three stages.
+    ///
+    /// 1. Choose the load balancer and the wallets, and refuse an unsafe second baker. This comes
+    ///    before anything is written, because a running baker may use the load balancer at once.
+    /// 2. Start the load balancer. Octez fetches the public key through it during an import.
+    /// 3. Switch the wallets, but only if a node responds through it. Otherwise, we would stop a
+    ///    working baker with nothing to switch it to, so we just let the final check report why.
     async fn connect(
         &self,
         machine: &Machine,
@@ -176,6 +183,8 @@ impl Connect {
         // error is raised later.
         let targets = target::assign_keys(&wallets.clients, roster, &self.key);
         connection.record.wallets.retain(|dir, _| dir.exists());
+        // A recorded wallet counts as known in the next run, so recording a guess would let that
+        // run disable the old signer.
         if let Ok(targets) = &targets
             && !wallets.is_guess
         {

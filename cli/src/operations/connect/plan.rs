@@ -133,6 +133,10 @@ impl Plan {
     }
 
     /// Asks for confirmation, runs the commands, and requests a test signature with each wallet.
+    ///
+    /// The imports are verified before any baker starts, so that none runs with a key that a node
+    /// has swapped. A failed test is only a finding, because the wallets have been switched by
+    /// then.
     pub(super) fn apply(self, prompt: Prompt, report: &mut Report) -> Result<()> {
         script::confirm(&[&*self.changes, &self.starts].concat(), prompt)?;
         script::run(&self.changes, &self.starts)?;

@@ -7,6 +7,9 @@
 //! key, `bakers` has the last level signed for each authorized key, and `attested` lists recent
 //! levels, newest first. A `WalletClient` is a wallet (an Octez base directory) together with its
 //! bakers.
+//!
+//! Here, `key` is always a baking key. A wallet's *credentials* are its authorized keys or, if
+//! authentication is off, nothing at all, in which case all wallets look alike to the cluster.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -80,6 +83,13 @@ pub(super) async fn check(
 }
 
 /// Explains why this wallet must not bake with a key that is already in use.
+///
+/// A wallet can be a second baker in two ways. It is a *newcomer* if the cluster hasn't signed for
+/// its credentials, and a *copy* if someone else is baking with them. If it is neither, we take it
+/// for an existing baker that is reconnecting.
+///
+/// The obstacles that apply to any second baker come first, because a new authorized key wouldn't
+/// remove them. Past those, only a copy is refused: the cluster can tell a newcomer apart.
 async fn refusal(
     client: &WalletClient<'_>,
     key: &RosterKey,
@@ -146,6 +156,8 @@ fn how_to_replace_copied_key(client: &WalletClient<'_>, key: &RosterKey) -> Stri
 
 /// Returns the last level that the cluster signed for a client with this wallet's credentials.
 fn last_level(client: &WalletClient<'_>, key: &RosterKey) -> Option<Level> {
+    // Without a record of who asked, as when authentication is off, every attestation could have
+    // been this wallet's. `ZERO` stands for an unknown level, since `None` would mean a newcomer.
     if key.bakers.is_empty() && client.is_authorized_for(key) {
         return Some(key.attested.first().copied().unwrap_or(Level::ZERO));
     }
@@ -158,6 +170,10 @@ fn last_level(client: &WalletClient<'_>, key: &RosterKey) -> Option<Level> {
 }
 
 /// Returns whether another wallet is baking with this wallet's credentials.
+///
+/// The cluster can't tell copies apart, so we look for a signature that this wallet can't have
+/// requested: one above its own watermark, or one that appears while it is unable to bake. If this
+/// wallet could account for the signatures, it gets the benefit of the doubt.
 async fn bakes_elsewhere(
     client: &WalletClient<'_>,
     key: &RosterKey,
@@ -182,7 +198,8 @@ async fn bakes_elsewhere(
     }
 
     // This wallet can't be baking now, but it may have been until a moment ago. Only another baker
-    // can make the level rise further.
+    // can make the level rise further. Waiting until two block times after the last attestation
+    // covers the next level, with one to spare.
     let wait = Duration::from_secs((2 * BLOCK_TIME_S).saturating_sub(key.attested_s.unwrap_or(0)));
     let _progress = Progress::countdown("Checking whether another baker is using the key", wait);
     let started = Instant::now();

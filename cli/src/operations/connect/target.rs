@@ -31,6 +31,11 @@ pub(super) struct Target<'a> {
 
 /// Assigns the cluster's keys to the wallets. `named` are the keys that the baker must get in any
 /// case.
+///
+/// Every wallet gets the keys that it already has or needs. A key that no baker here uses could be
+/// another baker's, so it is added (as `missing`) only if it is named or the choice is obvious, and
+/// only to the host's one baker. If no baker here uses any of the keys (`is_new`) and none can be
+/// added, there would be nothing to connect, so we ask for `--key` or `--base-dir`.
 pub(super) fn assign_keys<'a>(
     clients: &'a [WalletClient<'a>],
     roster: &'a Roster,

@@ -143,6 +143,8 @@ impl Tally {
                 };
                 self.longest_gap = self.longest_gap.max(Some(gap));
             }
+            // This node may have served the skipped level just before the pause. The caller settles
+            // that with `check_unobserved_levels` once the node has resumed.
             2 if is_first => self.unobserved.push((key, expected_level)),
             _ => return Err(missed(expected_level)),
         }
@@ -151,6 +153,10 @@ impl Tally {
         Ok(())
     }
 
+    /// Returns `None` while the drill should continue. An overdue key is checked first, so that the
+    /// other keys' attestations can't hide it. For the same reason, passing early requires every
+    /// regular key to have reached the newest level. At the time limit, one attestation is enough,
+    /// because a small baker may have had no further rights.
     fn verdict(&self, now: Duration) -> Option<Result<(), String>> {
         for last in self.regular_keys.values() {
             if now.saturating_sub(last.at) > ATTESTATION_GAP_MAX {

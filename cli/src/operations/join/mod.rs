@@ -52,6 +52,12 @@ impl Join {
         next_steps::show_status_page(machine)
     }
 
+    /// Retiring this machine's previous node can't be undone, so `create_node` runs only once the
+    /// inviter has accepted the code and the checks have passed. Registering comes last, because it
+    /// lets the inviter add the node, and setting up a keystore can restart it.
+    ///
+    /// A repeated command must not retire the node that the first one created. We recognize that
+    /// node by its registration while the invitation is valid, and by its membership afterward.
     async fn join(&self, machine: &Machine) -> Result<()> {
         let inviter = InviterClient::parse(&format!("{} {}", self.inviter, self.code.join(" ")))?;
         let source_ip = inviter.source_ip().await?;

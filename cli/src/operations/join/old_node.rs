@@ -2,6 +2,10 @@
 //!
 //! Retiring a node sets its data aside permanently, to make room for a new one. `status.may_fail`
 //! is the cluster's fault tolerance, or `None` without a quorum.
+//!
+//! There are two checks. `check_can_leave` runs first, and only for a running node that isn't the
+//! inviter's peer. `confirm_retiring` runs just before any node is replaced, when the inviter's
+//! response shows which nodes its cluster is keeping.
 
 use node::exit::ExitError;
 use node::peers::invitation::JoinResponse;
@@ -72,6 +76,8 @@ pub(super) async fn confirm_retiring(
         )?;
     }
 
+    // Whichever cluster it is in, a running node may be part of a quorum that would be lost with
+    // it. That can't happen if it is stopped, alone or already without a quorum.
     let Ok(status) = machine.status().await else {
         return Ok(());
     };
@@ -105,6 +111,9 @@ async fn is_expendable(machine: &Machine, response: &JoinResponse) -> Result<boo
         Ok(_) => node.watermarks().await?,
         Err(_stopped) => match machine.export_disk() {
             Ok(export) => export,
+            // A node that was removed or is damaged can never vote again. Any other error may be
+            // temporary, so we then assume that a cluster needs it unless its identity says
+            // otherwise.
             Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => return Ok(true),
             Err(_) => {
                 let cluster = DataDir::cluster_at(&data_dir);

@@ -50,7 +50,9 @@ pub(crate) async fn apply(
         adjust_first_levels(config, &node, &reports, &mut wanted).await?;
     }
 
-    // Stop at the first refusal, because each step builds on the ones before it.
+    // Stop at the first refusal, because each step builds on the ones before it. `reports` is still
+    // the state that the operator confirmed, so its generations make the cluster refuse a step for
+    // a key that has changed since.
     for step in plan::plan(&reports, &wanted) {
         let _progress = Progress::start(COMMITTING);
         clearance.propose(&node, step.command).await?;

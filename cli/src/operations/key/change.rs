@@ -173,6 +173,8 @@ impl KeyChange {
                 let mut chains = enrolled.policy.chains.clone();
                 let notice = period.begin(key, enrolled, &mut chains)?;
 
+                // Commit the new first level while the key is still disabled, so that it can't sign
+                // in between. That edit uses up one generation.
                 if chains != enrolled.policy.chains {
                     let edit = Box::new(Edit {
                         chains: Some(chains),

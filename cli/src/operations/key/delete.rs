@@ -125,6 +125,7 @@ async fn check_shares_can_sign(
 /// Makes the running node drop the deleted keys, and verifies that it has.
 async fn unload(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<()> {
     let _progress = Progress::start("Reloading the keystores");
+    // `false` doesn't retry rejected PINs, which could lock an HSM.
     node.reload(false).await?;
 
     let reports = node.keys().await?;

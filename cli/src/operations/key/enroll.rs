@@ -179,6 +179,7 @@ impl Enroll {
             };
             keys_file::add_defaults(&mut policy, hash, reports);
 
+            // Generation 0 says that the key must not be enrolled yet.
             let generation = reports.enrolled(hash).map_or(0, |key| key.generation);
             enrollments.push(Enrollment {
                 generation: self.generation.unwrap_or(generation),
@@ -228,6 +229,8 @@ impl Enroll {
         if steps.is_empty() {
             return Ok(Vec::new());
         }
+        // Each key is committed separately, so a refusal could leave only some of them enrolled. A
+        // single step needs no dry run, because its refusal changes nothing.
         if steps.len() > 1 {
             check_plan(node, reports, &steps).await?;
         }

@@ -3,6 +3,10 @@
 //! Another signer may have used the key while it wasn't enabled here. Setting the key's first level
 //! above the chain head skips anything that signer has signed, and gives the chain monitor time to
 //! notice if it is still running.
+//!
+//! After `ObservationPeriod::fetch`, callers use one method per key: `begin` for a disabled key
+//! that is being enabled, `raise_to_head` for a new key in a keys file, and `preserve` for a key
+//! whose chains that file changes. These only adjust `chains`, which the caller must then commit.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -259,6 +259,7 @@ fn check_compatible(
 /// Explains what the operator gives up by turning an existing key into a threshold key.
 fn warn_about_consequences(config: &Config, key: PublicKeyHash) -> Result<()> {
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    // Shares can be imported while the node is stopped, which only costs the second warning.
     let reports = runtime()?.block_on(node.keys()).unwrap_or_default();
 
     if !full_key_files(config, key).is_empty() {

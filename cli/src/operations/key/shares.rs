@@ -93,6 +93,10 @@ impl<'a> ShareDistribution<'a> {
     }
 
     /// Describes the next thing to fix on a node.
+    ///
+    /// The checks follow the order of the repair: get every member its share of a split that
+    /// matches the membership, and only then delete the full key and the old shares, which may be
+    /// what keeps the key signing until then. A node that is leaving needs no repair.
     pub(super) fn problem(&self, node: NodeId, names: &NodeNames) -> Option<String> {
         let report = self.nodes.get(&node)?;
         if !self.members.contains(&node) {

@@ -140,6 +140,13 @@ impl Split {
     }
 
     /// Creates `--out`, then writes the full key to a new file or counts this split in `source`.
+    ///
+    /// There are four cases, in this order:
+    ///
+    /// 1. A new key without `--whole-key` is stored next to the shares, as in version 0.6.0.
+    /// 2. With `--whole-key`, a new or existing key goes into that file.
+    /// 3. A key from a full key file (`source`) stays there, and only its counter changes.
+    /// 4. A key in Octez's format is left alone, because that format has no counter.
     fn store_full_key(
         &self,
         keys: &[SecretKey],

@@ -1,4 +1,12 @@
 //! Chooses the authorized keys, with which a baker authenticates its requests.
+//!
+//! Two kinds of key appear here. A *baking key* is one that the cluster signs with. Its policy
+//! lists its *authorized keys*, whose secrets stay in the bakers' wallets. An empty list turns
+//! authentication off.
+//!
+//! Octez fetches a single list of authorized keys for the whole cluster, and signs every request
+//! with the first one that it finds in its wallet. All the baking keys of one baker must therefore
+//! accept the same authorized key, and either every baker authenticates or none does.
 
 use node::admin::KeyReports;
 use node::exit::ExitError;
@@ -15,11 +23,15 @@ use crate::ui::{Prompt, output, prompt};
 const UNAUTHENTICATED: &str =
     "Request authentication is off: anyone who can reach a node can request signatures.";
 
-/// Chooses the authorized keys when the operator hasn't named any.
+/// Chooses the authorized keys for `baker.keys`, the baking keys that are about to be enrolled,
+/// when the operator hasn't named any.
 ///
-/// A key keeps the protection that it had in a local octez-signer. It also inherits from the keys
-/// that are already enrolled, because Octez fetches a single list for the whole cluster. We ask
-/// only for the cluster's first key.
+/// Except for a threshold key, the result combines two sources. The first is any local octez-signer
+/// with these baking keys, so that migrating doesn't drop their protection. The second is the
+/// cluster's existing policies, so that the baker can keep authenticating as it does now.
+///
+/// `predecessor` is the policy of a baking key that is already enabled for this same baker,
+/// normally its active consensus key.
 pub(super) async fn infer(
     reports: &KeyReports,
     baker: &Baker,
@@ -43,11 +55,15 @@ pub(super) async fn infer(
         .iter()
         .filter_map(|key| key.enrolled.as_ref())
         .collect();
+    // Ask only for the cluster's first baking key. After that, authentication is already on or off,
+    // and turning it on here would lock out the bakers that have no authorized key.
     if prompt.is_attended() && keys.is_empty() && enrolled.is_empty() {
         keys.extend(ask(baker).await?);
     }
 
-    // Prefer the baker's own previous key, since the others may belong to different bakers.
+    // A predecessor says exactly who bakes for this baker, even if its list is empty, and the other
+    // policies could only add other bakers' authorized keys. Without one, we can't tell which
+    // authorized key this baker has, so we accept all of the cluster's.
     if let Some(predecessor) = predecessor {
         keys.extend_from_slice(&predecessor.authorized_keys);
     } else {
@@ -62,6 +78,10 @@ pub(super) async fn infer(
 }
 
 /// Says who will be able to request signatures.
+///
+/// `is_deliberate` means that the operator has passed `--authorized-key`, perhaps as `none`, or is
+/// at the terminal to read this. Otherwise, a script may be leaving authentication off by accident,
+/// so an empty list gets a prominent warning.
 pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
     if !keys.is_empty() {
         // The operator pasted the public key, but other screens show its hash.
@@ -77,6 +97,8 @@ pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
     }
 }
 
+/// Returns whether a wallet lists one of the baking keys. An unreadable wallet doesn't count,
+/// because we search the whole machine and it may be unrelated.
 fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
     let hashes = baker.hashes();
     wallet
@@ -86,6 +108,11 @@ fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
         .any(|alias| hashes.contains(&alias.key))
 }
 
+/// Reads octez-signer's authorized keys from its base directory.
+///
+/// Failure is normal, because only a signer that uses authentication has this file. A damaged or
+/// unreadable file is skipped in the same way. If that leaves authentication off, `show` says so
+/// before anything is enrolled.
 fn read_from_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
     parse::authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
 }
@@ -107,6 +134,8 @@ async fn ask(baker: &Baker) -> Result<Option<PublicKey>> {
     .await
 }
 
+/// Returns `None` if the operator declines authentication. A baking key or the manager key is
+/// refused, because an authorized key's secret has to be on the baker host.
 fn parse_answer(text: &str, baker: &Baker) -> Result<Option<PublicKey>> {
     let key = parse::list_item::<PublicKey>(text).map_err(|error| {
         ExitError::failed(format!(

@@ -36,12 +36,22 @@ const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 
 /// Keys that are being prepared for enrollment. The old signer can keep baking in the meantime.
+///
+/// Nothing enforces the order of the steps, which is:
+///
+/// 1. `store_keys` or `with_new_keys` settles which baking keys the later steps apply to.
+/// 2. `choose_authorized_keys`, and then `note_if_irreversible`. Skipping the choice would leave
+///    authentication off.
+/// 3. `ask_if_old_signer_has_stopped` and, if it hasn't, `wait_for_old_signer`. A rotation skips
+///    both, because its keys have no old signer.
+/// 4. `enroll`, which runs the full preflight check regardless of the earlier answers.
 pub(crate) struct PendingEnrollment<'a> {
     machine: &'a Machine,
     octez_node: OctezNode,
     /// The baker, with only the keys to enroll.
     baker: Baker,
-    /// The policies that the new keys inherit from, starting with the active consensus key's.
+    /// The policies of this baker's keys that are already enabled, which the new keys inherit from.
+    /// Consensus keys come before companion keys, and active ones before pending ones.
     predecessors: Vec<Policy>,
     authorized_keys: Vec<PublicKey>,
     preflight: Preflight,
@@ -99,6 +109,8 @@ impl<'a> PendingEnrollment<'a> {
             .await
     }
 
+    /// `given` has the values of `--authorized-key`. An explicit `none` is a `None` entry, which
+    /// turns authentication off, whereas an empty slice leaves the choice to us.
     pub(super) async fn choose_authorized_keys(
         &mut self,
         given: &[Option<PublicKey>],

@@ -1,4 +1,8 @@
 //! Enrolls a baker's next consensus and companion keys, before they are registered on the chain.
+//!
+//! The order keeps an interruption harmless. Generated keys are saved to the operator's offline
+//! copy before the node stores them, so a second run can resume from that copy. They are then
+//! enrolled and sent to the other nodes. Registering them is left to the operator, and comes last.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;

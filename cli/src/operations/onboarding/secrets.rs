@@ -40,6 +40,11 @@ enum Need {
 impl KeySources {
     /// Obtains each of the baker's keys and `backup_keys` that this node lacks. Keys that the
     /// operator skips are removed from `baker`.
+    ///
+    /// The sources that need no question come first: `--signer`, the node's own keystores, and then
+    /// `--secret-key-file`. A resumed run therefore never asks for a key that it has stored. Files
+    /// that lack a key are an error only if it is active, because the baker can work without the
+    /// others for now.
     pub(crate) async fn store(
         &self,
         machine: &Machine,

@@ -71,8 +71,8 @@ pub(crate) async fn from_survivor(
     let old = OldCluster::new(exports)?;
     let keys = old.enabled();
 
-    // Everything that can refuse the recovery runs before this node leaves its cluster, which can't
-    // be undone.
+    // Run every check before this node leaves its cluster, which can't be undone. The peers are
+    // checked again after the questions, because one may have come back while they were open.
     let mut preflight = prepare(machine, &old, &octez_node, options.prompt).await?;
     check_peers_unreachable(machine).await?;
     let confirm = async || {
@@ -234,6 +234,9 @@ async fn prepare(
 }
 
 /// Creates the new cluster and enrolls the recovered keys in it.
+///
+/// The recovery files are archived only after `restore` has committed everything, because they are
+/// what makes an interrupted run resume as a recovery.
 async fn finish(
     machine: &Machine,
     old: &OldCluster,

@@ -36,6 +36,7 @@ pub(super) async fn apply(machine: &Machine, setup: &Setup) -> Result<()> {
     {
         check_baker(machine, octez_node, baker).await?;
     }
+    // `AssumeYes` tests a given URL without asking for a missing one, as only the first run asks.
     let ping_url = alerts::ping_url(setup.heartbeat_url.as_deref(), Prompt::AssumeYes).await?;
 
     let settings = [

@@ -49,6 +49,9 @@ impl Setup {
             guided::check_backups(&self.backups)?;
         }
 
+        // Read this before `first_run` writes the file. A generated `node.toml` without a node
+        // suggests lost data, so its cluster may still be running and we must not create another
+        // unasked.
         let was_set_up = settings::is_generated(machine);
         let mut answers = None;
         let mut has_moved = false;
@@ -92,6 +95,11 @@ impl Setup {
     }
 
     /// Recovers or enrolls the keys of a running node, and adds the other nodes.
+    ///
+    /// The node's state decides what happens to the backups. Without a quorum, they supplement its
+    /// own disk. Without keys, they are stored first, so that an interrupted run can't resume as a
+    /// plain setup that ignores the old watermarks. A cluster that has keys uses them for this run
+    /// only.
     async fn complete_cluster(
         &self,
         machine: &Machine,
@@ -134,6 +142,8 @@ impl Setup {
         }
 
         let deferred = keys::enroll_or_defer(machine, self, answers, extra_backups).await?;
+        // Enrolling creates the cluster. If that was deferred or skipped, we still need a cluster
+        // for the other nodes to join.
         machine.bootstrap_single().await?;
         grow::run(machine, self, deferred).await
     }

@@ -46,6 +46,8 @@ pub(super) async fn resume(machine: &Machine, setup: &Setup) -> Result<()> {
     create(machine).await
 }
 
+/// Starts the node if that is appropriate. `Unusable` leads to an offer to retire it permanently,
+/// so a failure to start that might be temporary is returned as an error instead.
 async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode> {
     if !machine.has_node() {
         return Ok(ExistingNode::Unusable {
