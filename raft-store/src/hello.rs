@@ -120,6 +120,9 @@ impl PeerRecord {
     /// Checks a status message against this record, and updates the record if it passes.
     ///
     /// A failed check changes nothing, so a restored peer can't gain trust by repeating itself.
+    ///
+    /// A delayed message from an intact peer can fail too, so the caller must rule out reordering
+    /// before it concludes that the peer has lost data.
     pub fn check(&mut self, hello: &Hello) -> Result<(), PeerCheckError> {
         if self.mutant_forgets_record(hello) {
             *self = Self {
@@ -153,6 +156,11 @@ impl PeerRecord {
             || (looks_wiped && mutant::active(Mutant::WipedDiskAccepted))
     }
 
+    /// Looks for anything that an intact peer can't have reported after the recorded values.
+    ///
+    /// A higher boot counter isn't enough, because a restored node can reach one by restarting
+    /// repeatedly. Its vote and log must also include what it reported before, since Raft's safety
+    /// depends on a node forgetting neither.
     fn compare(&self, hello: &Hello) -> Result<(), PeerCheckError> {
         let now = hello.fingerprint;
         if let Some(before) = self.fingerprint

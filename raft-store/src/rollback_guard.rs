@@ -4,6 +4,11 @@
 //! longer. The node therefore records the database's progress separately, and refuses to start if
 //! the database is behind that record. The guard is written in the background every [`INTERVAL`],
 //! so it adds no latency, but it can't detect the loss of writes made since its last update.
+//!
+//! The guard records only what is already durable, so an intact database can be ahead of it but
+//! never behind. It omits the end of the log, because Raft can legitimately truncate uncommitted
+//! entries. Those entries are covered by RocksDB's *sequence number* instead, which counts writes
+//! and therefore rises even with a truncation.
 
 use std::io;
 use std::path::Path;
@@ -87,6 +92,8 @@ impl RollbackGuard {
             });
         }
 
+        // Look for the entry itself, rather than comparing commit positions. The database syncs its
+        // position lazily, so it can lose that without having lost an entry.
         if let Some(committed) = self.committed {
             let guard = committed.to_string();
             if !log_contains(database.last, committed) {
@@ -115,6 +122,8 @@ impl RollbackGuard {
     /// Raises the guard to what is durable now. Returns whether anything has changed.
     pub(crate) fn update(&mut self, durable: &DurableExtent) -> bool {
         let before = (self.vote, self.committed, self.synced);
+        // The vote passed `check` at startup and only moves forward. The commit position is synced
+        // lazily, so after a restart the database's can be lower than the guard's.
         self.vote = durable.vote;
         self.committed = durable.committed.max(self.committed);
         self.synced = durable.sequence.max(self.synced);

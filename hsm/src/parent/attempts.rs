@@ -9,6 +9,15 @@
 //!    after one of our failures.
 //!
 //! A PIN is given up after three strikes. All other failures are retried indefinitely.
+//!
+//! The token's flag (`PinState::WrongTried`) says only that someone has tried a wrong PIN. For a
+//! PIN that has worked, the flag alone is therefore no strike, or another user's typo could make us
+//! give up during an outage. We read the flags before each login, so the effect of a failure
+//! becomes visible only at the start of the next one.
+//!
+//! The caller locks the token's history, calls `begin_login`, and logs in only if that succeeds. It
+//! then calls `record_failure`, or replaces the entry if the token clearly accepted or rejected the
+//! PIN. Strikes last only as long as this process, whereas the PIN store saves clear rejections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,6 +102,7 @@ impl LoginAttempts {
         token: &Token,
         was_accepted: bool,
     ) -> Result<(), HsmError> {
+        // Another process has logged in with this PIN, so it wasn't the cause of our failures.
         if was_accepted && !self.was_accepted {
             *self = Self::new(self.pin.clone(), true);
         }
@@ -104,6 +114,8 @@ impl LoginAttempts {
             return Ok(());
         };
 
+        // The token seems to have counted our last failure as a wrong PIN, whatever code it
+        // returned. That failure may already have a strike, so don't count it twice.
         if *pin_state_before == PinState::Fine && token.pin == PinState::WrongTried {
             self.suspect = true;
             self.strikes = self.strikes.max(1);
@@ -121,6 +133,7 @@ impl LoginAttempts {
             .retry_at
             .is_some_and(|retry_at| Instant::now() < retry_at)
         {
+            // Repeat the error instead of sleeping, because the caller holds the login locks.
             return Err(error.clone());
         }
         Ok(())

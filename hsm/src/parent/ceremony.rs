@@ -54,7 +54,8 @@ const FIND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Initializes the module's first blank token. An existing token is never wiped.
 ///
-/// The label must be 1 to 32 bytes long, and each PIN must be 4 to 255 bytes of text.
+/// The label must be 1 to 32 bytes long, and each PIN must be 1 to 255 bytes of text. The token can
+/// require a longer PIN.
 pub async fn initialize(
     launch: &LaunchConfig,
     module: &Path,
@@ -343,6 +344,11 @@ impl Ceremony {
 
     /// Changes the token, with the rollbacks and retries described in the module documentation.
     /// `request` receives the random ID to use for new objects.
+    ///
+    /// The rollback precedes the check for remaining attempts, so that the last attempt is cleaned
+    /// up too. A refusal skips it and relies on the module process's own cleanup, and a PIN error
+    /// skips it because it requires another login. If the operator chose the key's ID, the random
+    /// one is unused and the rollback deletes nothing.
     async fn try_change<T: DeserializeOwned>(
         &mut self,
         request: impl Fn(Vec<u8>) -> HsmRequest,

@@ -49,6 +49,8 @@ impl Connection {
 
     /// Runs a health check.
     pub(super) async fn check(&self, timeout: Duration) -> Result<(), HsmError> {
+        // This comes first because hung requests keep their permits, even after their callers have
+        // given up. The early return is then the only way to tell a hang from load.
         if let Some(error) = self.process.overdue() {
             return Err(error);
         }
@@ -91,6 +93,8 @@ pub(super) async fn connect(
         }
     }
 
+    // This can be a second login after an ambiguous failure above. `log_in` keeps count of those,
+    // and declines if the PIN must not be tried again yet.
     let (process, token) = load(&config, &pins).await?;
     log_in_and_find_keys(Arc::new(process), token, &config, &pins).await
 }

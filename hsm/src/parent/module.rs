@@ -2,6 +2,12 @@
 //!
 //! A background [`Supervisor`] owns the connection. Requests use whichever connection it has
 //! published last, and report failures back to it.
+//!
+//! A missed deadline can mean that the token is *busy* or *hung*. Replacing the process cures a
+//! hang, but would turn mere load into an outage. A request therefore has two time limits: the
+//! caller's deadline, which includes queuing for a session, and a hang timeout, which starts once
+//! the request has a session. Of the two, only the hang timeout, which `Process::overdue` reports,
+//! causes a reconnect.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -79,6 +85,8 @@ impl Module {
             let Some(public_key) = connection.keys.get(&key) else {
                 return Err(HsmError::unusable(format!("the token does not have {key}")));
             };
+            // A retry must wait for a newer connection, because the supervisor may not have
+            // withdrawn the failed one yet.
             last_connection = Some(connection.number);
 
             let permits = Arc::clone(&connection.permits);
@@ -130,6 +138,8 @@ impl Module {
     /// If the process that produced it is still in use, it is replaced, and every key has to pass
     /// its challenge again.
     pub fn report_bad_signature(&self, key: PublicKeyHash) {
+        // Blame the connection that signed, or several concurrent reports would each replace
+        // another process. Numbers start at 1, so the supervisor ignores the fallback of 0.
         let signed_by = self.signed_by.lock().get(&key).copied();
         let number = signed_by
             .or_else(|| Some(self.connection.borrow().as_ref()?.number))

@@ -69,6 +69,8 @@ impl DataDir {
         let directory = Directory::lock(path)?;
 
         let archive = archive_node(path)?;
+        // The mirror names the old node's fingerprint, so the new node would refuse to start with
+        // it.
         if let Some(mirror) = mirror
             && mirror.exists()
         {
@@ -82,6 +84,9 @@ impl DataDir {
     }
 
     /// Deletes the node in a directory, along with any archived nodes. Other files are kept.
+    ///
+    /// The node is archived first, which removes its identity before its data. An interrupted call
+    /// therefore can't leave a partial node that still starts.
     pub fn erase(path: &Path) -> Result<(), DataDirError> {
         let _locked = Directory::lock(path)?;
         archive_node(path)?;
@@ -99,6 +104,10 @@ impl DataDir {
     /// because it was given the wrong member list. Such a node can safely keep its key.
     ///
     /// Returns the node's fingerprint, or `None` if it must be replaced by a new node instead.
+    ///
+    /// A node that has voted or stored an entry could have counted toward a quorum, so it must not
+    /// start over under the same key. Any error also yields `None`, because replacing is the safe
+    /// choice when we can't show that the node is unused.
     pub fn leave_unused_cluster(
         path: &Path,
         mirror: Option<&Path>,

@@ -47,6 +47,9 @@ pub(super) fn read_guards(
 
 /// Takes the higher of each value from the guard and its mirror. Once a mirror has been written,
 /// its absence is an error.
+///
+/// The two files can differ even without a restore, because they are written one after the other.
+/// Each records only what was already durable, so the database must satisfy both.
 fn merge_mirror(guard: RollbackGuard, path: &Path) -> Result<RollbackGuard, DataDirError> {
     if !path.exists() {
         if !guard.mirrored {
@@ -77,6 +80,9 @@ fn merge_mirror(guard: RollbackGuard, path: &Path) -> Result<RollbackGuard, Data
 
 /// Guesses whether a file is missing because its volume isn't mounted. That is plausible if its
 /// directory is missing, empty or on the root file system.
+///
+/// The directory fails to open either way. The guess only decides whether the error counts as
+/// transient, and what the operator is advised to do.
 fn may_be_unmounted(file: &Path) -> bool {
     let dir = file.parent().unwrap_or(file);
     let Some((device, _inode)) = file_id(dir) else {

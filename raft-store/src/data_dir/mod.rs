@@ -20,6 +20,15 @@
 //! A *peer record* holds the highest values that a peer has reported, so that a restored or cloned
 //! peer can be detected.
 //!
+//! A node uses the directory in this order:
+//!
+//! 1. `open` locks it and loads the small files, which is enough to identify the node to its peers.
+//! 2. `bind` records the cluster, unless the node already belongs to one.
+//! 3. `open_store` checks the database against the rollback guard. Only then is the guard updated,
+//!    because an earlier update could erase the evidence of a rollback.
+//! 4. `close` writes the final guard. It comes after Raft's shutdown, so that it covers every
+//!    write.
+//!
 //! **Invariant:** only an explicit [`DataDir::create`] initializes a directory. [`DataDir::open`]
 //! fails if anything is missing, incomplete, foreign or corrupt, rather than assuming that the node
 //! has never signed.
@@ -95,6 +104,8 @@ impl DataDir {
         }
 
         let directory = Directory::lock(path)?;
+        // Convert first, because an interrupted conversion can leave the directory without an
+        // identity, which the next check would reject.
         legacy::convert(path, mirror)?;
         directory::check_initialized(path)?;
         // If the disk is full, this frees up space for the writes below.

@@ -58,6 +58,8 @@ impl PeriodicWriter {
 
     /// Raises the guard to what is durable now, and returns whether it has changed.
     fn update_guard(&mut self) -> io::Result<bool> {
+        // The commit position is normally saved with the next append, which may never come. The
+        // guard doesn't depend on this unsynced write, only on the committed entry itself.
         self.log.write_committed()?;
         Ok(self.guard.update(&self.log.durable()))
     }
@@ -66,6 +68,7 @@ impl PeriodicWriter {
         let Some(mirror) = &mut self.mirror else {
             return Ok(());
         };
+        // The mirror shares the guard's file format, but its peer records are never used.
         let no_peers = BTreeMap::new();
         mirror.write(&self.guard, &no_peers)
     }

@@ -34,6 +34,11 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
     Ok(health)
 }
 
+/// Updates the reserve, given the `free` bytes outside of it.
+///
+/// The thresholds are staggered so that our own actions can't make the disk alternate between full
+/// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than `FULL`, and is
+/// created only if at least `FULL` remains afterward.
 fn update_for(path: &Path, free: u64) -> DiskHealth {
     let reserve = fs::metadata(path).map(|file| file.len());
     if reserve.is_err() && free >= FULL.saturating_add(RESERVE_BYTES) {

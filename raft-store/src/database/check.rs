@@ -100,6 +100,9 @@ impl Inventory {
     }
 
     /// Checks that the vote, log, applied state and snapshot belong to the same history.
+    ///
+    /// `None` sorts before every log ID, so a missing part counts as empty. An older but consistent
+    /// database passes these checks; detecting that is the rollback guard's job.
     pub(crate) fn check(&self, database: &dyn Database) -> Result<(), StoreError> {
         let snapshot = database.snapshot()?.and_then(|(meta, _)| meta.last_log_id);
         let Self {
@@ -120,6 +123,8 @@ impl Inventory {
             )));
         }
 
+        // Purged entries can't be replayed, so their watermarks are lost unless a state covers
+        // them.
         if purged > applied.max(snapshot) {
             let problem = if snapshot.is_some() {
                 "ends before that entry"
@@ -132,6 +137,8 @@ impl Inventory {
             )));
         }
 
+        // The commit position is never written ahead of its entry, and a crash leaves a prefix of
+        // the writes. A position beyond the log therefore means that entries were lost.
         if committed > last.max(applied) {
             return Err(damaged(format!(
                 "entry {} is committed, but the log ends at {}",

@@ -9,6 +9,12 @@
 //!
 //! A *mutant* is a deliberate bug that the simulator must detect. None is active in production.
 //!
+//! Several positions are easy to confuse. `Bounds::last` moves when a write is queued, and the
+//! extent's `last` when it is synced. The commit position reaches the extent as soon as openraft
+//! reports it, and the `COMMITTED` row only with a later write, so that it costs no fsync of its
+//! own. *Truncating* removes uncommitted entries from the end of the log, whereas *purging* removes
+//! entries that a snapshot covers from its start.
+//!
 //! **Invariant:** openraft is told that an entry or a vote is stored only after it has been synced.
 
 use std::fmt::Debug;
@@ -176,6 +182,7 @@ impl Log {
         }
 
         let entries = self.read(reported.next_index().., usize::MAX)?;
+        // The previous process may have been killed between a truncation and its report.
         auditor.log_truncated(self.bounds.lock().last);
         auditor.entries_synced(entries.iter().map(AuditedEntry::new).collect());
         self.database.progress().set_auditor(auditor.clone());
@@ -255,6 +262,7 @@ impl Log {
             bytes = bytes.saturating_add(value.len());
             entries.push(entry);
         }
+        // If the limit ended the loop, there can be unread entries before the cached ones.
         if bytes <= limit {
             entries.extend(cached);
         }
@@ -406,6 +414,8 @@ impl RaftLogStorage<Types> for Log {
         let extent = *progress.extent();
         let end = {
             let mut bounds = self.bounds.lock();
+            // Unlike in `write_committed`, the committed entry can still be queued, because this
+            // batch follows it through the same queue.
             bounds.put_committed(&mut batch, extent.committed)?;
             bounds.last = bounds.last.max(last);
             for (entry, bytes) in to_cache {
@@ -451,6 +461,7 @@ impl RaftLogStorage<Types> for Log {
         {
             let mut bounds = self.bounds.lock();
             let end = upto.index.saturating_add(1);
+            // Deleting the rows can wait, because reads skip everything up to `purged`.
             let is_whole_log = bounds.last <= Some(upto);
             if is_whole_log || end.saturating_sub(bounds.first_row) >= PURGE_BATCH {
                 batch.delete(
@@ -462,6 +473,7 @@ impl RaftLogStorage<Types> for Log {
             }
 
             bounds.purged = Some(upto);
+            // A snapshot from the leader can reach beyond the log, which then continues from there.
             bounds.last = bounds.last.max(Some(upto));
         }
 

@@ -23,7 +23,8 @@ pub struct DurableExtent {
     pub vote: Option<Vote>,
     /// The last entry in the log. This decreases when uncommitted entries are truncated.
     pub last: Option<LogId>,
-    /// The last entry that is both committed and durable. This never decreases.
+    /// The last entry that is both committed and durable. This never decreases while the process
+    /// runs, but it is synced lazily, so it can be lower after a restart.
     pub committed: Option<LogId>,
     /// The sequence number of the last synced write. Only RocksDB reports one.
     pub sequence: Option<u64>,
@@ -70,6 +71,9 @@ pub(crate) struct Completion {
 }
 
 impl Progress {
+    /// Locks the raw extent, whose `committed` can name an entry that isn't synced yet. Use
+    /// `durable` for anything that goes to the rollback guard or a peer, because they treat the
+    /// later absence of that entry as data loss.
     pub(crate) fn extent(&self) -> MutexGuard<'_, DurableExtent> {
         self.extent.lock()
     }

@@ -108,7 +108,8 @@ impl Replica {
         deadline: Instant,
     ) -> Result<GrantDecision, CommitError> {
         // A node that can't read an entry shuts down, so the format must be agreed before it is
-        // used.
+        // used. Until then, we fall back to recording the signature, which only costs a second
+        // commit.
         let skips_record =
             mode == SignatureMode::Deterministic && self.state().format >= AUTO_MODE_FORMAT;
         let mutant_overrides_mode = mutant::active(Mutant::KeystoreDecidesMode);
@@ -168,6 +169,9 @@ impl Replica {
     ///     let _ = replica.permit(allowed, tokio::time::Instant::now()).await;
     /// }
     /// ```
+    ///
+    /// The entry changes no state. Committing it orders the request with the operator's commands,
+    /// so a deposed leader can't sign with a key that has since been disabled.
     ///
     /// # Errors
     /// Fails if the entry isn't known to be committed, in which case nothing may be signed.
@@ -241,6 +245,8 @@ impl Replica {
     /// a moment at which the entry is committed but the request isn't counted.
     fn ticket(&self) -> Ticket {
         let applied = self.state().applied().map_or(0, |id| id.index);
+        // The entry has no index yet, but it must follow everything that is already applied. A
+        // bound that is too low only makes an operator's command wait longer.
         self.outstanding.register(applied.saturating_add(1))
     }
 }

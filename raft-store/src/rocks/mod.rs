@@ -49,6 +49,9 @@ pub fn create(path: &Path) -> Result<(), StoreError> {
 ///
 /// If the WAL has an unreadable tail that is newer than `guard`, the tail is discarded first.
 /// RocksDB then replays the WAL into synced tables and starts a new WAL file.
+///
+/// The caller must still check the opened log against the guard, which is used here only to judge a
+/// torn tail. Only tests pass no guard.
 pub fn open(
     path: &Path,
     snapshot: &Path,
@@ -63,6 +66,8 @@ pub fn open(
         None => LogEnd::default(),
     };
     let (database, mut inventory) = load(path, snapshot)?;
+    // Prefer the number that we read from the WAL. RocksDB's own can come from its manifest, which
+    // can be ahead of the WAL and would then hide lost writes from the guard.
     inventory.sequence = wal_end.sequence.or(inventory.sequence);
     inventory.torn = wal_end.torn;
 

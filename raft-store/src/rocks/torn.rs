@@ -36,6 +36,8 @@ use crate::disk;
 use crate::rollback_guard::RollbackGuard;
 
 /// The size of the empty record that [`open`](super::open) writes at the start of a new log.
+///
+/// It consists of a fragment header (7), a sequence number (8) and a write count (4).
 const FIRST_RECORD_LEN: usize = 19;
 
 /// How the newest write-ahead log ends.
@@ -59,6 +61,7 @@ pub(super) fn truncate_torn_tail(
     let logs = wal::read_all(dir)?;
     check_gaps(&logs)?;
 
+    // Without a sequence number, nothing shows whether an unreadable tail had been synced.
     let Some(synced) = guard.synced else {
         return Ok(LogEnd::default());
     };
@@ -104,6 +107,8 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
     let mut expected = None;
     for pair in logs.windows(2) {
         let [older, newer] = pair else { continue };
+        // A log without readable records leaves `expected` as it is, so the next log must continue
+        // from the one before it. If there is none, we can't rule out a gap, and report one.
         if let Some(next) = older.readable.last.and_then(|last| last.checked_add(1)) {
             expected = Some(next);
         }
@@ -124,6 +129,18 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
 
 /// Determines whether the newest log has a torn tail. Trailing zeros count as unused space only if
 /// the records before them reach the guard's sequence number, `synced`.
+///
+/// A result without a torn tail doesn't mean that the database is intact, only that we discard
+/// nothing. RocksDB still checks the logs when it opens them, and the caller then compares the
+/// database with the guard. Likewise, a torn tail is only a candidate until it has passed
+/// `try_truncation_on_copy`. The cases are, in order:
+///
+/// 1. The log ends cleanly and reaches `synced`, which is the normal case.
+/// 2. Neither this log nor the previous one has a readable record. With no sequence number to
+///    compare, only the file's size can show that nothing was lost.
+/// 3. Truncating can't help, because nothing follows the records or an older log is damaged.
+/// 4. Anything else is a torn tail. That includes zeros where synced writes should be, so that the
+///    guard rejects the copy before RocksDB can replay and delete the original log.
 fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     let Some((newest, older)) = logs.split_last() else {
         return Ok(LogEnd::default());

@@ -72,6 +72,8 @@ impl Readable {
         }
 
         self.first.get_or_insert(sequence);
+        // An empty record carries the number of the next write, so this yields the last write
+        // before it, even if that write was in a log that has since been deleted.
         self.last = Some(next.checked_sub(1)?);
         Some(())
     }
@@ -109,6 +111,7 @@ fn read(path: PathBuf) -> io::Result<Wal> {
     Ok(Wal {
         path,
         length: bytes.len(),
+        // A valid record can itself end in zeros, which must not be trimmed as unused space.
         used: nonzero_end.max(readable.end),
         readable,
     })

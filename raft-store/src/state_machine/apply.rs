@@ -33,6 +33,7 @@ pub(super) fn apply_entry(
 
     let rows_before = affected_rows(&applied.state, entry)?;
     let outcome = apply_payload(&mut applied, auditor, entry)?;
+    // List the rows again instead of reusing the names, because the entry can add or remove rows.
     let rows_after = affected_rows(&applied.state, entry)?;
 
     // Toggling removes the old rows from the hash and adds the new ones. Unchanged rows cancel out.

@@ -54,6 +54,8 @@ impl StateMachine {
         legacy::migrate_rows(&log)?;
         let applied = load_snapshot(&log)?;
 
+        // Stop at the stored commit position, because a leader can still replace later entries and
+        // applying can't be undone. The range is empty if the snapshot is ahead of that position.
         let unapplied = applied.last.next_index()..log.initial_extent().committed.next_index();
         let entries = log.read(unapplied.clone(), usize::MAX)?;
         if !unapplied.eq(entries.iter().map(|entry| entry.log_id.index)) {
@@ -141,6 +143,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         let current = self.reader().state().clone();
         let (incoming, hash) = snapshot_format::read(meta, &bytes)?;
+        // Check before publishing, so that a snapshot that would lower a watermark can't overwrite
+        // our own.
         snapshot_check::check_no_regression(&current, &incoming)?;
 
         // The snapshot must be durable before we return, because it replaces entries that this

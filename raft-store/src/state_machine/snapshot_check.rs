@@ -117,6 +117,10 @@ fn check_bakers(
 
 /// Returns whether `new` forbids everything that `old` does. If both allow the same message, `new`
 /// must also keep any signature that `old` has recorded.
+///
+/// Otherwise, a retry could release a second, different signature. For the same reason, a granted
+/// message can't switch between `Granted`, whose signature is recorded, and `GrantedDeterministic`,
+/// whose signature may already have been released without a record.
 fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
     if new.level_round != old.level_round {
         return new.level_round > old.level_round;

@@ -5,6 +5,11 @@
 //!
 //! The check follows the storage stack down from the mount to the physical disks, using
 //! `/proc/self/mountinfo` and `/sys`.
+//!
+//! A risk is either *certain* or *unknown*. The node refuses the directory in both cases, but the
+//! operator can override an unknown risk with `data_dir_survives_reboots`. Storage that we merely
+//! can't inspect must therefore be reported as unknown. The check stops at the first risk, so a
+//! mount's type and options, which give certain results, are examined before its devices.
 
 use std::{
     env, fs, io,

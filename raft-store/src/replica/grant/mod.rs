@@ -8,6 +8,12 @@
 //! disabling a key can wait for the request. Each type passes the ticket on to the next. A *mutant*
 //! is a deliberate bug that the simulator must detect. None is active in production.
 //!
+//! A `Grant` is single-use, but that isn't what prevents double signing: a retry can obtain another
+//! grant, even on another node. The replicated high watermark ensures that all grants for one level
+//! and round are for the same message. An HSM can still sign that message in different ways, which
+//! is why `Signed` hides its signature until the cluster has recorded one, unless every node would
+//! produce the same bytes.
+//!
 //! **Invariant:** only this file constructs a `Grant` or a `Permit`, each in one place, and only
 //! from the outcome of a committed entry that this node proposed.
 #![expect(
@@ -231,6 +237,10 @@ impl Grant {
     /// This replaces verification only for keys in this process's memory. A signature from an HSM,
     /// a device or other nodes must go through [`Self::into_signed`] (R29).
     ///
+    /// Signing in memory is deterministic, so a hardware fault or a corrupt copy of the secret
+    /// shows up as a difference. The caller must really compute both signatures, because this
+    /// function can't tell them from a cloned one.
+    ///
     /// # Errors
     /// Returns an error if the signatures differ or `signer` is not the enrolled key.
     pub fn into_cross_checked(
@@ -351,6 +361,7 @@ impl Signed {
         match self.grant.signature_mode {
             SignatureMode::Deterministic => None,
             SignatureMode::Recorded if mutant::active(Mutant::RecordSkipped) => None,
+            // The rules resolve `Auto` before granting. Recording would be safe in any case.
             SignatureMode::Recorded | SignatureMode::Auto => Some(Record {
                 advance: Advance::new(&self.grant.key, &self.grant.consensus),
                 signature: self.signature.clone(),

@@ -4,6 +4,16 @@
 //! disabling a key can wait for the request. A *mutant* is a deliberate bug that the simulator must
 //! detect. None is active in production.
 //!
+//! Every shareholder, including the leader, takes two steps that guard against different things:
+//!
+//! 1. `authenticate_request` proves that the baker asked for these bytes, so that a compromised
+//!    node can't collect partial signatures for a message of its own choosing.
+//! 2. `grant_partial` checks the high watermark, which prevents double signing among honest nodes,
+//!    for example when two bakers send conflicting requests. The caller must first wait until this
+//!    node has applied the leader's entry, or the message is refused as never granted.
+//!
+//! The leader also holds the `Grant` for the message, and spends it in `Grant::combine`.
+//!
 //! **Invariant:** nothing here trusts the requesting node. A compromised leader controls the
 //! replicated state, so the baker's authorized keys come from this node's own configuration.
 
@@ -105,6 +115,8 @@ impl Replica {
 
         match &request.message {
             SignableMessage::Operation(_) if mutant::active(Mutant::OperationWithShare) => {}
+            // Shares never sign a generic operation such as a transfer. The key's policy can't be
+            // trusted to forbid that, because it is part of the replicated state.
             SignableMessage::Operation(_) => return Err(Refusal::SharedKey),
             SignableMessage::Consensus(consensus) => {
                 match rules::check_granted(&self.state(), &Advance::new(&request.key, consensus)) {
@@ -128,6 +140,9 @@ impl Replica {
     }
 
     /// Checks that `grant` is still for the most recently granted message in the applied state.
+    ///
+    /// The leader calls this after receiving too few partial signatures, to tell a refusal from a
+    /// failure without taking the other nodes' word for it.
     pub fn check_granted(&self, grant: &Grant) -> Result<(), Refusal> {
         rules::check_granted(&self.state(), &Advance::new(&grant.key, &grant.consensus))
     }
