@@ -1,12 +1,9 @@
 # Runs three Quorate nodes on separate machines in a Kubernetes cluster. See docs/by-hand.md for the
-# setup steps.
-#
-# This file hasn't been tested on a real Kubernetes cluster. The pods were run with Podman, and the
-# other resources were only validated against the Kubernetes 1.37 schemas.
+# setup steps, and for what `make test-kubernetes` does and doesn't test.
 #
 # The nodes prevent double signing themselves, without relying on the Services or the disruption
 # budget, but they do rely on their volumes. Never restore a volume from a snapshot, because that
-# rolls back its high watermarks. Replace the node instead (see docs/operations.md).
+# rolls back its high watermarks. Replace the node instead (see docs/by-hand.md).
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: quorate }
@@ -20,7 +17,9 @@ spec:
   # quorum. To upgrade, delete one pod at a time as described in docs/by-hand.md.
   updateStrategy: { type: OnDelete }
   template:
-    metadata: { labels: { app: quorate } }
+    metadata:
+      labels: { app: quorate }
+      annotations: { kubectl.kubernetes.io/default-container: quorate }
     spec:
       # Spread the pods so that a machine failure takes down at most one node.
       affinity:
@@ -49,6 +48,8 @@ spec:
             - |
               cat >/etc/quorate/node.toml <<END
               data_dir = "/var/lib/quorate"
+              # octez_node = "http://octez-node:8732"
+              # heartbeat_url = "https://hc-ping.com/..."
 
               [peers]
               address = "$HOSTNAME.quorate-peers:7101"
@@ -70,7 +71,7 @@ spec:
               until [ -e /var/lib/quorate/identity ]; do sleep 1; done
               sleep 1  # let `quorate init` finish printing its output
           env: &env [{ name: CREDENTIALS_DIRECTORY, value: /run/secrets/quorate }]
-          volumeMounts: &mounts
+          volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: config, mountPath: /etc/quorate }
             - { name: secrets, mountPath: /run/secrets/quorate }
@@ -79,7 +80,13 @@ spec:
         - name: quorate
           image: quorate
           env: *env
-          volumeMounts: *mounts
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/quorate }
+            - { name: config, mountPath: /etc/quorate }
+            - { name: secrets, mountPath: /run/secrets/quorate }
+            # The node backs up its watermarks here whenever the membership changes. The init
+            # container omits this mount, because `quorate init` requires an empty volume.
+            - { name: data, mountPath: /var/lib/quorate-backups, subPath: backups }
           securityContext: *sandbox
           # A node is ready if it can sign or can forward requests to the leader.
           readinessProbe: { httpGet: { path: /readyz, port: 7201 }, periodSeconds: 1, failureThreshold: 2 }
