@@ -414,3 +414,36 @@ async fn a_refused_database_stays_refused() {
         );
     }
 }
+
+/// Such a log isn't torn, so RocksDB replays and deletes it before the guard refuses the first
+/// start. The second start must still see the loss.
+#[tokio::test]
+async fn a_log_that_lost_whole_records_stays_refused_r8() {
+    let temp = tempfile::tempdir().unwrap();
+    let image = crash_image(temp.path(), Layout::TwoWalFiles).await;
+    let newest = logs(&image).pop().unwrap();
+
+    // A record has a 7-byte header that includes its length, and starts with its sequence number.
+    let bytes = fs::read(&newest).unwrap();
+    let length = usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
+    let (first_record, lost) = bytes.split_at(7 + length);
+    let first_lost_write = u64::from_le_bytes(lost[7..15].try_into().unwrap());
+    fs::write(&newest, first_record).unwrap();
+
+    let guard_path = image.join("rollback-guard");
+    let guard = RollbackGuard {
+        committed: None,
+        synced: Some(first_lost_write),
+        ..codec::decode(&fs::read(&guard_path).unwrap()).unwrap()
+    };
+    guard.write(&guard_path).unwrap();
+
+    for attempt in 1..=2 {
+        let dir = DataDir::open(&image, None).unwrap();
+        let error = dir.open_store(&Auditor::default()).err();
+        assert!(
+            matches!(error, Some(DataDirError::RolledBack { .. })),
+            "attempt {attempt}: {error:?}"
+        );
+    }
+}
