@@ -24,7 +24,9 @@ use super::other_bakers::{self, IntendedBaker};
 use super::remote_cluster::Strictness;
 use super::report::Report;
 use super::wallets::WalletCheck;
-use super::{authorization, baker_process, cluster, connected, load_balancer, remote_cluster};
+use super::{
+    authorization, baker_process, cluster, connected, load_balancer, needed_keys, remote_cluster,
+};
 use crate::Result;
 use crate::baker_host::client::{WalletClient, real_path};
 use crate::baker_host::connection::Connection;
@@ -250,7 +252,7 @@ impl BakerCheck<'_> {
         authorization::check(report, &frontend.url, client, &requested).await;
         baker_process::check(report, client, &requested, self.signers);
         baker_process::check_starts_at_boot(report, client);
-        connected::check_needed_keys(report, client, &requested);
+        needed_keys::check(report, client, &requested);
         self.evidence.check(report, Some(client), &requested);
     }
 

@@ -31,6 +31,7 @@ pub(super) fn check(
     keys: &[&RosterKey],
     signers: &[DetectedSigner<'_>],
 ) {
+    // Running bakers come first, so this one is stopped only if all of the wallet's bakers are.
     if let Some(baker) = client.bakers.first() {
         let other = other_baker(client, keys);
         if other != OtherBaker::Absent && !baker.argv.is_empty() {
@@ -73,6 +74,7 @@ pub(super) fn check_starts_at_boot(report: &mut Report, client: &WalletClient<'_
         return;
     };
 
+    // This fails `quorate check`, but is only a hint at the end of `quorate connect`.
     let severity = report.unless_connecting(Severity::Later);
     let diagnosis = format!("Your baker {} won't start after a reboot", baker.name());
     report.add(

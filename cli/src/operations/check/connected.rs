@@ -1,24 +1,30 @@
-//! Checks that a baker has all of its keys, and that the cluster has signed for it.
-//!
-//! The nodes report when they last signed for this host (`HostReports`). This file works out which
-//! baker those signatures were for, has `judge` turn that into a `Verdict`, and explains the
-//! verdict to the operator.
-//!
-//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. Its
-//! *needed keys* are its delegates' active and pending keys that the cluster holds. An *instance*
-//! is one running baker, whose keys are *stale* if its wallet has changed since it started. A
-//! `RosterKey` is a node's description of an enabled key: `attested` lists recent levels, newest
-//! first, and `bakers` has the last level signed for each authorized key.
+//! Checks that a baker is *connected*: that it gets its signatures from the cluster.
 //!
 //! A correct wallet proves nothing, because a baker reads its keys only at startup and may still be
 //! signing without Quorate. Only a recent signature that no other baker could have requested shows
-//! that it is connected. Doubtful evidence is therefore reported as unconfirmed.
+//! that it is connected. The check has three steps:
+//!
+//! 1. Classify each key's signatures by whom they were for (`Signatures`). They are *recent* for
+//!    `AGE_S_MAX`, which is ten minutes.
+//! 2. `judge` combines them with the state of the process into a `Verdict`. Only `ForThisHost`,
+//!    signed since a running baker started, can yield `Connected`. The other classes help to
+//!    explain why there is no proof.
+//! 3. `explain` turns the verdict into a finding. Doubtful evidence gets `Severity::Nothing`, which
+//!    shows a hint without failing the check.
+//!
+//! A *baker* is an Octez process or its stopped service. An *instance* is a running one, whose keys
+//! are *stale* if its wallet has changed since it started. A `WalletClient` is a wallet (an Octez
+//! base directory) together with its bakers, running ones first. Its *needed keys* are its
+//! delegates' active and pending keys that the cluster holds.
+//!
+//! A `RosterKey` is a node's description of an enabled key. `attested` lists its recent levels,
+//! newest first, and `attested_s` is the age of its last attestation, whoever requested it.
 
 use std::time::Duration;
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;
-use status::phrasing::{duration, join_with_and};
+use status::phrasing::duration;
 use status::{BLOCK_TIME_S, Severity};
 
 use super::finding::{Finding, LocalCode};
@@ -38,6 +44,7 @@ const STARTUP: Duration = Duration::from_secs(60);
 /// What a connection's bakers are judged by.
 pub(super) struct Evidence<'a> {
     pub(super) frontend: &'a Frontend,
+    /// Each node's report of how long ago each key signed for this host's IP address (`signed_s`).
     pub(super) nodes: &'a HostReports,
     pub(super) instances: &'a [BakerInstance<'a>],
 }
@@ -76,6 +83,8 @@ impl Evidence<'_> {
             return;
         }
 
+        // Without a running baker the verdict can't be `Connected`, but it still selects the
+        // advice.
         let state = match baker {
             Some(baker) if baker.pid.is_none() => BakerState::Stopped,
             Some(_) | None => BakerState::NotFound,
@@ -91,17 +100,13 @@ impl Evidence<'_> {
         {
             verdict = Verdict::Unattributed { age_s };
         }
-        report.extend(explain(
-            verdict,
-            &describe(baker),
-            report.unless_connecting(Severity::Now),
-        ));
+        report.extend(explain(verdict, &describe(baker), severity_if_idle(report)));
     }
 
     /// Returns whether one of the keys has recently signed for anything on this host.
     pub(super) fn has_signed_for_host(&self, keys: &[&RosterKey]) -> bool {
         keys.iter()
-            .filter_map(|key| signed_s(None, key, self.nodes))
+            .filter_map(|key| own_signature_age_s(None, key, self.nodes))
             .any(|age_s| age_s <= AGE_S_MAX)
     }
 
@@ -121,11 +126,7 @@ impl Evidence<'_> {
             .collect();
         let verdict = judge(state_of(instance, self.frontend), &evidence);
         let Verdict::Connected { age_s } = verdict else {
-            report.extend(explain(
-                verdict,
-                &name,
-                report.unless_connecting(Severity::Now),
-            ));
+            report.extend(explain(verdict, &name, severity_if_idle(report)));
             return;
         };
 
@@ -168,6 +169,12 @@ fn describe(baker: Option<&Program>) -> String {
         Some(baker) => format!("your baker ({})", baker.name()),
         None => "your baker".to_owned(),
     }
+}
+
+/// A baker that requests nothing fails `quorate check`. At the end of `quorate connect` it is only
+/// a hint, because the operator may not have had a chance to start the baker yet.
+const fn severity_if_idle(report: &Report) -> Severity {
+    report.unless_connecting(Severity::Now)
 }
 
 /// `idle_severity` applies if the baker should have requested a signature by now.
@@ -276,49 +283,6 @@ fn not_connected(code: LocalCode, severity: Severity, reason: &str) -> Finding {
     Finding::new(code, severity, format!("Not connected yet: {reason}"))
 }
 
-/// Checks that the wallet and the baker's command line have every key that the delegate uses, or
-/// soon will.
-pub(super) fn check_needed_keys(
-    report: &mut Report,
-    client: &WalletClient<'_>,
-    keys: &[&RosterKey],
-) {
-    if let Some(baker) = client.bakers.first() {
-        check_command_line(report, baker, client, keys);
-    }
-
-    let dir = client.wallet.0.display();
-    if client.needed_keys.is_empty() {
-        report.note(format!(
-            "Not checked: whether {dir} has all of its baker's active and pending keys."
-        ));
-        return;
-    }
-
-    let mut findings = Vec::new();
-    for key in &client.needed_keys {
-        if client.can_sign_with(key.hash) {
-            continue;
-        }
-        let (severity, when) = match key.pending {
-            Some(cycle) => (Severity::Soon, format!("from cycle {cycle} on")),
-            None => (Severity::Now, "now".to_owned()),
-        };
-        let diagnosis = format!(
-            "The wallet {dir} lacks {}, which its baker needs {when}",
-            key.hash
-        );
-        findings.push(
-            Finding::new(LocalCode::WalletLacksKey, severity, diagnosis)
-                .with_command("To add it, run", "quorate connect"),
-        );
-    }
-    report.record(
-        "the wallet has your baker's active and pending keys that are in Quorate",
-        findings,
-    );
-}
-
 fn state_of(instance: &BakerInstance<'_>, frontend: &Frontend) -> BakerState {
     let is_host_only = |alias: &Alias| frontend.serves(alias) && frontend.is_host_only(alias);
     BakerState::Running {
@@ -337,17 +301,20 @@ fn signatures(
     key: &RosterKey,
     nodes: &HostReports,
 ) -> Option<Signatures> {
-    let signed_s = signed_s(client, key, nodes).filter(|age_s| *age_s <= AGE_S_MAX);
-    if let Some(age_s) = signed_s {
+    if let Some(age_s) = own_signature_age_s(client, key, nodes)
+        && age_s <= AGE_S_MAX
+    {
         return is_registered(client, key).then_some(Signatures::ForThisHost { age_s });
     }
 
     if !is_due(client, key) {
         return None;
     }
+    // Nothing recent was for us, so the question is whether the key attests for anyone.
     Some(match key.attested_s {
         None => Signatures::None,
         Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
+        // A node that runs version 0.7.0 doesn't report hosts, so it may have signed for this one.
         Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,
         Some(_) => Signatures::Elsewhere,
     })
@@ -381,13 +348,13 @@ pub(super) fn is_due(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool
     }
 }
 
-/// Returns how many seconds ago a key last signed for this baker.
+/// Returns how many seconds ago a key last signed for this wallet, or for this host.
 ///
 /// There are two sources. The nodes remember when they signed for this host's IP address, which is
 /// all we have without a wallet or authentication. Otherwise, the level signed for the wallet's
 /// authorized key refines that: a missing or old level shows that the signatures were for someone
 /// else, and a current one can stand in for an address that the nodes have forgotten.
-fn signed_s(
+fn own_signature_age_s(
     client: Option<&WalletClient<'_>>,
     key: &RosterKey,
     nodes: &HostReports,
@@ -398,15 +365,15 @@ fn signed_s(
         .filter_map(|report| report.signed_s.get(&key.key))
         .min()
         .copied();
-    let Some(client) = client.filter(|_| !key.bakers.is_empty()) else {
+    let levels_by_authorized_key = &key.bakers;
+    let Some(client) = client.filter(|_| !levels_by_authorized_key.is_empty()) else {
         return to_this_address;
     };
 
     // Two bakers can share an IP address, but not an authorized key.
-    let level = key
-        .bakers
+    let level = levels_by_authorized_key
         .iter()
-        .filter(|(baker, _)| client.can_sign_with(**baker))
+        .filter(|(authorized_key, _)| client.can_sign_with(**authorized_key))
         .map(|(_, level)| *level)
         .max()?;
     if key.attested.last().is_some_and(|oldest| level < *oldest) {
@@ -445,59 +412,6 @@ fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
         Finding::new(LocalCode::BakerNeedsRestart, severity, diagnosis)
             .with_fix("Restart it before that key becomes active."),
     )
-}
-
-/// A baker that lists keys on its command line ignores the rest of its wallet.
-fn check_command_line(
-    report: &mut Report,
-    baker: &Program,
-    client: &WalletClient<'_>,
-    keys: &[&RosterKey],
-) {
-    let mut named = client.keys_named_by(baker);
-    if named.is_empty() {
-        return;
-    }
-    // Several bakers can divide a wallet's keys between them.
-    named.extend(
-        client
-            .running_bakers()
-            .flat_map(|other| client.keys_named_by(other)),
-    );
-
-    // Beside a consensus key, the manager key is only used for operations.
-    let baking = keys
-        .iter()
-        .filter(|key| key.role != KeyRole::Baker || keys.len() == 1);
-    let missing = Vec::from_iter(baking.map(|key| key.key).filter(|key| !named.contains(key)));
-    if missing.is_empty() {
-        return;
-    }
-
-    // Unless the chain confirms that it is needed, a missing key could just as well be a retired
-    // one.
-    let needed = client
-        .needed_keys
-        .iter()
-        .map(|key| key.hash)
-        .find(|hash| missing.contains(hash));
-    let severity = if needed.is_some() || report.is_connecting {
-        Severity::Soon
-    } else {
-        Severity::Nothing
-    };
-
-    let aliases = join_with_and(missing.iter().map(|key| client.alias_for(*key)));
-    let diagnosis = format!(
-        "The command line of {} names its keys, but not {aliases}",
-        baker.name()
-    );
-    let mut finding = Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(
-        "Add each alias that it should bake with, and restart it. With the Octez packages, set \
-         BAKER_KEY in /etc/default/octez-baker.",
-    );
-    finding.problem.key = needed;
-    report.add(finding);
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod following;
 pub(crate) mod host;
 pub(crate) mod load_balancer;
 pub(crate) mod local_node;
+mod needed_keys;
 mod other_bakers;
 pub(crate) mod ports;
 mod remote_cluster;

@@ -60,8 +60,12 @@ pub(super) async fn select(
     Ok(connection)
 }
 
-/// Returns the load balancer that the cluster takes over, if any. The operator must confirm if it
-/// served a different cluster.
+/// Returns the load balancer that the cluster takes over, if any. Reusing one, for example after a
+/// recovery, lets the wallets keep their signer URL.
+///
+/// `Update` and `Replace` reuse it in the same way, and differ only in whether the operator must
+/// confirm. `choose` returns `Replace` if the cluster looks different: it has none of the old
+/// addresses, or lacks some of them and has none of the old keys.
 async fn find_existing<'a>(
     inventory: &'a HostInventory,
     new: &ClusterProfile,
@@ -91,8 +95,11 @@ async fn find_existing<'a>(
     Ok(inventory.connections.get(index))
 }
 
-/// One node's claim to be a successor is suspect while a majority still vouches for the old
-/// cluster.
+/// Returns whether the cluster ID has changed although the old cluster is provably still there.
+///
+/// A new ID at a known address normally means a recovery, which `choose` accepts without asking.
+/// But `new` is one node's unauthenticated word. If a majority of the recorded nodes still sign a
+/// node list for the old cluster, that one node must not redirect the baker without confirmation.
 async fn is_contested(old: &Connection, new: &ClusterProfile) -> bool {
     old.record.cluster_id.is_some()
         && old.record.cluster_id != new.id
@@ -134,14 +141,34 @@ pub(super) async fn start(
     Ok(())
 }
 
-/// Finds out whether an existing load balancer's cluster is still running, or still needed.
-///
-/// There are three outcomes. A *running* cluster has a quorum and keys on nodes of its own, so only
-/// a cluster with all of those keys may take its load balancer. An *unused* one is unreachable and
-/// no wallet points at it, so even an unrelated cluster may. Anything in between might come back,
-/// and is identified by its recorded keys together with those that the wallets request from it.
+/// What has become of the cluster behind an existing load balancer.
+enum OldCluster {
+    /// It has a quorum and keys on nodes of its own, so only a cluster with all of those keys may
+    /// take its load balancer.
+    Running,
+    /// It might come back, or a wallet might still depend on it.
+    Uncertain,
+    /// It is unreachable and no wallet points at it, so even an unrelated cluster may take over.
+    Unused,
+}
+
 async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
-    let listen = old.record.listen;
+    let (state, cluster) = inspect(inventory, old, new).await;
+    Candidate {
+        cluster,
+        listen: old.record.listen,
+        is_running: matches!(state, OldCluster::Running),
+        is_unused: matches!(state, OldCluster::Unused),
+    }
+}
+
+/// Returns the state and profile of an existing load balancer's cluster. A running cluster reports
+/// its own keys. Any other is identified by its recorded keys and those that wallets request.
+async fn inspect(
+    inventory: &HostInventory,
+    old: &Connection,
+    new: &ClusterProfile,
+) -> (OldCluster, ClusterProfile) {
     // Ask only at the addresses that the new cluster hasn't taken over.
     let mut remaining = old.record.clone();
     remaining
@@ -153,18 +180,15 @@ async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterPro
         && nodes::has_quorum(roster)
     {
         let live = ClusterProfile::from_roster(roster);
+        // A recorded address can lead to the new cluster under another name. A roster that lists
+        // exactly the new nodes therefore doesn't show that a separate cluster is running.
         if !live.keys.is_empty() && live.addresses != new.addresses {
             let cluster = ClusterProfile {
                 keys: live.keys,
                 chains: live.chains,
                 ..old.profile()
             };
-            return Candidate {
-                cluster,
-                listen,
-                is_running: true,
-                is_unused: false,
-            };
+            return (OldCluster::Running, cluster);
         }
     }
 
@@ -187,16 +211,15 @@ async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterPro
             .all(|dir| Wallet(dir.clone()).aliases().is_some());
     // A cluster that has merely lost its quorum may be back in a moment.
     let is_gone = matches!(response, Err(NoRoster::Unreachable));
-    let is_unused = is_gone && knows_all_users && requested.is_empty();
+    let state = if is_gone && knows_all_users && requested.is_empty() {
+        OldCluster::Unused
+    } else {
+        OldCluster::Uncertain
+    };
 
     let mut cluster = old.profile();
     cluster.keys.extend(requested);
-    Candidate {
-        cluster,
-        listen,
-        is_running: false,
-        is_unused,
-    }
+    (state, cluster)
 }
 
 fn confirm_replacement(old: &ClusterProfile, new: &ClusterProfile, prompt: Prompt) -> Result<()> {
@@ -250,10 +273,12 @@ fn with_listen(
     Ok(moved)
 }
 
-/// Returns the requested address if it is free, or else the first free port starting at the
-/// default.
+/// Returns an address for HAProxy to listen on, without reserving it.
+///
+/// A requested address is used as it is, and it is an error if we can't bind it. Only without a
+/// request do we search, through the 20 ports that start at the default.
 fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Result<SocketAddr> {
-    let claim = |address: SocketAddr| {
+    let check_free = |address: SocketAddr| {
         // Another cluster's load balancer may be stopped at the moment.
         if inventory
             .connections
@@ -267,7 +292,7 @@ fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Res
             .map_err(|error| error.to_string())
     };
     if let Some(address) = requested {
-        return claim(address).map_err(|reason| {
+        return check_free(address).map_err(|reason| {
             ExitError::failed(format!(
                 "cannot listen on that address: {reason}. Choose another with `--listen`"
             ))
@@ -289,7 +314,7 @@ fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Res
                 .iter()
                 .any(|address| address.ends_with(&format!(":{port}")))
         })
-        .find_map(|port| claim(SocketAddr::new(DEFAULT_ADDRESS.ip(), port)).ok())
+        .find_map(|port| check_free(SocketAddr::new(DEFAULT_ADDRESS.ip(), port)).ok())
         .ok_or_else(|| {
             ExitError::failed(
                 "none of the default ports is free; choose an address with `--listen`",

@@ -27,15 +27,21 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
 pub(super) fn lacks_quorum(status: &Status) -> bool {
+    // `may_fail` is how many more nodes can fail: zero with a bare quorum, and `None` without one.
     status.may_fail.is_none() && status.nodes.len() > 1
 }
 
 /// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if
 /// the quorum is back, or if a recovery is the only option left.
+///
+/// There are two signs that this node has moved. `moved_in_this_run` means that this command has
+/// just changed the address in `node.toml`. `status.address_changed` means that the address differs
+/// from the one at which the node joined, so it covers earlier runs, but not a move back. Either is
+/// a reason to ask where the peers are. Only the first suggests that renumbering is under way.
 pub(super) async fn rule_out_other_causes(
     machine: &Machine,
     goal: Goal,
-    has_moved: bool,
+    moved_in_this_run: bool,
     prompt: Prompt,
 ) -> Result<Status> {
     let status = machine.admin_client()?.status().await?;
@@ -45,13 +51,16 @@ pub(super) async fn rule_out_other_causes(
     }
 
     // As long as this node is at its original address, peers that have moved find it by themselves.
-    if !status.address_changed && !has_moved {
+    if !status.address_changed && !moved_in_this_run {
         return Ok(status);
     }
+    // Nobody can tell us the new addresses, so we can't rule out that the peers are running.
     if !prompt.is_attended() {
         return Err(no_quorum(&status));
     }
 
+    // Finding a peer can restore the quorum, and the enabled keys then sign at once. The operator
+    // may have gone back to an old signer during the outage, so look for one first.
     Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
         .check_before_reconnect()
         .await?;
@@ -68,7 +77,7 @@ pub(super) async fn rule_out_other_causes(
     let status = machine.status().await?;
 
     // Someone who is in the middle of renumbering the nodes hasn't lost them.
-    let is_renumbering = has_new_address || (has_moved && goal == Goal::Setup);
+    let is_renumbering = has_new_address || (moved_in_this_run && goal == Goal::Setup);
     if lacks_quorum(&status) && is_renumbering {
         return Err(ExitError::failed(
             "this node has no quorum yet, so it is not signing.\n\

@@ -1,0 +1,110 @@
+//! Checks that a baker is configured with every key that its delegates use, or soon will.
+//!
+//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers, which are Octez
+//! processes or stopped services. Its *needed keys* are its delegates' active and pending keys that
+//! the cluster holds. They come from the chain, so the list is also empty if that lookup failed.
+
+use node::facts::RosterKey;
+use rules::state::KeyRole;
+use status::Severity;
+use status::phrasing::join_with_and;
+
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
+use crate::baker_host::client::WalletClient;
+use crate::local::octez::Program;
+
+/// Checks the baker's command line and its wallet. `keys` are the cluster's keys that the wallet
+/// requests from the load balancer.
+pub(super) fn check(report: &mut Report, client: &WalletClient<'_>, keys: &[&RosterKey]) {
+    // Running bakers come first, then enabled ones, so this is the one most likely to bake. One
+    // check covers the wallet, because it also counts the keys that other running bakers name.
+    if let Some(baker) = client.bakers.first() {
+        check_command_line(report, baker, client, keys);
+    }
+
+    let dir = client.wallet.0.display();
+    if client.needed_keys.is_empty() {
+        report.note(format!(
+            "Not checked: whether {dir} has all of its baker's active and pending keys."
+        ));
+        return;
+    }
+
+    let mut findings = Vec::new();
+    for key in &client.needed_keys {
+        if client.can_sign_with(key.hash) {
+            continue;
+        }
+        let (severity, when) = match key.pending {
+            Some(cycle) => (Severity::Soon, format!("from cycle {cycle} on")),
+            None => (Severity::Now, "now".to_owned()),
+        };
+        let diagnosis = format!(
+            "The wallet {dir} lacks {}, which its baker needs {when}",
+            key.hash
+        );
+        findings.push(
+            Finding::new(LocalCode::WalletLacksKey, severity, diagnosis)
+                .with_command("To add it, run", "quorate connect"),
+        );
+    }
+    report.record(
+        "the wallet has your baker's active and pending keys that are in Quorate",
+        findings,
+    );
+}
+
+/// A baker that lists keys on its command line ignores the rest of its wallet.
+fn check_command_line(
+    report: &mut Report,
+    baker: &Program,
+    client: &WalletClient<'_>,
+    keys: &[&RosterKey],
+) {
+    let mut named = client.keys_named_by(baker);
+    if named.is_empty() {
+        return;
+    }
+    // Several bakers can divide a wallet's keys between them.
+    named.extend(
+        client
+            .running_bakers()
+            .flat_map(|other| client.keys_named_by(other)),
+    );
+
+    // `KeyRole::Baker` is the delegate's manager key. Beside a consensus key, it is only used for
+    // operations.
+    let baking = keys
+        .iter()
+        .filter(|key| key.role != KeyRole::Baker || keys.len() == 1);
+    let missing = Vec::from_iter(baking.map(|key| key.key).filter(|key| !named.contains(key)));
+    if missing.is_empty() {
+        return;
+    }
+
+    // Unless the chain confirms that it is needed, a missing key could just as well be a retired
+    // one. That is only a hint (`Severity::Nothing`), except at the end of `quorate connect`.
+    let needed = client
+        .needed_keys
+        .iter()
+        .map(|key| key.hash)
+        .find(|hash| missing.contains(hash));
+    let severity = if needed.is_some() || report.is_connecting {
+        Severity::Soon
+    } else {
+        Severity::Nothing
+    };
+
+    let aliases = join_with_and(missing.iter().map(|key| client.alias_for(*key)));
+    let diagnosis = format!(
+        "The command line of {} names its keys, but not {aliases}",
+        baker.name()
+    );
+    let mut finding = Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(
+        "Add each alias that it should bake with, and restart it. With the Octez packages, set \
+         BAKER_KEY in /etc/default/octez-baker.",
+    );
+    finding.problem.key = needed;
+    report.add(finding);
+}
