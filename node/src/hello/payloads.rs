@@ -87,7 +87,8 @@ pub(crate) struct SigningHistory {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct SignatureRecord {
     pub(crate) last: LastSigned,
-    /// Increases when the key or the members change. The first signature after that must not be
-    /// lost, because it proves that every earlier disk is outdated.
+    /// Increases when the key changes or a node is added, but not when one is removed. The first
+    /// signature after an increase must not be lost, because it proves that every earlier disk is
+    /// outdated.
     pub(crate) era: u64,
 }

@@ -51,6 +51,9 @@ impl Witness {
             if is_leader && let Some(replica) = cluster.replica() {
                 counter.update_all(replica).await;
             } else {
+                // A tracker compares consecutive observations, so it would mislead us after a gap
+                // in which another leader has updated the tally. The caches can stay, because their
+                // responses hold for a whole cycle, and a poll resets them in the next one.
                 counter.trackers.clear();
             }
         }
@@ -65,7 +68,9 @@ struct Counter<'a> {
     /// The Unix time at which this process started counting.
     started_s: u64,
     polled_at: Option<Instant>,
+    /// Each key's baking rights for the cycle, and the timers that space out expensive RPCs.
     caches: BTreeMap<PublicKeyHash, CycleCache>,
+    /// What this node has observed of each key and of the head since it became the leader.
     trackers: BTreeMap<PublicKeyHash, MissTracker>,
 }
 
@@ -82,6 +87,8 @@ impl<'a> Counter<'a> {
         }
     }
 
+    /// Starts a poll once a minute, or early for a new key. `times.minute()` is a real minute by
+    /// default, but scales with `witness_interval` so that tests can shorten it.
     async fn start_poll_if_due(&mut self, hashes: &[PublicKeyHash]) -> Option<Poll<'a>> {
         let is_due = self
             .polled_at
@@ -139,6 +146,18 @@ impl<'a> Counter<'a> {
         }
     }
 
+    /// Adds what octez-node knows to the tally, in these steps:
+    ///
+    /// 1. `observe` notes in the tracker whether the key is quiet, and whether new misses could
+    ///    predate its first level and so be intended. It needs the tally's previous head.
+    /// 2. `update`, during a poll, advances the tally's head and cycle, and refreshes its delegate
+    ///    and block counts. Between polls, we go on only if a quiet key is due for a check.
+    /// 3. `detect_stall` marks the tally if octez-node has *stalled*: it claims to be synced, but
+    ///    its head has stopped advancing. An unchanged count of misses then proves nothing.
+    /// 4. `check` reads that count into the tally, for the delegate that step 2 found, and returns
+    ///    the new misses for the metrics.
+    /// 5. `finish_minute`, during a poll, updates the tally's streak of minutes with misses. It
+    ///    comes last so that the minute includes this check.
     async fn update_from_chain(
         &mut self,
         tally: &mut Tally,
@@ -219,6 +238,7 @@ impl<'a> Counter<'a> {
 
         // Tallies live in memory, so a key that signed before this process started has lost counts.
         // `chains_at_s`, the last change to the key's chains, stands in for when it began signing.
+        // `granted().0` is the digest of the granted message, which a merely closed level lacks.
         let has_signed = key
             .watermarks
             .values()

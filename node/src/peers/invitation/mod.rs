@@ -129,7 +129,7 @@ pub struct JoinResponse {
     pub version: Version,
     /// The inviting node's clock, in seconds since the Unix epoch.
     pub now_s: u64,
-    /// The cluster's current members.
+    /// The members that stay in the cluster, which excludes any that are being replaced.
     pub members: Vec<Member>,
     /// The joining nodes that have registered so far.
     pub guests: Vec<JoiningNode>,
