@@ -1,10 +1,16 @@
 //! `quorate key enroll` defaults `--head` to the `octez_node` in node.toml.
 
+use std::process::Stdio;
+
 use test_kit::octez_node::MockOctezNode;
+use tezos::sanitize::shell_quote;
 use tezos::{Curve, PublicKey};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Command;
+use tokio::time::timeout;
 
 use super::migrate::{block_header, import_new_key, start_octez_node};
-use crate::support::world::{CHAIN, World, attestation, level_round};
+use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, quorate};
 
 #[tokio::test]
 async fn enroll_starts_30_levels_above_the_configured_octez_node() {
@@ -74,6 +80,47 @@ async fn enroll_without_a_first_level_leaves_a_disabled_key_alone() {
     let error = enroll(&world, &key, &[]).await.unwrap_err();
     assert!(error.contains("quorate key enable"), "{error}");
     assert_eq!(first_level(&world, &key).await, Some(505));
+}
+
+#[tokio::test]
+async fn enroll_starts_the_observation_period_after_its_prompt() {
+    let configured = MockOctezNode::start(CHAIN, 500);
+    let world = start(&configured.url).await;
+    let key = import_new_key(&world, Curve::Ed25519).await;
+
+    let command = format!(
+        "exec {} key enroll {} --config {}",
+        shell_quote(quorate()),
+        key.hash(),
+        shell_quote(world.node(1).config())
+    );
+    let mut terminal = Command::from(test_kit::command("script"))
+        .args(["-qefc", &command, "/dev/null"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut keyboard = terminal.stdin.take().unwrap();
+    let screen = terminal.stdout.as_mut().unwrap();
+    let mut shown = Vec::new();
+    while !test_kit::contains(&shown, b"continue:") {
+        let read = timeout(PATIENCE, screen.read_buf(&mut shown)).await;
+        assert!(
+            matches!(read, Ok(Ok(1..))),
+            "no prompt in: {}",
+            String::from_utf8_lossy(&shown)
+        );
+    }
+
+    configured.facts().level = 540;
+    keyboard.write_all(b"yes\n").await.unwrap();
+    let output = timeout(PATIENCE, terminal.wait_with_output())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(first_level(&world, &key).await, Some(570));
 }
 
 async fn start(octez_node_url: &str) -> World {

@@ -168,6 +168,28 @@ mod tests {
     }
 
     #[test]
+    fn running_cluster_keeps_its_load_balancer_if_the_new_one_lacks_a_chain() {
+        let listen = SocketAddr::from(([127, 0, 0, 1], 6732));
+        let mut both = cluster("a", &[1, 2, 3], KEY, MAINNET);
+        both.chains.insert(TESTNET.parse().unwrap());
+        let old = [Candidate {
+            cluster: both,
+            listen,
+            is_running: true,
+            is_unused: false,
+        }];
+
+        let mut new = cluster("b", &[4], KEY, TESTNET);
+        assert_eq!(choose(&old, &new, None), Create);
+        assert_eq!(choose(&old, &new, Some(listen)), Create);
+
+        new.chains.insert(MAINNET.parse().unwrap());
+        assert_eq!(choose(&old, &new, None), Replace(0));
+        new.chains.clear();
+        assert_eq!(choose(&old, &new, None), Replace(0));
+    }
+
+    #[test]
     fn only_the_same_cluster_or_its_successor_takes_over_a_load_balancer() {
         let listen = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
 

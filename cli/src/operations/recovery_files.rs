@@ -86,3 +86,46 @@ fn is_backup(file: &Path) -> bool {
     file.file_name()
         .is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    const BACKUP: &[u8] = br#"{"format": 1, "cluster_id": "01", "node": 1, "from_disk": false,
+        "voters": {}, "at_s": 1, "applied": 1, "confirmed": true, "keys": []}"#;
+
+    #[test]
+    fn earlier_backups_are_removed_only_after_the_new_ones_are_stored() {
+        let home = tempfile::tempdir().unwrap();
+        let machine = Machine {
+            config_file: home.path().join("node.toml"),
+        };
+        let dir = home.path().join(DIR);
+        let given = [home.path().join("backup.json")];
+        disk::write_atomically(&given[0], &[BACKUP]).unwrap();
+        store_backups(&machine, &given).unwrap();
+        store_backups(&machine, &given).unwrap();
+
+        // A directory in place of the staging file makes a write fail.
+        for name in ["given-0.json", "given-1.json"] {
+            fs::create_dir(disk::staging_path(&dir.join(name))).unwrap();
+        }
+        store_backups(&machine, &given).unwrap_err();
+        assert_eq!(read_each(&[dir]).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn unreadable_recovery_directory_is_an_error() {
+        let home = tempfile::tempdir().unwrap();
+        let machine = Machine {
+            config_file: home.path().join("node.toml"),
+        };
+        store_backups(&machine, &[]).unwrap();
+
+        // Not even root can list a regular file.
+        fs::File::create(home.path().join(DIR)).unwrap();
+        store_backups(&machine, &[]).unwrap_err();
+    }
+}

@@ -109,6 +109,21 @@ fn script_without_authorized_key_disables_authentication_with_a_warning() {
 }
 
 #[test]
+fn setup_refuses_a_damaged_authorized_keys_file_but_accepts_an_empty_list() {
+    let site = Site::new();
+    let setup = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY", "");
+    let hashes = r#"[{"name": "baker", "value": "$BAKER"}]"#;
+    site.write(1, ".tezos-signer/public_key_hashs", hashes);
+
+    let file = ".tezos-signer/authorized_keys";
+    site.write(1, file, "[{");
+    site.fails_with(1, &setup, file);
+
+    site.write(1, file, "[]");
+    site.script(1, &setup).unwrap();
+}
+
+#[test]
 fn interactive_setup_can_skip_request_authentication() {
     let site = Site::new();
     let asking = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY --yes", "");

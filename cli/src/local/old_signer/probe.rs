@@ -215,3 +215,23 @@ async fn ask_socket(
         response => Some(response.is_ok()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remote_address_does_not_match_a_local_signer_on_the_same_port() {
+        let local: OldSigner = "0.0.0.0:6732".parse().unwrap();
+        for (text, expected) in [
+            ("127.0.0.1:6732", true),
+            ("localhost:6732", true),
+            ("[::1]:6732", true),
+            ("127.0.0.1:7732", false),
+            ("203.0.113.9:6732", false),
+        ] {
+            let address = text.parse().unwrap();
+            assert_eq!(local.has_same_port_or_path(&address), expected, "{text}");
+        }
+    }
+}
