@@ -49,6 +49,7 @@ pub(crate) struct Enroll {
 pub(crate) struct Enrolled {
     /// All requested keys, including those that needed no change.
     pub(crate) keys: Vec<PublicKeyHash>,
+    /// As the operator confirmed them. The committed first levels can be higher.
     pub(crate) enrollments: Vec<Enrollment>,
     pub(crate) committed: Vec<Committed>,
 }
@@ -224,7 +225,7 @@ impl Enroll {
         config: &Config,
         node: &AdminClient,
         reports: &KeyReports,
-        steps: Vec<Step>,
+        mut steps: Vec<Step>,
     ) -> Result<Vec<Committed>> {
         if steps.is_empty() {
             return Ok(Vec::new());
@@ -241,6 +242,13 @@ impl Enroll {
             .with_old_signers(&self.old_signer)
             .clear_with_prompt(&keys, async || self.confirm(reports, &steps))
             .await?;
+
+        // The prompt may have been open for longer than the observation period.
+        if let Some(head) = &self.head
+            && !self.prompt.assumes_yes()
+        {
+            restart_observation_period(head, &mut steps).await?;
+        }
 
         let _progress = Progress::start(COMMITTING);
         let mut committed = Vec::new();
@@ -306,6 +314,31 @@ async fn chains_from_head(octez_node: &OctezNode) -> Result<Chains> {
          {OBSERVATION_LEVELS} levels."
     ));
     Ok(Chains::Listed([(chain, first)].into()))
+}
+
+/// Raises the first levels in `steps`, so that the period starts at the current chain head.
+async fn restart_observation_period(octez_node: &OctezNode, steps: &mut [Step]) -> Result<()> {
+    let (chain, first) = first_level(octez_node)
+        .await
+        .map_err(|error| nothing_changed(error.message))?;
+
+    let mut is_raised = false;
+    for step in steps {
+        if let OperatorCommand::Enroll(wanted) = &mut step.command
+            && let Chains::Listed(levels) = &mut wanted.policy.chains
+            && let Some(level) = levels.get_mut(&chain)
+            && *level < first
+        {
+            *level = first;
+            is_raised = true;
+        }
+    }
+    if is_raised {
+        output::paragraph(&format!(
+            "The chain has advanced, so signing starts at level {first}."
+        ));
+    }
+    Ok(())
 }
 
 fn chains_from_imports(imports: &[ImportedWatermark]) -> Result<Chains> {
