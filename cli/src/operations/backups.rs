@@ -105,7 +105,7 @@ pub(crate) fn read_each(paths: &[PathBuf]) -> Result<Vec<WatermarkExport>> {
     files.iter().map(|file| read_file(file)).collect()
 }
 
-pub(super) fn json_files(dir: ReadDir) -> Vec<PathBuf> {
+fn json_files(dir: ReadDir) -> Vec<PathBuf> {
     dir.flatten()
         .map(|entry| entry.path())
         .filter(|path| {

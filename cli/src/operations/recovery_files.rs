@@ -3,7 +3,7 @@
 //! Without these files, the next `quorate setup` would create a cluster that knows nothing about
 //! the old nodes.
 
-use std::fs;
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
@@ -12,6 +12,7 @@ use raft_store::disk;
 use super::backups::{self, read_each};
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::local::signer_files::list_dir;
 use crate::ui::output;
 
 const DIR: &str = "recovering";
@@ -19,16 +20,22 @@ const DIR: &str = "recovering";
 /// Distinguishes the backups that the operator supplied from the export of this machine's disk.
 const BACKUP_PREFIX: &str = "given-";
 
-/// Returns the files of an unfinished recovery.
-pub(crate) fn pending(machine: &Machine) -> Vec<PathBuf> {
-    fs::read_dir(machine.path_in_config_dir(DIR))
-        .map(backups::json_files)
-        .unwrap_or_default()
+/// Returns the files of an unfinished recovery. An unreadable directory is an error, because it may
+/// contain watermarks.
+pub(crate) fn pending(machine: &Machine) -> Result<Vec<PathBuf>> {
+    let dir = machine.path_in_config_dir(DIR);
+    if matches!(dir.try_exists(), Ok(false)) {
+        return Ok(Vec::new());
+    }
+
+    let mut files = list_dir(&dir).map_err(ExitError::io)?;
+    files.retain(|file| file.extension().is_some_and(|suffix| suffix == "json"));
+    Ok(files)
 }
 
 /// Returns whether the unfinished recovery began with a surviving node on this machine.
-pub(crate) fn has_disk_export(machine: &Machine) -> bool {
-    pending(machine).iter().any(|file| !is_backup(file))
+pub(crate) fn has_disk_export(machine: &Machine) -> Result<bool> {
+    Ok(pending(machine)?.iter().any(|file| !is_backup(file)))
 }
 
 /// Exports the watermarks of the local node, which must be stopped.
@@ -43,7 +50,7 @@ pub(crate) fn export_disk(machine: &Machine) -> Result<()> {
 /// Stores these backups in place of earlier ones. If there are none, the earlier ones stay in use.
 pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()> {
     let dir = machine.path_in_config_dir(DIR);
-    let mut earlier = pending(machine);
+    let mut earlier = pending(machine)?;
     earlier.retain(|file| is_backup(file));
 
     if backups.is_empty() {
@@ -56,15 +63,21 @@ pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
         return Ok(());
     }
 
-    let backups = read_each(backups)?;
+    // Write the newest backup first and remove the earlier files last, so that an interruption
+    // leaves the highest watermarks in place.
+    let mut backups = read_each(backups)?;
+    backups.sort_by_key(|backup| Reverse(backup.applied));
     disk::create_dir(&dir).map_err(ExitError::io)?;
+
+    let unused_paths = (0..usize::MAX)
+        .map(|number| dir.join(format!("{BACKUP_PREFIX}{number}.json")))
+        .filter(|path| !earlier.contains(path));
+    for (backup, path) in backups.iter().zip(unused_paths) {
+        let json = serde_json::to_vec(backup).map_err(ExitError::io)?;
+        disk::write_atomically(&path, &[&json]).map_err(ExitError::io)?;
+    }
     for file in earlier {
         disk::remove(&file).map_err(ExitError::io)?;
-    }
-    for (number, backup) in backups.iter().enumerate() {
-        let json = serde_json::to_vec(backup).map_err(ExitError::io)?;
-        disk::write_atomically(&dir.join(format!("{BACKUP_PREFIX}{number}.json")), &[&json])
-            .map_err(ExitError::io)?;
     }
     Ok(())
 }

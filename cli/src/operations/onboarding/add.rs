@@ -82,7 +82,7 @@ pub(super) async fn require_cluster(machine: &Machine) -> Result<()> {
             "this node is not in a cluster yet. For the next step, run: quorate status",
         ));
     }
-    if status.keys.is_empty() && !recovery_files::pending(machine).is_empty() {
+    if status.keys.is_empty() && !recovery_files::pending(machine)?.is_empty() {
         return Err(ExitError::failed(
             "this node has an unfinished recovery. To resume it, run: quorate recover",
         ));

@@ -97,7 +97,7 @@ pub(crate) async fn from_survivor(
 
     // The disk can hold entries that the running node hadn't applied, including new keys and
     // members.
-    let old = read(&recovery_files::pending(machine))?;
+    let old = read(&recovery_files::pending(machine)?)?;
     old.check_quorum_lost()?;
     let clearance = preflight.recovering(&old).clear(&old.enabled()).await?;
     finish(machine, &old, &octez_node, &clearance, options.prompt).await
@@ -255,7 +255,7 @@ async fn finish(
     let is_listed = old_nodes
         .iter()
         .any(|old_node| old_node.address == config.peers_address);
-    if is_listed && recovery_files::has_disk_export(machine) {
+    if is_listed && recovery_files::has_disk_export(machine)? {
         forget(&node, Some(&config.peers_address), Prompt::AssumeYes).await?;
     }
     recovery_files::archive(machine)?;

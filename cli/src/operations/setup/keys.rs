@@ -25,7 +25,7 @@ pub(super) async fn enroll_or_defer<'a>(
     extra_backups: &[PathBuf],
 ) -> Result<Option<PendingEnrollment<'a>>> {
     let reports = machine.admin_client()?.keys().await?;
-    let files = [&recovery_files::pending(machine), extra_backups].concat();
+    let files = [recovery_files::pending(machine)?.as_slice(), extra_backups].concat();
     let old_cluster = if files.is_empty() {
         None
     } else {

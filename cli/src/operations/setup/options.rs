@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::host::HostOptions;
 use crate::operations::onboarding::add::Add;
@@ -29,7 +30,7 @@ pub(crate) struct Setup {
 impl Setup {
     /// Returns whether there are backups to recover from, either given now or left by an unfinished
     /// recovery.
-    pub(super) fn has_watermarks(&self, machine: &Machine) -> bool {
-        !self.backups.is_empty() || !recovery_files::pending(machine).is_empty()
+    pub(super) fn has_watermarks(&self, machine: &Machine) -> Result<bool> {
+        Ok(!self.backups.is_empty() || !recovery_files::pending(machine)?.is_empty())
     }
 }

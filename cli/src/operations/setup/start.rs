@@ -32,7 +32,7 @@ pub(super) async fn resume(machine: &Machine, setup: &Setup) -> Result<()> {
     let declined = "nothing was changed. To add this machine to your cluster, run `quorate invite` \
                     on a working node.\n\
                     If all nodes are lost, run `quorate recover --backup FILE` in a terminal.";
-    let cannot_recover = setup.goal == Goal::Recovery && !setup.has_watermarks(machine);
+    let cannot_recover = setup.goal == Goal::Recovery && !setup.has_watermarks(machine)?;
     if !prompt::has_terminal() || cannot_recover {
         return Err(ExitError::failed(declined));
     }
