@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::path::Path;
 use std::str::FromStr;
 
 use node::admin::KeyReports;
@@ -70,21 +71,27 @@ impl KeyRef {
     }
 }
 
-/// Reads the public keys in octez-signer's `authorized_keys`.
+/// Reads the public keys in octez-signer's `authorized_keys`, which must list at least one.
 pub(crate) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
+    let keys = read_authorized_keys(&input::expand_path_argument(path)?)?;
+    if keys.is_empty() {
+        return Err("the file contains no keys; omit this option".to_owned());
+    }
+    Ok(keys.into())
+}
+
+/// Like `authorized_keys`, but accepts an empty list.
+pub(super) fn read_authorized_keys(path: &Path) -> Result<Vec<PublicKey>, String> {
     #[derive(Deserialize)]
     struct Entry {
         value: PublicKey,
     }
 
-    let text = input::read_text_file(&input::expand_path_argument(path)?, CONFIG_BYTES_MAX)?;
+    let text = input::read_text_file(path, CONFIG_BYTES_MAX)?;
     let json = input::extract_json(&text).map_err(|reason| format!("the file {reason}"))?;
     let entries: Vec<Entry> = serde_json::from_str(json)
         .map_err(|error| format!("this is not octez-signer's authorized_keys file: {error}"))?;
 
-    if entries.is_empty() {
-        return Err("the file contains no keys; omit this option".to_owned());
-    }
     Ok(entries.into_iter().map(|entry| entry.value).collect())
 }
 

@@ -43,12 +43,12 @@ pub(super) async fn infer(
         return Ok(reports.share_authorized_keys(key.hash).to_vec());
     }
 
-    let mut keys: Vec<_> = Wallet::discover()
-        .iter()
-        .filter(|wallet| belongs_to(wallet, baker))
-        .filter_map(read_from_wallet)
-        .flatten()
-        .collect();
+    let mut keys = Vec::new();
+    for wallet in Wallet::discover() {
+        if belongs_to(&wallet, baker) {
+            keys.extend(read_from_wallet(&wallet)?);
+        }
+    }
 
     let enrolled: Vec<_> = reports
         .keys
@@ -110,11 +110,22 @@ fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
 
 /// Reads octez-signer's authorized keys from its base directory.
 ///
-/// Failure is normal, because only a signer that uses authentication has this file. A damaged or
-/// unreadable file is skipped in the same way. If that leaves authentication off, `show` says so
-/// before anything is enrolled.
-fn read_from_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
-    parse::authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
+/// A missing file is normal, because only a signer that uses authentication has one. A damaged or
+/// unreadable file is an error, because skipping it could turn authentication off.
+fn read_from_wallet(wallet: &Wallet) -> Result<Vec<PublicKey>> {
+    let file = wallet.0.join("authorized_keys");
+    if matches!(file.try_exists(), Ok(false)) {
+        return Ok(Vec::new());
+    }
+
+    // The parser's message can quote the file, which the wallet's owner could link to a secret.
+    parse::read_authorized_keys(&file).map_err(|_reason| {
+        ExitError::failed(format!(
+            "{} is damaged or unreadable, so the old signer's authorized keys are unknown. Repair \
+             the file, or pass `--authorized-key PUBLIC_KEY` (`none` turns authentication off)",
+            file.display()
+        ))
+    })
 }
 
 /// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.
