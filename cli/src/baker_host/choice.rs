@@ -4,7 +4,7 @@
 //! existing one, for example after a recovery, so that the wallets can keep their signer URL.
 //!
 //! **Invariant:** a load balancer is never taken from a running cluster that has a key that the new
-//! one lacks, or that is known to share no chain with it.
+//! one lacks, or a chain that the new one is known to lack.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -93,7 +93,8 @@ impl Candidate {
         if old.id.is_some() && old.id == new.id {
             return Some(Affinity::SameCluster);
         }
-        if self.is_running && (old.has_other_chains(new) || !old.keys.is_subset(&new.keys)) {
+        let loses_chain = !new.chains.is_empty() && !old.chains.is_subset(&new.chains);
+        if self.is_running && (loses_chain || !old.keys.is_subset(&new.keys)) {
             return None;
         }
 

@@ -137,9 +137,10 @@ pub(super) async fn start(
 /// Finds out whether an existing load balancer's cluster is still running, or still needed.
 ///
 /// There are three outcomes. A *running* cluster has a quorum and keys on nodes of its own, so only
-/// a cluster with all of those keys may take its load balancer. An *unused* one is unreachable and
-/// no wallet points at it, so even an unrelated cluster may. Anything in between might come back,
-/// and is identified by its recorded keys together with those that the wallets request from it.
+/// a cluster with all of its keys and chains may take its load balancer. An *unused* one is
+/// unreachable and no wallet points at it, so even an unrelated cluster may. Anything in between
+/// might come back, and is identified by its recorded keys together with those that the wallets
+/// request from it.
 async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterProfile) -> Candidate {
     let listen = old.record.listen;
     // Ask only at the addresses that the new cluster hasn't taken over.
