@@ -155,7 +155,7 @@ pub(crate) async fn search<'a>(
     for address in candidates {
         let owner = listeners
             .iter()
-            .find(|(known, _)| known.has_same_port_or_path(&address))
+            .find(|(known, _)| known.is_reached_at(&address))
             .map(|(_, signer)| *signer);
         let is_named = named.contains(&address);
         // One signer can have several addresses, and one finding for it is enough.

@@ -16,6 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
+use crate::local::network;
+
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum OldSigner {
@@ -81,9 +83,23 @@ pub(super) enum Probe {
 }
 
 impl OldSigner {
-    /// Ignores the host, because the local machine goes by several names.
-    pub(super) fn has_same_port_or_path(&self, other: &Self) -> bool {
-        self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()
+    /// Returns whether `other` leads to this local listener. The hosts can differ, because the
+    /// local machine goes by several names.
+    pub(super) fn is_reached_at(&self, other: &Self) -> bool {
+        if self == other {
+            return true;
+        }
+        let (Self::Port(own), Self::Port(other)) = (self, other) else {
+            return false;
+        };
+        if own.port_or_known_default() != other.port_or_known_default() {
+            return false;
+        }
+
+        let addresses = other.socket_addrs(|| None).unwrap_or_default();
+        addresses
+            .iter()
+            .any(|address| address.ip().is_loopback() || network::is_own(address.ip()))
     }
 
     /// Finds out whether this signer has one of the keys. If that can't be determined, the error
@@ -231,7 +247,7 @@ mod tests {
             ("203.0.113.9:6732", false),
         ] {
             let address = text.parse().unwrap();
-            assert_eq!(local.has_same_port_or_path(&address), expected, "{text}");
+            assert_eq!(local.is_reached_at(&address), expected, "{text}");
         }
     }
 }
