@@ -101,9 +101,7 @@ fn add_value_hint(argument: Arg) -> Arg {
     let Some([value_name, ..]) = argument.get_value_names() else {
         return argument;
     };
-    let is_path = ["FILE", "DIR", "SOURCE"]
-        .iter()
-        .any(|word| value_name.contains(word));
+    let is_path = ["FILE", "DIR"].iter().any(|word| value_name.contains(word));
     if is_path || !argument.get_action().takes_values() {
         return argument;
     }
