@@ -4,7 +4,7 @@
 //! existing one, for example after a recovery, so that the wallets can keep their signer URL.
 //!
 //! **Invariant:** a load balancer is never taken from a running cluster that has a key that the new
-//! one lacks, or that is known to share no chain with it.
+//! one lacks, or a chain that the new one is known to lack.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -93,7 +93,8 @@ impl Candidate {
         if old.id.is_some() && old.id == new.id {
             return Some(Affinity::SameCluster);
         }
-        if self.is_running && (old.has_other_chains(new) || !old.keys.is_subset(&new.keys)) {
+        let loses_chain = !new.chains.is_empty() && !old.chains.is_subset(&new.chains);
+        if self.is_running && (loses_chain || !old.keys.is_subset(&new.keys)) {
             return None;
         }
 
@@ -165,6 +166,28 @@ mod tests {
             keys: [key.parse().unwrap()].into(),
             chains: [chain.parse().unwrap()].into(),
         }
+    }
+
+    #[test]
+    fn running_cluster_keeps_its_load_balancer_if_the_new_one_lacks_a_chain() {
+        let listen = SocketAddr::from(([127, 0, 0, 1], 6732));
+        let mut both = cluster("a", &[1, 2, 3], KEY, MAINNET);
+        both.chains.insert(TESTNET.parse().unwrap());
+        let old = [Candidate {
+            cluster: both,
+            listen,
+            is_running: true,
+            is_unused: false,
+        }];
+
+        let mut new = cluster("b", &[4], KEY, TESTNET);
+        assert_eq!(choose(&old, &new, None), Create);
+        assert_eq!(choose(&old, &new, Some(listen)), Create);
+
+        new.chains.insert(MAINNET.parse().unwrap());
+        assert_eq!(choose(&old, &new, None), Replace(0));
+        new.chains.clear();
+        assert_eq!(choose(&old, &new, None), Replace(0));
     }
 
     #[test]
