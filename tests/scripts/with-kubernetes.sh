@@ -8,6 +8,7 @@
 # and stops when the command exits. It doesn't enforce network policies. This script has only been
 # run on Debian 12 with cgroup v1, so its cgroup v2 support is untested.
 set -euo pipefail
+export CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}
 version=1.34.3
 tools=$CACHE/tools/kubernetes-$version
 workers=(1 2 3)
