@@ -66,7 +66,7 @@ async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
         )));
     }
     script::confirm(&commands, prompt)?;
-    script::run(&commands, &[])
+    script::run(&commands)
 }
 
 fn public_key(client: &WalletClient<'_>) -> Result<PublicKey> {

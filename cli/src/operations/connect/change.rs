@@ -24,7 +24,7 @@ pub(super) struct Change<'a> {
     /// balancer.
     url: Option<String>,
     /// The entries that still bypass the load balancer.
-    pub(super) replaced: Vec<&'a Alias>,
+    replaced: Vec<&'a Alias>,
     /// The aliases to import: those in `replaced`, and one for each key that the wallet lacks.
     pub(super) imports: Vec<(String, PublicKeyHash)>,
     create_authorized_key: Option<ShellCommand>,
@@ -83,6 +83,10 @@ impl<'a> Change<'a> {
         }
     }
 
+    pub(super) fn replaces_entries(&self) -> bool {
+        !self.replaced.is_empty()
+    }
+
     pub(super) fn commands(&self) -> Vec<ShellCommand> {
         let client = self.target.client;
         let mut lines = Vec::new();
@@ -108,9 +112,10 @@ impl<'a> Change<'a> {
     /// Returns instructions for the operator if we can't safely make this change ourselves.
     pub(super) fn manual_steps(&self, signers: &[DetectedSigner<'_>]) -> Option<Finding> {
         let client = self.target.client;
-        if self.imports.is_empty()
-            && (self.create_authorized_key.is_none() || client.unrunnable_reason.is_none())
-        {
+        // Without imports, no baker has to restart, so only creating a key can need the operator.
+        let cannot_create_key =
+            self.create_authorized_key.is_some() && client.unrunnable_reason.is_some();
+        if self.imports.is_empty() && !cannot_create_key {
             return None;
         }
 
@@ -144,6 +149,7 @@ impl<'a> Change<'a> {
             return Some(finding.with_command(fix, "quorate connect ADDRESS --listen IP:PORT"));
         }
 
+        // If nothing else is in the way, there are no manual steps.
         let reason = self.obstacle()?;
         let fix = format!(
             "{reason}\n\

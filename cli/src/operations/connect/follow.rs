@@ -125,7 +125,8 @@ impl Follower<'_> {
             record,
             config: Some(addresses::configure(&config, &servers).await),
         };
-        if !needs_reload && before.as_ref() == Some(&after) && self.slot.record_file().exists() {
+        let is_unchanged = !needs_reload && before.as_ref() == Some(&after);
+        if is_unchanged && self.slot.record_file().exists() {
             return Ok(outcome);
         }
 

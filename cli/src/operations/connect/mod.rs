@@ -130,9 +130,11 @@ impl Connect {
         if inventory.connections.is_empty() {
             return Err(unreadable.unwrap_or_else(|| needs_address("")));
         }
-        if (inventory.connections.len() > 1 || unreadable.is_some())
-            && (self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty())
-        {
+
+        let has_several_clusters = inventory.connections.len() > 1 || unreadable.is_some();
+        let has_options_for_one_cluster =
+            self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty();
+        if has_several_clusters && has_options_for_one_cluster {
             return Err(needs_address("this host uses several clusters, so "));
         }
 
@@ -202,13 +204,14 @@ impl Connect {
             let local_node = LocalNode::on_baker_host(machine, &keys);
             let signers = old_signer::search(&inventory.programs, &[], &keys, &local_node).await;
 
-            // A baker that we don't connect may still need the old signer.
-            let retirable = if wallets.has_other_bakers || wallets.is_guess {
+            // A baker that we don't connect may still need the old signer, so no key counts as
+            // migrated then.
+            let migrated_keys = if wallets.has_other_bakers || wallets.is_guess {
                 &[]
             } else {
                 keys.as_slice()
             };
-            let plan = Plan::new(&targets?, &frontend, &signers, retirable).await;
+            let plan = Plan::new(&targets?, &frontend, &signers, migrated_keys).await;
             drop(progress);
 
             if wallets.is_guess && !plan.changes.is_empty() {
@@ -304,7 +307,7 @@ impl Connect {
             .map(|words| ShellCommand::for_user(Uid::effective(), words.split(' ')));
         script::confirm(&commands, self.prompt)?;
         let _progress = Progress::start("Installing HAProxy");
-        script::run(&commands, &[])
+        script::run(&commands)
     }
 }
 

@@ -5,8 +5,10 @@
 //!
 //! **Invariant:** if one baker's wallet has to be left to the operator, the plan runs no command at
 //! all. That baker still needs its old signer, and switching only the other bakers would put two
-//! signers to use. A baker whose wallet we can't see may be unrelated, so it only keeps the old
-//! signer from being disabled.
+//! signers to use.
+//!
+//! The invariant covers only the targets. Any other baker on this host may be unrelated, so it
+//! doesn't block the plan. The caller keeps its old signer running through `migrated_keys`.
 
 use std::collections::BTreeSet;
 
@@ -45,63 +47,84 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// An old signer is disabled only if all of its keys are among `retirable`.
+    /// Builds the plan, and tells the operator which bakers and signers it affects.
+    ///
+    /// `migrated_keys` are the keys that no baker here will request from an old signer afterward.
+    /// That is all of the cluster's keys, or none if a baker outside `targets` might use them.
     pub(super) async fn new(
         targets: &[Target<'_>],
         frontend: &Frontend,
         signers: &[DetectedSigner<'_>],
-        retirable: &[PublicKeyHash],
+        migrated_keys: &[PublicKeyHash],
     ) -> Self {
         let mut plan = Self::default();
+        // With no wallet to switch, all we could do is disable a signer that nothing replaces.
+        if targets.is_empty() {
+            return plan;
+        }
+
         let mut automatic = Vec::new();
-        let mut is_blocked = targets.is_empty();
+        let mut baker_needs_manual_steps = false;
         for target in targets {
             let change = Change::new(target, frontend).await;
-            if target.has_remote_twin() {
+            if target.has_baker_on_other_host() {
                 plan.notes.push(format!("\n{REDUNDANT_BAKERS_ADVICE}"));
             }
             match change.manual_steps(signers) {
                 Some(steps) => {
                     plan.manual_steps.push(steps);
-                    is_blocked |= target.bakes;
+                    baker_needs_manual_steps |= target.bakes;
                 }
                 None => automatic.push(change),
             }
         }
 
-        if !is_blocked {
-            plan.disable_signers(signers, retirable);
-            for change in &automatic {
-                plan.add(change, signers);
-            }
+        if baker_needs_manual_steps {
+            return plan;
+        }
+
+        plan.disable_signers(signers, migrated_keys);
+        for change in &automatic {
+            plan.add(change, signers);
         }
         plan
     }
 
-    fn disable_signers(&mut self, signers: &[DetectedSigner<'_>], retirable: &[PublicKeyHash]) {
-        for signer in signers
-            .iter()
-            .filter_map(DetectedSigner::program)
-            .filter(|signer| signer.service.is_some())
-        {
-            if stored_keys(signer)
-                .is_some_and(|keys| keys.iter().all(|key| retirable.contains(key)))
-                && let Ok(command) = stop_command(signer)
-            {
-                output::paragraph(&format!(
-                    "Your old signer is {}. It will be disabled, but its files will be kept.",
-                    signer.name()
-                ));
-                self.changes.push(command);
+    /// Disables the old signers that run as services and are no longer needed.
+    fn disable_signers(&mut self, signers: &[DetectedSigner<'_>], migrated_keys: &[PublicKeyHash]) {
+        for signer in signers.iter().filter_map(DetectedSigner::program) {
+            if signer.service.is_none() {
+                continue;
             }
+
+            // A signer with other keys, or with keys that we can't list, may serve someone else.
+            let has_only_migrated_keys = stored_keys(signer)
+                .is_some_and(|keys| keys.iter().all(|key| migrated_keys.contains(key)));
+            if !has_only_migrated_keys {
+                continue;
+            }
+            let Ok(command) = stop_command(signer) else {
+                // No known command stops this signer alone.
+                continue;
+            };
+
+            output::paragraph(&format!(
+                "Your old signer is {}. It will be disabled, but its files will be kept.",
+                signer.name()
+            ));
+            self.changes.push(command);
         }
     }
 
+    /// Adds the commands for one wallet.
+    ///
+    /// An import either adds a key that the wallet lacks, or replaces an entry that bypasses the
+    /// load balancer. Both take a restart of the baker, but only a replacement stops it first.
     fn add(&mut self, change: &Change<'_>, signers: &[DetectedSigner<'_>]) {
         let client = change.target.client;
         self.tests.extend(change.target.test_command());
         self.starts
-            .extend(change.target.start_stopped_baker(signers));
+            .extend(change.target.start_command_if_stopped(signers));
 
         if !change.imports.is_empty() {
             output::paragraph(&introduce(client));
@@ -110,7 +133,7 @@ impl Plan {
 
             // A baker keeps its keys in memory. If we are interrupted, it must be off rather than
             // signing the old way.
-            if !change.replaced.is_empty() {
+            if change.replaces_entries() {
                 self.changes.extend(BTreeSet::from_iter(
                     client.running_bakers().flat_map(stop_command),
                 ));
@@ -139,9 +162,10 @@ impl Plan {
     /// then.
     pub(super) fn apply(self, prompt: Prompt, report: &mut Report) -> Result<()> {
         script::confirm(&[&*self.changes, &self.starts].concat(), prompt)?;
-        script::run(&self.changes, &self.starts)?;
+        // This runs only `changes`. If one fails, the error also lists `starts` as left to do.
+        script::run_first_part(&self.changes, &self.starts)?;
         self.check_imports()?;
-        script::run(&self.starts, &[])?;
+        script::run(&self.starts)?;
 
         for note in &self.notes {
             output::paragraph(note);

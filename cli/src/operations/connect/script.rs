@@ -24,8 +24,14 @@ pub(super) fn confirm(commands: &[ShellCommand], prompt: Prompt) -> Result<()> {
     }
 }
 
-/// Stops at the first failure. The error lists the remaining commands, followed by `later`.
-pub(super) fn run(commands: &[ShellCommand], later: &[ShellCommand]) -> Result<()> {
+/// Stops at the first failure, with an error that lists the commands that are left to run.
+pub(super) fn run(commands: &[ShellCommand]) -> Result<()> {
+    run_first_part(commands, &[])
+}
+
+/// Like `run`, for a script that continues with `later`. Those commands aren't run here, but an
+/// error lists them too, so that the operator can finish the whole script manually.
+pub(super) fn run_first_part(commands: &[ShellCommand], later: &[ShellCommand]) -> Result<()> {
     for (index, command) in commands.iter().enumerate() {
         let _progress = Progress::start(&format!(
             "Running command {} of {}",

@@ -26,7 +26,7 @@ pub(super) struct Target<'a> {
     /// Whether this is the wallet of the host's only baker, which receives any unassigned keys.
     pub(super) is_only_baker: bool,
     /// Whether another baker on this host has one of the keys.
-    has_twin: bool,
+    has_other_local_baker: bool,
 }
 
 /// Assigns the cluster's keys to the wallets. `named` are the keys that the baker must get in any
@@ -34,8 +34,8 @@ pub(super) struct Target<'a> {
 ///
 /// Every wallet gets the keys that it already has or needs. A key that no baker here uses could be
 /// another baker's, so it is added (as `missing`) only if it is named or the choice is obvious, and
-/// only to the host's one baker. If no baker here uses any of the keys (`is_new`) and none can be
-/// added, there would be nothing to connect, so we ask for `--key` or `--base-dir`.
+/// only to the host's one baker. If no baker here uses any of the keys and none can be added, there
+/// would be nothing to connect, so we ask for `--key` or `--base-dir`.
 pub(super) fn assign_keys<'a>(
     clients: &'a [WalletClient<'a>],
     roster: &'a Roster,
@@ -52,7 +52,7 @@ pub(super) fn assign_keys<'a>(
             .filter(|client| client.may_bake(clients) && client.has_or_needs_key(key))
             .count()
     };
-    let is_new = keys.iter().all(|key| user_count(*key) == 0);
+    let uses_no_key = keys.iter().all(|key| user_count(*key) == 0);
 
     // With a single consensus key, it is obvious what the baker needs. The exception is a key that
     // bakes elsewhere without request authentication, because nothing would keep a second baker
@@ -68,10 +68,12 @@ pub(super) fn assign_keys<'a>(
 
     // An ambiguous choice of baker is an error only if we must give it a key.
     let only_baker = match WalletClient::only_baker(clients) {
-        Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
+        Err(error) if uses_no_key || missing.iter().any(|key| named.contains(key)) => {
+            return Err(error);
+        }
         found => found.ok(),
     };
-    if is_new && missing.is_empty() {
+    if uses_no_key && missing.is_empty() {
         let message = format!(
             "no baker on this host uses {}.\n\
              Add `--key KEY` for each key that this baker should use. If another baker already \
@@ -87,13 +89,13 @@ pub(super) fn assign_keys<'a>(
             client.has_or_needs_key(key.key) || is_only_baker && missing.contains(&key.key)
         };
         let keys = Vec::from_iter(roster.keys.iter().filter(is_wanted));
-        let has_twin = keys.iter().any(|key| user_count(key.key) > 1);
+        let has_other_local_baker = keys.iter().any(|key| user_count(key.key) > 1);
         Target {
             client,
             bakes: client.may_bake(clients),
             keys,
             is_only_baker,
-            has_twin,
+            has_other_local_baker,
         }
     };
     Ok(clients
@@ -109,7 +111,11 @@ impl Target<'_> {
     }
 
     /// Returns whether a baker on another host uses one of the keys.
-    pub(super) fn has_remote_twin(&self) -> bool {
+    ///
+    /// `key.bakers` lists the authorized keys that the cluster has signed for. If the host's only
+    /// baker lacks one of them, it belongs to a baker elsewhere. Threshold (`shared`) keys don't
+    /// count, because they can't have redundant bakers.
+    pub(super) fn has_baker_on_other_host(&self) -> bool {
         let has_other = |key: &&RosterKey| {
             !key.shared
                 && key
@@ -141,16 +147,17 @@ impl Target<'_> {
     }
 
     /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in
-    /// the clearest case.
-    pub(super) fn start_stopped_baker(
+    /// the clearest case: its service is enabled, it has only this cluster's keys, no other baker
+    /// uses them, and we understand what its service runs. Returns the command without running it.
+    pub(super) fn start_command_if_stopped(
         &self,
         signers: &[DetectedSigner<'_>],
     ) -> Option<ShellCommand> {
-        let baker = self
-            .client
-            .bakers
-            .first()
-            .filter(|baker| baker.pid.is_none() && baker.is_enabled)?;
+        let baker = self.client.bakers.first()?;
+        let is_running = baker.pid.is_some();
+        if is_running || !baker.is_enabled {
+            return None;
+        }
 
         let is_authorized_key = |alias: &Alias| {
             alias.name == AUTHORIZED_KEY_ALIAS
@@ -161,7 +168,7 @@ impl Target<'_> {
                 && !is_authorized_key(alias)
                 && !self.has_key(alias.key)
         };
-        if self.has_twin
+        if self.has_other_local_baker
             || self.client.aliases.iter().any(is_other_key)
             || self.keys.iter().any(|key| key.is_baking())
         {

@@ -130,6 +130,8 @@ impl Invite {
         let pending = current
             .as_ref()
             .filter(|invitation| invitation.finished.is_none());
+        // A used invitation is one whose machines have all connected and been confirmed. The node
+        // is still adding them, so we let it finish unless the operator names a node to replace.
         if let Some(pending) = pending
             && pending.is_used()
             && self.nodes.is_empty()
@@ -233,6 +235,7 @@ fn check_replaceable(status: &Status, ids: &BTreeSet<NodeId>) -> Result<()> {
             "node {id} is not a member of the cluster, or is already leaving; see `quorate status`"
         )));
     }
+    // An invitation that replaces nobody adds two nodes, which is only for growing a single node.
     if ids.is_empty() && members(status).count() > 1 {
         return Err(ExitError::failed(
             "all nodes are reachable. To replace one anyway, run: quorate invite NAME",

@@ -342,7 +342,8 @@ fn is_ready(status: &Status, response: &JoinResponse) -> bool {
         .all(|node| node.unusable_keys().next().is_none());
     // Wait for fault tolerance (`may_fail`) only if more than one node can hold keys.
     let can_be_redundant = nodes.iter().filter(|node| !node.votes_only).count() > 1;
-    all_have_keys && (status.may_fail > Some(0) || !can_be_redundant)
+    let tolerates_failure = status.may_fail.is_some_and(|count| count > 0);
+    all_have_keys && (tolerates_failure || !can_be_redundant)
 }
 
 #[cfg(test)]

@@ -6,6 +6,10 @@
 //! There are two checks. `check_can_leave` runs first, and only for a running node that isn't the
 //! inviter's peer. `confirm_retiring` runs just before any node is replaced, when the inviter's
 //! response shows which nodes its cluster is keeping.
+//!
+//! Both protect a cluster's ability to sign, so neither protects the quorum of a cluster that has
+//! *deferred*: one that has no enabled key left, because it found another signer or a competing
+//! cluster with its keys. Such a cluster signs nothing, so taking its node interrupts no baker.
 
 use node::exit::ExitError;
 use node::peers::invitation::JoinResponse;
@@ -23,6 +27,16 @@ use crate::ui::Prompt;
 
 const DECLINED: &str = "the existing node was left in place.";
 
+/// Which cluster, if any, has a use for the old node.
+enum NeededBy {
+    /// The node can't vote, was never used, or is one that the inviter's cluster isn't keeping.
+    Nobody,
+    /// The inviter's cluster is keeping the node, so the join command ran on the wrong machine.
+    InvitingCluster,
+    /// The node belongs to an unrelated cluster, or we can't rule that out.
+    OtherCluster,
+}
+
 /// Returns whether the running node is in the same cluster as the inviter.
 pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
     match with_progress("Contacting the cluster", fetch_fingerprint(inviter)).await {
@@ -36,7 +50,8 @@ pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
 
 /// Refuses to take the running node away from a different cluster that depends on it.
 pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Result<()> {
-    if status.may_fail.is_none() || status.has_deferred_to_other_signer() {
+    let has_stopped_signing = status.may_fail.is_none() || status.has_deferred_to_other_signer();
+    if has_stopped_signing {
         return Ok(());
     }
 
@@ -49,18 +64,26 @@ pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Resul
         .map(|node| &node.name)
         .collect();
 
-    // Nodes are removed in pairs, to keep their number odd.
-    let fix = if let [first, .., last] = peers.as_slice() {
-        format!("on {first} first: quorate cluster remove {name} {last}")
-    } else if let Some(key) = keys.first() {
-        format!("here first: quorate key disable {key}")
-    } else {
-        return Ok(());
-    };
-    Err(ExitError::failed(format!(
+    // A cluster of three or more must remove the node itself. Nodes are removed in pairs, to keep
+    // their number odd.
+    if let [first, .., last] = peers.as_slice() {
+        let fix = format!("on {first} first: quorate cluster remove {name} {last}");
+        return Err(still_needed(name, &fix));
+    }
+
+    // A smaller cluster can't survive without this node, which matters only if a key is enabled.
+    if let Some(key) = keys.first() {
+        let fix = format!("here first: quorate key disable {key}");
+        return Err(still_needed(name, &fix));
+    }
+    Ok(())
+}
+
+fn still_needed(name: &str, fix: &str) -> ExitError {
+    ExitError::failed(format!(
         "this machine is {name} in another cluster, which still needs it. Nothing was changed.\n\
          To move it anyway, run this {fix}"
-    )))
+    ))
 }
 
 /// Asks before retiring a node that may still be useful, and refuses if its cluster needs it.
@@ -69,15 +92,28 @@ pub(super) async fn confirm_retiring(
     response: &JoinResponse,
     prompt: Prompt,
 ) -> Result<()> {
-    if machine.has_node() && !is_expendable(machine, response).await? {
-        prompt.require(
-            "This machine has a node from another cluster. Retire that node permanently?",
-            DECLINED,
-        )?;
+    if machine.has_node() {
+        match who_needs_node(machine, response).await? {
+            NeededBy::Nobody => {}
+            NeededBy::InvitingCluster => {
+                return Err(ExitError::failed(
+                    "this invitation is for another machine: the cluster still needs this node.\n\
+                     To start it, run: quorate setup",
+                ));
+            }
+            NeededBy::OtherCluster => prompt.require(
+                "This machine has a node from another cluster. Retire that node permanently?",
+                DECLINED,
+            )?,
+        }
     }
 
-    // Whichever cluster it is in, a running node may be part of a quorum that would be lost with
-    // it. That can't happen if it is stopped, alone or already without a quorum.
+    confirm_leaving_quorum(machine, prompt).await
+}
+
+/// Whichever cluster it is in, a running node may be part of a quorum that would be lost with it.
+/// That can't happen if it is stopped, alone or already without a quorum.
+async fn confirm_leaving_quorum(machine: &Machine, prompt: Prompt) -> Result<()> {
     let Ok(status) = machine.status().await else {
         return Ok(());
     };
@@ -100,25 +136,32 @@ pub(super) async fn confirm_retiring(
     }
 }
 
-/// Returns whether the old node matters to no cluster other than the inviting one.
+/// Compares the voters that the old node knows with the members that the inviter is keeping.
 ///
 /// We never start the node to find out, because its cluster may have been recovered elsewhere.
-async fn is_expendable(machine: &Machine, response: &JoinResponse) -> Result<bool> {
+async fn who_needs_node(machine: &Machine, response: &JoinResponse) -> Result<NeededBy> {
     let node = machine.admin_client()?;
     let data_dir = machine.config()?.data_dir;
     let export = match node.status().await {
-        Ok(status) if status.me.is_none() => return Ok(true),
+        // A node has no ID until it is in a cluster.
+        Ok(status) if status.me.is_none() => return Ok(NeededBy::Nobody),
         Ok(_) => node.watermarks().await?,
         Err(_stopped) => match machine.export_disk() {
             Ok(export) => export,
-            // A node that was removed or is damaged can never vote again. Any other error may be
-            // temporary, so we then assume that a cluster needs it unless its identity says
-            // otherwise.
-            Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => return Ok(true),
+            // A node that was removed or is damaged can never vote again.
+            Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => {
+                return Ok(NeededBy::Nobody);
+            }
+            // Any other error may be temporary, so we fall back on the node's identity file.
             Err(_) => {
                 let cluster = DataDir::cluster_at(&data_dir);
-                let may_be_member = matches!(cluster, None | Some(ClusterState::Bound(_)));
-                return Ok(!may_be_member);
+                let is_unreadable = cluster.is_none();
+                let is_member = matches!(cluster, Some(ClusterState::Bound(_)));
+                if is_member || is_unreadable {
+                    return Ok(NeededBy::OtherCluster);
+                }
+                // The node has yet to enter a cluster, or has left it permanently.
+                return Ok(NeededBy::Nobody);
             }
         },
     };
@@ -129,18 +172,16 @@ async fn is_expendable(machine: &Machine, response: &JoinResponse) -> Result<boo
             .iter()
             .any(|member| member.fingerprint == voter.fingerprint)
     };
-    if export
-        .voters
-        .get(&export.node)
-        .is_some_and(stays_with_inviter)
-    {
-        return Err(ExitError::failed(
-            "this invitation is for another machine: the cluster still needs this node.\n\
-             To start it, run: quorate setup",
-        ));
+    let own_entry = export.voters.get(&export.node);
+    if own_entry.is_some_and(stays_with_inviter) {
+        return Ok(NeededBy::InvitingCluster);
     }
 
     let is_from_same_cluster = export.voters.values().any(stays_with_inviter);
     let was_never_used = export.voters.len() == 1 && export.keys.is_empty();
-    Ok(is_from_same_cluster || was_never_used)
+    if is_from_same_cluster || was_never_used {
+        Ok(NeededBy::Nobody)
+    } else {
+        Ok(NeededBy::OtherCluster)
+    }
 }

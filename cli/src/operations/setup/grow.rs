@@ -48,11 +48,12 @@ pub(super) async fn run(
             unreachable.describe()
         )));
     }
+    // The invitation added no node at all. Lesser failures are reported after the enrollment.
     if peers.is_empty() {
         return Err(ExitError::failed(failures.join("\n")));
     }
 
-    let mut confirmed = Vec::new();
+    let mut confirmed_recipients = Vec::new();
     if let Some(mut enrollment) = deferred {
         let names = join_with_and(peers.iter().map(|node| &node.name));
         output::paragraph(&format!("\n{names} are ready."));
@@ -60,11 +61,11 @@ pub(super) async fn run(
         enrollment.enroll().await?;
 
         // The operator agreed earlier in this run that the new nodes would receive these keys.
-        confirmed.extend(new_nodes.iter().map(|node| node.member.fingerprint));
+        confirmed_recipients.extend(new_nodes.iter().map(|node| node.member.fingerprint));
     }
 
     let sent = if failures.is_empty() {
-        send::send(machine, &confirmed, prompt).await
+        send::send(machine, &confirmed_recipients, prompt).await
     } else {
         Err(ExitError::failed(failures.join("\n")))
     };

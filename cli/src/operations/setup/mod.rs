@@ -41,7 +41,7 @@ impl Setup {
         // Check the backups before a new machine is asked any questions or given a configuration.
         if self.goal == Goal::Recovery
             && !machine.config_file.exists()
-            && !self.has_watermarks(machine)?
+            && !self.has_backups(machine)?
         {
             return Err(guided::needs_backup());
         }
@@ -121,7 +121,7 @@ impl Setup {
                 // The peers are back, so any interrupted recovery is no longer needed.
                 recovery_files::archive(machine)?;
             }
-            if self.goal == Goal::Recovery && !self.has_watermarks(machine)? {
+            if self.goal == Goal::Recovery && !self.has_backups(machine)? {
                 output::paragraph("This cluster has a quorum, so there is nothing to recover.");
                 return next_steps::show_status(machine, status);
             }

@@ -30,7 +30,7 @@ pub(crate) struct Setup {
 impl Setup {
     /// Returns whether there are backups to recover from, either given now or left by an unfinished
     /// recovery.
-    pub(super) fn has_watermarks(&self, machine: &Machine) -> Result<bool> {
+    pub(super) fn has_backups(&self, machine: &Machine) -> Result<bool> {
         Ok(!self.backups.is_empty() || !recovery_files::pending(machine)?.is_empty())
     }
 }

@@ -16,7 +16,8 @@ enum ExistingNode {
 }
 
 pub(super) async fn create(machine: &Machine) -> Result<()> {
-    if let Some(old_dir) = machine.create(&[]).await? {
+    let members_to_join = &[];
+    if let Some(old_dir) = machine.create(members_to_join).await? {
         next_steps::show_retired_node(&old_dir);
     }
     Ok(())
@@ -32,7 +33,7 @@ pub(super) async fn resume(machine: &Machine, setup: &Setup) -> Result<()> {
     let declined = "nothing was changed. To add this machine to your cluster, run `quorate invite` \
                     on a working node.\n\
                     If all nodes are lost, run `quorate recover --backup FILE` in a terminal.";
-    let cannot_recover = setup.goal == Goal::Recovery && !setup.has_watermarks(machine)?;
+    let cannot_recover = setup.goal == Goal::Recovery && !setup.has_backups(machine)?;
     if !prompt::has_terminal() || cannot_recover {
         return Err(ExitError::failed(declined));
     }
