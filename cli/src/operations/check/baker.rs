@@ -25,7 +25,7 @@ use super::remote_cluster::Strictness;
 use super::report::Report;
 use super::wallets::WalletCheck;
 use super::{
-    authorization, baker_process, cluster, connected, load_balancer, needed_keys, remote_cluster,
+    attribution, authorization, baker_process, cluster, load_balancer, needed_keys, remote_cluster,
 };
 use crate::Result;
 use crate::baker_host::client::{WalletClient, real_path};
@@ -74,20 +74,22 @@ pub(crate) async fn check_url(
         Some(connection) => (connection.frontend(), inventory.clients_for(connection)),
         None => (Frontend::at(&url), inventory.clients()),
     };
+    // Checking a URL doesn't fetch a roster, so we have no list of the cluster's keys.
+    let known_keys: &[&RosterKey] = &[];
     let wallets = WalletCheck {
         machine,
         inventory,
         clients: &clients,
         frontend: &frontend,
-        cluster_keys: &[],
+        cluster_keys: known_keys,
         requested_key,
     };
     let signers = wallets.run(report).await;
 
     clients.retain(|client| client.aliases.iter().any(|alias| frontend.serves(alias)));
     for client in clients.iter().filter(|client| client.may_bake(&clients)) {
-        authorization::check(report, &url, client, &[]).await;
-        baker_process::check(report, client, &[], &signers);
+        authorization::check(report, &url, client, known_keys).await;
+        baker_process::check(report, client, known_keys, &signers);
     }
     report.note("Not checked: whether the cluster has signed for your baker.");
     Ok(())
@@ -268,7 +270,7 @@ impl BakerCheck<'_> {
             .iter()
             .filter(|key| client.has_or_needs_key(key.key))
             .map(|key| WantedKey {
-                is_due: connected::is_due(Some(client), key),
+                is_due: attribution::is_due(Some(client), key),
                 has_successor: successors().any(|other| other.can_sign_with(key.key)),
             })
             .collect();

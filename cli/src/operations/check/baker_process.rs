@@ -3,6 +3,9 @@
 //! The cluster tells bakers apart by the *authorized key* that authenticates their requests.
 //! `RosterKey::bakers` has the last level signed for each of them. Threshold keys (`shared`) are
 //! left out of the comparison, because they must have only one baker.
+//!
+//! A service's `unit` contains the baker, and its `control_unit` is what the operator starts
+//! and enables. They differ in Octez's packages, which wrap the former in the latter.
 
 use node::facts::RosterKey;
 use status::phrasing::join_with_and;
@@ -34,7 +37,9 @@ pub(super) fn check(
     // Running bakers come first, so this one is stopped only if all of the wallet's bakers are.
     if let Some(baker) = client.bakers.first() {
         let other = other_baker(client, keys);
-        if other != OtherBaker::Absent && !baker.argv.is_empty() {
+        // We may know a stopped baker only from what `quorate connect` has recorded about it.
+        let is_command_line_known = !baker.argv.is_empty();
+        if other != OtherBaker::Absent && is_command_line_known {
             report.record(
                 "your baker keeps its lock across restarts",
                 forgets_lock(baker),
@@ -99,12 +104,20 @@ fn other_baker(client: &WalletClient<'_>, keys: &[&RosterKey]) -> OtherBaker {
     other
 }
 
+/// Reports a stopped baker, which is urgent unless a redundant baker is covering for it.
+///
+/// The advice to start it is always conditional, because it may have been replaced by a baker that
+/// the cluster can't tell apart from it.
 fn stopped(baker: &Program, other: OtherBaker, signers: &[DetectedSigner<'_>]) -> Option<Finding> {
     if baker.pid.is_some() {
         return None;
     }
 
-    let restart = baker.restart_command()?;
+    let (Some(service), Some(restart)) = (&baker.service, baker.restart_command()) else {
+        // A stopped baker is found through its unit, so it has both.
+        return None;
+    };
+
     let (severity, fix) = match other {
         OtherBaker::Absent => (Severity::Now, "If no other baker uses its keys, run"),
         OtherBaker::Idle => (
@@ -119,15 +132,21 @@ fn stopped(baker: &Program, other: OtherBaker, signers: &[DetectedSigner<'_>]) -
 
     let diagnosis = format!("Your baker {} is not running", baker.name());
     let finding = Finding::new(LocalCode::BakerStopped, severity, diagnosis);
-    Some(match restart_dependency_advice(baker, signers) {
-        Some(advice) => finding.with_fix(advice),
-        None if !is_dedicated(&baker.service.as_ref()?.unit) => finding.with_fix(
+
+    // Starting the baker would also start an old signer, so that dependency must go first.
+    if let Some(advice) = restart_dependency_advice(baker, signers) {
+        return Some(finding.with_fix(advice));
+    }
+    // Restarting a general-purpose unit, such as `rc-local.service`, could do anything.
+    if !is_dedicated(&service.unit) {
+        return Some(finding.with_fix(
             "If no other baker has replaced it, start it with the command in that unit's script.",
-        ),
-        None => finding.with_command(fix, restart.text()),
-    })
+        ));
+    }
+    Some(finding.with_command(fix, restart.text()))
 }
 
+/// Octez keeps its Tenderbake consensus lock across restarts only with `--record-state`.
 fn forgets_lock(baker: &Program) -> Option<Finding> {
     if baker.argv.iter().any(|word| word == "--record-state") {
         return None;

@@ -222,10 +222,12 @@ impl Cluster<'_> {
         let mut programs = Program::find(self.machine.is_service());
         programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
         let local_node = LocalNode::running(&self.config, &self.keys);
+        // Unlike key activation, a check takes no old signer addresses from the operator.
+        let named_signers = &[];
         let detected_signers =
-            old_signer::search(&programs, &[], &self.keys.enabled(), &local_node).await;
+            old_signer::search(&programs, named_signers, &self.keys.enabled(), &local_node).await;
 
-        let scan = Scan::from_detected(&detected_signers, &[]);
+        let scan = Scan::from_detected(&detected_signers, named_signers);
         for doubt in &scan.unidentified_listeners {
             report.note(format!("Note: {doubt}."));
         }

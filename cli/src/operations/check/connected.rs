@@ -4,33 +4,30 @@
 //! signing without Quorate. Only a recent signature that no other baker could have requested shows
 //! that it is connected. The check has three steps:
 //!
-//! 1. Classify each key's signatures by whom they were for (`Signatures`). They are *recent* for
-//!    `AGE_S_MAX`, which is ten minutes.
-//! 2. `judge` combines them with the state of the process into a `Verdict`. Only `ForThisHost`,
-//!    signed since a running baker started, can yield `Connected`. The other classes help to
-//!    explain why there is no proof.
+//! 1. `attribution` works out whom each key has recently signed for.
+//! 2. `judge` combines that with the state of the process into a `Verdict`. One key that has signed
+//!    for the baker since it started is enough, because the others may have had no rights. But if
+//!    the wallet has changed since then, a key without that proof may never have been loaded, so
+//!    `NeedsRestart` overrides `Connected`.
 //! 3. `explain` turns the verdict into a finding. Doubtful evidence gets `Severity::Nothing`, which
 //!    shows a hint without failing the check.
 //!
 //! A *baker* is an Octez process or its stopped service. An *instance* is a running one, whose keys
 //! are *stale* if its wallet has changed since it started. A `WalletClient` is a wallet (an Octez
 //! base directory) together with its bakers, running ones first. Its *needed keys* are its
-//! delegates' active and pending keys that the cluster holds.
-//!
-//! A `RosterKey` is a node's description of an enabled key. `attested` lists its recent levels,
-//! newest first, and `attested_s` is the age of its last attestation, whoever requested it.
+//! delegates' active and pending keys that the cluster holds. A `RosterKey` is an enabled key.
 
 use std::time::Duration;
 
 use node::facts::RosterKey;
-use rules::state::KeyRole;
+use status::Severity;
 use status::phrasing::duration;
-use status::{BLOCK_TIME_S, Severity};
 
+use super::attribution;
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
-use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Signatures, Verdict, judge};
+use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Verdict, judge};
 use crate::baker_host::frontend::Frontend;
 use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::nodes::HostReports;
@@ -44,7 +41,7 @@ const STARTUP: Duration = Duration::from_secs(60);
 /// What a connection's bakers are judged by.
 pub(super) struct Evidence<'a> {
     pub(super) frontend: &'a Frontend,
-    /// Each node's report of how long ago each key signed for this host's IP address (`signed_s`).
+    /// Each node's report of how long ago each key signed for this host's IP address.
     pub(super) nodes: &'a HostReports,
     pub(super) instances: &'a [BakerInstance<'a>],
 }
@@ -76,22 +73,32 @@ impl Evidence<'_> {
             .iter()
             .filter(|instance| client.is_some_and(|client| client.wallet == instance.client.wallet))
             .collect();
-        if !running.is_empty() {
-            for instance in running {
-                self.check_instance(report, instance);
-            }
+        if running.is_empty() {
+            self.check_without_instance(report, client, baker, keys);
             return;
         }
+        for instance in running {
+            self.check_instance(report, instance);
+        }
+    }
 
-        // Without a running baker the verdict can't be `Connected`, but it still selects the
-        // advice.
+    /// Without a running baker the verdict can't be `Connected`, but it still selects the advice.
+    fn check_without_instance(
+        &self,
+        report: &mut Report,
+        client: Option<&WalletClient<'_>>,
+        baker: Option<&Program>,
+        keys: &[&RosterKey],
+    ) {
         let state = match baker {
             Some(baker) if baker.pid.is_none() => BakerState::Stopped,
+            // A process has no instance if it is only a launcher or a fork, or if we couldn't read
+            // its parent or age. It isn't known to be stopped, but can't be credited either.
             Some(_) | None => BakerState::NotFound,
         };
         let evidence: Vec<_> = keys
             .iter()
-            .filter_map(|key| signatures(client, key, self.nodes))
+            .filter_map(|key| attribution::for_wallet(client, key, self.nodes))
             .collect();
         let mut verdict = judge(state, &evidence);
         // Advice to start a baker would be wrong if one is running, perhaps with another wallet.
@@ -106,7 +113,7 @@ impl Evidence<'_> {
     /// Returns whether one of the keys has recently signed for anything on this host.
     pub(super) fn has_signed_for_host(&self, keys: &[&RosterKey]) -> bool {
         keys.iter()
-            .filter_map(|key| own_signature_age_s(None, key, self.nodes))
+            .filter_map(|key| attribution::host_signature_age_s(key, self.nodes))
             .any(|age_s| age_s <= AGE_S_MAX)
     }
 
@@ -122,7 +129,7 @@ impl Evidence<'_> {
         let evidence: Vec<_> = instance
             .keys
             .iter()
-            .filter_map(|key| self.signatures_for(instance, key))
+            .filter_map(|key| attribution::for_instance(instance, self.instances, key, self.nodes))
             .collect();
         let verdict = judge(state_of(instance, self.frontend), &evidence);
         let Verdict::Connected { age_s } = verdict else {
@@ -135,32 +142,6 @@ impl Evidence<'_> {
             duration(age_s)
         ));
         report.extend(unloaded_pending_key(instance));
-    }
-
-    /// Narrows the evidence from a wallet to one running baker, by downgrading a signature that
-    /// could have been for another baker on this host.
-    fn signatures_for(&self, instance: &BakerInstance<'_>, key: &RosterKey) -> Option<Signatures> {
-        let signatures = signatures(Some(instance.client), key, self.nodes)?;
-        let Signatures::ForThisHost { age_s } = signatures else {
-            return Some(signatures);
-        };
-
-        let has_twin = self
-            .instances
-            .iter()
-            .any(|other| instance.is_indistinguishable_from(other, key));
-        // The signature may also have been for a baker that has exited. The sign of that is a
-        // wallet whose watermark keeps rising without the cluster. A connected baker's wallet is
-        // briefly ahead too, because Octez stores each level before it asks, so this counts only
-        // after two block times without a signature.
-        let has_moved_on = instance.has_stale_keys()
-            && age_s > 2 * BLOCK_TIME_S
-            && instance.client.wallet.highest_requested_level(key.key)
-                > key.attested.first().copied();
-        if has_twin || has_moved_on {
-            return Some(Signatures::ForEitherBaker { age_s });
-        }
-        Some(signatures)
     }
 }
 
@@ -293,103 +274,6 @@ fn state_of(instance: &BakerInstance<'_>, frontend: &Frontend) -> BakerState {
     }
 }
 
-/// Classifies a key's recent signatures by whom they were for. Returns `None` to leave out a key
-/// that says nothing about the baker: one that has been replaced, or one that is silent but isn't
-/// expected to attest. A single key can decide the verdict, so such a key could distort it.
-fn signatures(
-    client: Option<&WalletClient<'_>>,
-    key: &RosterKey,
-    nodes: &HostReports,
-) -> Option<Signatures> {
-    if let Some(age_s) = own_signature_age_s(client, key, nodes)
-        && age_s <= AGE_S_MAX
-    {
-        return is_registered(client, key).then_some(Signatures::ForThisHost { age_s });
-    }
-
-    if !is_due(client, key) {
-        return None;
-    }
-    // Nothing recent was for us, so the question is whether the key attests for anyone.
-    Some(match key.attested_s {
-        None => Signatures::None,
-        Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
-        // A node that runs version 0.7.0 doesn't report hosts, so it may have signed for this one.
-        Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,
-        Some(_) => Signatures::Elsewhere,
-    })
-}
-
-/// Returns whether a key is active or pending, as far as we know. The last signature of a replaced
-/// key says nothing about its successor.
-fn is_registered(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
-    let registered = match (client, &key.delegate) {
-        (Some(client), _) if !client.needed_keys.is_empty() => &client.needed_keys,
-        (_, Some(delegate)) if !delegate.keys.is_empty() => &delegate.keys,
-        _ => return true,
-    };
-    registered.iter().any(|known| known.hash == key.key)
-}
-
-/// Returns whether a key is expected to attest.
-pub(super) fn is_due(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
-    // A companion key signs only when there is DAL content.
-    if key.never_attests || key.role == KeyRole::Companion {
-        return false;
-    }
-
-    let mut needed = client.into_iter().flat_map(|client| &client.needed_keys);
-    match needed.find(|needed| needed.hash == key.key) {
-        Some(needed) => needed.pending.is_none(),
-        None => key
-            .delegate
-            .as_ref()
-            .is_none_or(|delegate| delegate.signs_with(key.key)),
-    }
-}
-
-/// Returns how many seconds ago a key last signed for this wallet, or for this host.
-///
-/// There are two sources. The nodes remember when they signed for this host's IP address, which is
-/// all we have without a wallet or authentication. Otherwise, the level signed for the wallet's
-/// authorized key refines that: a missing or old level shows that the signatures were for someone
-/// else, and a current one can stand in for an address that the nodes have forgotten.
-fn own_signature_age_s(
-    client: Option<&WalletClient<'_>>,
-    key: &RosterKey,
-    nodes: &HostReports,
-) -> Option<u64> {
-    let to_this_address = nodes
-        .reports
-        .iter()
-        .filter_map(|report| report.signed_s.get(&key.key))
-        .min()
-        .copied();
-    let levels_by_authorized_key = &key.bakers;
-    let Some(client) = client.filter(|_| !levels_by_authorized_key.is_empty()) else {
-        return to_this_address;
-    };
-
-    // Two bakers can share an IP address, but not an authorized key.
-    let level = levels_by_authorized_key
-        .iter()
-        .filter(|(authorized_key, _)| client.can_sign_with(**authorized_key))
-        .map(|(_, level)| *level)
-        .max()?;
-    if key.attested.last().is_some_and(|oldest| level < *oldest) {
-        return None;
-    }
-
-    // Nodes forget addresses when they restart. Octez stores each level before it asks, which rules
-    // out a copied wallet.
-    let has_asked =
-        key.is_latest(level) && client.wallet.highest_requested_level(key.key) >= Some(level);
-    to_this_address
-        .into_iter()
-        .chain(key.attested_s.filter(|_| has_asked))
-        .min()
-}
-
 /// Signatures with the current key don't show that a running baker has loaded the next one.
 fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
     let client = instance.client;
@@ -397,8 +281,16 @@ fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
         .needed_keys
         .iter()
         .find(|key| key.pending.is_some() && client.can_sign_with(key.hash))?;
-    let changed_after = instance.age.checked_sub(client.wallet.keys_age()?)?;
+    let Some(wallet_age) = client.wallet.keys_age() else {
+        // Without a modification time, nothing suggests that the baker has missed a change.
+        return None;
+    };
+    let started_after_change = instance.age < wallet_age;
+    if started_after_change {
+        return None;
+    }
 
+    let changed_after = instance.age.saturating_sub(wallet_age);
     let severity = if changed_after > STARTUP {
         Severity::Soon
     } else {
@@ -417,6 +309,7 @@ fn unloaded_pending_key(instance: &BakerInstance<'_>) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::baker_host::evidence::Signatures;
 
     #[test]
     fn a_recent_signature_does_not_hide_that_no_baker_is_running() {

@@ -108,7 +108,11 @@ fn uses_signer(baker: &Program, signer: &SignerAddress) -> bool {
 
 fn unprotected(signer: &SignerAddress) -> Option<Finding> {
     let socket = signer.socket()?;
-    TcpStream::connect_timeout(&socket, Duration::from_secs(1)).ok()?;
+    // We aren't the node's user, so the firewall rule should keep us out.
+    let is_reachable = TcpStream::connect_timeout(&socket, Duration::from_secs(1)).is_ok();
+    if !is_reachable {
+        return None;
+    }
 
     // A device on a USB cable has a fixed address, so an old wallet still points at it.
     let severity = if socket == SignerAddress::USB_LINK_ADDRESS {

@@ -30,21 +30,24 @@ pub(super) async fn check_node_list(
 ) -> Roster {
     let mut roster = reported.clone();
     let Ok(responses) = nodes::signed_lists(&connection.record).await else {
+        // This host couldn't generate a nonce, so no node was asked and there is nothing to judge.
+        // Unreachable nodes aren't an error: they appear in the responses.
         return roster;
     };
 
-    let decision = trust::decide(&connection.record, &responses);
-    let finding = decision
-        .as_ref()
-        .err()
-        .map(|refusal| stalled(report, refusal));
-    report.record(
-        "a majority of the trusted nodes confirm the node list",
-        finding,
-    );
-    let Ok(list) = decision else { return roster };
+    let claim = "a majority of the trusted nodes confirm the node list";
+    let list = match trust::decide(&connection.record, &responses) {
+        Ok(list) => list,
+        Err(refusal) => {
+            let finding = stalled(report, &refusal);
+            report.record(claim, Some(finding));
+            return roster;
+        }
+    };
+    report.record(claim, None);
 
-    // The address of a node that is down is only its peers' guess.
+    // The list keeps a node's old address until this host has reached it at the new one. Nodes that
+    // are down are skipped, because their advertised address is only their peers' guess.
     for advertised in reported.nodes.iter().filter(|node| node.answers) {
         let kept = list.nodes.iter().find(|node| {
             node.fingerprint == advertised.fingerprint && node.signer != advertised.signer

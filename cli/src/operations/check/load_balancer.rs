@@ -32,7 +32,7 @@ const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(3);
 ///
 /// The checks narrow down from the frontend to the node list, the ports and each node's readiness.
 /// The last step skips the nodes that are unreachable or missing from the load balancer, so that
-/// each cause is reported once. Every probe passes `true`, because a connection is always managed.
+/// each cause is reported once.
 pub(super) async fn check(
     report: &mut Report,
     machine: &Machine,
@@ -40,6 +40,8 @@ pub(super) async fn check(
     roster: Result<&Roster, &NoRoster>,
 ) -> bool {
     let url = connection.frontend().url;
+    // `quorate connect` sets up the load balancer of every connection.
+    let is_managed = true;
     if roster.is_ok_and(|roster| roster.keys.is_empty()) {
         report.add(
             Finding::cluster(Code::NoKey, Severity::Now, "The cluster has no enabled key")
@@ -49,10 +51,10 @@ pub(super) async fn check(
                 ),
         );
         // We have only one node's word for that, so the wallets are still worth checking.
-        return probe(&url, true).await.is_ok();
+        return probe(&url, is_managed).await.is_ok();
     }
 
-    let is_up = check_frontend(report, &url, true).await;
+    let is_up = check_frontend(report, &url, is_managed).await;
     let roster = match roster {
         Ok(roster) => &following::check_node_list(report, connection, roster).await,
         Err(reason) => {

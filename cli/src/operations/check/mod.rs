@@ -2,6 +2,7 @@
 //!
 //! `local_node`, `devices` and `cluster` check a node. `baker` drives the checks for a baker host.
 
+mod attribution;
 mod authorization;
 pub(crate) mod baker;
 mod baker_process;

@@ -7,7 +7,7 @@
 use status::Severity;
 use status::phrasing::join_with_and;
 
-use super::connected::is_due;
+use super::attribution::is_due;
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::instances::BakerInstance;

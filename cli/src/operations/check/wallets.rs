@@ -52,8 +52,15 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
 
         let enrolled = Vec::from_iter(keys.enrolled);
         let local_node = LocalNode::on_baker_host(self.machine, &enrolled);
-        let detected_signers =
-            old_signer::search(&self.inventory.programs, &[], &enrolled, &local_node).await;
+        // Unlike key activation, a check takes no old signer addresses from the operator.
+        let named_signers = &[];
+        let detected_signers = old_signer::search(
+            &self.inventory.programs,
+            named_signers,
+            &enrolled,
+            &local_node,
+        )
+        .await;
         if !enrolled.is_empty() {
             report.record(
                 "no other signer with your keys was found on this host",

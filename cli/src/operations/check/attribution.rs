@@ -1,0 +1,156 @@
+//! Works out whom the cluster's recent signatures were for, as evidence that a baker uses it.
+//!
+//! The evidence narrows from the host (its IP address) to a wallet (the *authorized key* with which
+//! it authenticates requests) to one running baker (an *instance*). Only `Signatures::ForThisHost`
+//! counts as proof. The other classes explain why there is none. A signature is *recent* for
+//! `AGE_S_MAX`, which is ten minutes.
+//!
+//! A `WalletClient` is an Octez base directory together with its bakers. Its *needed keys* are its
+//! delegates' active and pending keys that the cluster holds. A `RosterKey` is a node's description
+//! of an enabled key: `attested` lists its recent levels, newest first, and `attested_s` is the age
+//! of its last attestation, whoever requested it.
+
+use node::facts::RosterKey;
+use rules::state::KeyRole;
+use status::BLOCK_TIME_S;
+
+use crate::baker_host::client::WalletClient;
+use crate::baker_host::evidence::{AGE_S_MAX, Signatures};
+use crate::baker_host::instances::BakerInstance;
+use crate::baker_host::nodes::HostReports;
+
+/// Narrows the result of `for_wallet` to one running baker, by downgrading a signature that could
+/// have been for another baker on this host.
+pub(super) fn for_instance<'a>(
+    instance: &BakerInstance<'a>,
+    all_instances: &[BakerInstance<'a>],
+    key: &RosterKey,
+    nodes: &HostReports,
+) -> Option<Signatures> {
+    let signatures = for_wallet(Some(instance.client), key, nodes)?;
+    let Signatures::ForThisHost { age_s } = signatures else {
+        return Some(signatures);
+    };
+
+    let has_twin = all_instances
+        .iter()
+        .any(|other| instance.is_indistinguishable_from(other, key));
+    // The signature may also have been for a baker that has exited, while this one still uses the
+    // keys that it loaded before its wallet changed. The sign of that is a wallet whose watermark
+    // keeps rising without the cluster. A connected baker's wallet is briefly ahead too, because
+    // Octez stores each level before it asks, so this counts only after two block times.
+    let may_sign_without_cluster = instance.has_stale_keys()
+        && age_s > 2 * BLOCK_TIME_S
+        && instance.client.wallet.highest_requested_level(key.key) > key.attested.first().copied();
+    if has_twin || may_sign_without_cluster {
+        return Some(Signatures::ForEitherBaker { age_s });
+    }
+    Some(signatures)
+}
+
+/// Classifies a key's recent signatures by whom they were for. Returns `None` to leave out a key
+/// that says nothing about the baker: one that has been replaced, or one that is silent but isn't
+/// expected to attest. A single key can decide the verdict, so such a key could distort it.
+pub(super) fn for_wallet(
+    client: Option<&WalletClient<'_>>,
+    key: &RosterKey,
+    nodes: &HostReports,
+) -> Option<Signatures> {
+    if let Some(age_s) = wallet_signature_age_s(client, key, nodes)
+        && age_s <= AGE_S_MAX
+    {
+        return is_registered(client, key).then_some(Signatures::ForThisHost { age_s });
+    }
+
+    if !is_due(client, key) {
+        return None;
+    }
+    // Nothing recent was for us, so the question is whether the key attests for anyone.
+    Some(match key.attested_s {
+        None => Signatures::None,
+        Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
+        // A node that runs version 0.7.0 doesn't report hosts, so it may have signed for this one.
+        Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,
+        Some(_) => Signatures::Elsewhere,
+    })
+}
+
+/// Returns whether a key is active or pending, as far as we know. The last signature of a replaced
+/// key says nothing about its successor.
+fn is_registered(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
+    let registered = match (client, &key.delegate) {
+        (Some(client), _) if !client.needed_keys.is_empty() => &client.needed_keys,
+        (_, Some(delegate)) if !delegate.keys.is_empty() => &delegate.keys,
+        _ => return true,
+    };
+    registered.iter().any(|known| known.hash == key.key)
+}
+
+/// Returns whether a key is expected to attest.
+pub(super) fn is_due(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
+    // A companion key signs only when there is DAL content.
+    if key.never_attests || key.role == KeyRole::Companion {
+        return false;
+    }
+
+    let mut needed = client.into_iter().flat_map(|client| &client.needed_keys);
+    match needed.find(|needed| needed.hash == key.key) {
+        Some(needed) => needed.pending.is_none(),
+        None => key
+            .delegate
+            .as_ref()
+            .is_none_or(|delegate| delegate.signs_with(key.key)),
+    }
+}
+
+/// Returns how many seconds ago any node last signed with a key for this host's IP address.
+pub(super) fn host_signature_age_s(key: &RosterKey, nodes: &HostReports) -> Option<u64> {
+    nodes
+        .reports
+        .iter()
+        .filter_map(|report| report.signed_s.get(&key.key))
+        .min()
+        .copied()
+}
+
+/// Returns how many seconds ago a key last signed for this wallet.
+///
+/// Two bakers can share an IP address, so the last level signed for the wallet's authorized key
+/// refines what we know about the host. Without a wallet or authentication, that is all we have.
+fn wallet_signature_age_s(
+    client: Option<&WalletClient<'_>>,
+    key: &RosterKey,
+    nodes: &HostReports,
+) -> Option<u64> {
+    let host_age_s = host_signature_age_s(key, nodes);
+    let Some(client) = client else {
+        return host_age_s;
+    };
+    let levels_by_authorized_key = &key.bakers;
+    if levels_by_authorized_key.is_empty() {
+        return host_age_s;
+    }
+
+    let own_levels = levels_by_authorized_key
+        .iter()
+        .filter(|(authorized_key, _)| client.can_sign_with(**authorized_key))
+        .map(|(_, level)| *level);
+    let Some(level) = own_levels.max() else {
+        // The key has signed only for authorized keys that this wallet lacks.
+        return None;
+    };
+    let recent_levels_were_for_others = key.attested.last().is_some_and(|oldest| level < *oldest);
+    if recent_levels_were_for_others {
+        return None;
+    }
+
+    // Nodes forget addresses when they restart, so the last attestation counts too if this wallet
+    // requested it. A copy of the wallet would have the same authorized key, but Octez stores each
+    // level before it asks, which shows that the request came from this one.
+    let requested_latest =
+        key.is_latest(level) && client.wallet.highest_requested_level(key.key) >= Some(level);
+    if !requested_latest {
+        return host_age_s;
+    }
+    host_age_s.into_iter().chain(key.attested_s).min()
+}
