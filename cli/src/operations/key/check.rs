@@ -28,20 +28,32 @@ pub(crate) enum OldShares {
     Delete,
 }
 
-/// Prints the nodes that cannot sign with these keys yet, and how to fix them. Returns whether
-/// there is nothing to fix.
+/// Whether every node has what it needs to sign with some keys.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Readiness {
+    Ready,
+    /// A node needs fixing, or the check itself failed.
+    NeedsAttention,
+}
+
+/// Like `report_readiness`, but returns `true` if there is nothing to fix.
+pub(crate) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) -> bool {
+    report_readiness(node, keys).await == Readiness::Ready
+}
+
+/// Prints the nodes that cannot sign with these keys yet, and how to fix them.
 ///
 /// This follows a command that has succeeded, so a failure of the check is only a warning.
-pub(crate) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) -> bool {
+pub(crate) async fn report_readiness(node: &AdminClient, keys: &[PublicKeyHash]) -> Readiness {
     if keys.is_empty() {
-        return true;
+        return Readiness::Ready;
     }
 
     match availability(node, keys, OldShares::Keep).await {
         Ok(mut keys) => {
             keys.retain(|key| !key.is_complete());
             if keys.is_empty() {
-                return true;
+                return Readiness::Ready;
             }
 
             let headline = if keys.iter().all(KeyAvailability::can_sign) {
@@ -58,7 +70,7 @@ pub(crate) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) ->
     }
 
     output::line("Run `quorate key check` until it reports no errors.");
-    false
+    Readiness::NeedsAttention
 }
 
 /// Returns the enabled keys, once a quorum has confirmed that this node's state is current.
@@ -91,7 +103,8 @@ pub(crate) async fn availability(
 
     // A node that has just started may not have connected to its peers yet.
     let status = wait_for_settled_status(node).await?;
-    let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
+    let delete_old = false;
+    let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(delete_old));
     let mut shares = match shares {
         Ok(shares) => responding_nodes(shares),
         // The node hasn't restarted since an upgrade, and may predate threshold keys.
@@ -113,8 +126,8 @@ pub(crate) async fn availability(
                 keys.push(key);
             }
         }
-        // Unlike the first request, this one has the nodes delete their old shares.
-        shares = responding_nodes(node.shares(true).await?);
+        let delete_old = true;
+        shares = responding_nodes(node.shares(delete_old).await?);
         statuses = node.key_status(&keys).await;
     }
     let statuses = statuses?;

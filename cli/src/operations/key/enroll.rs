@@ -70,7 +70,7 @@ impl Enroll {
         // Importing the same watermarks again is not an error (R42).
         enrollments.retain(|wanted| {
             let enrolled = reports.enrolled(wanted.public_key.hash());
-            !enrolled.is_some_and(|enrolled| is_unchanged(enrolled, wanted))
+            !enrolled.is_some_and(|enrolled| is_repeated_import(enrolled, wanted))
         });
 
         if self.head.is_some() && config.octez_node.is_none() {
@@ -353,8 +353,9 @@ fn chains_from_imports(imports: &[ImportedWatermark]) -> Result<Chains> {
     migrate::first_levels(imports).map_err(ExitError::failed)
 }
 
-/// Returns whether the key is already enabled with this policy, and no import raises a watermark.
-fn is_unchanged(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
+/// Returns whether `wanted` imports watermarks to no effect: the key is already enabled with this
+/// policy, and none of its watermarks would rise.
+fn is_repeated_import(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
     enrolled.enabled
         && !wanted.imports.is_empty()
         && enrolled.policy == wanted.policy

@@ -39,7 +39,12 @@ pub(crate) async fn first_level(
         .filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(chain))
         .max()?
         .get();
-    let levels_left = first.checked_sub(head.get())?;
+    let has_passed = first < head.get();
+    if has_passed {
+        return None;
+    }
+
+    let levels_left = first.saturating_sub(head.get());
     let minutes = levels_left.saturating_add(LEVELS_PER_MINUTE / 2) / LEVELS_PER_MINUTE;
     Some((first, minutes))
 }

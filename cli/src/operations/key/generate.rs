@@ -25,7 +25,8 @@ impl Generate {
             return self.generate_in_hsm(config, source);
         }
 
-        let files = KeyFiles::new(keystore, self.copyable || !self.name.is_empty())?;
+        let has_hsm_options = self.copyable || !self.name.is_empty();
+        let files = KeyFiles::new(keystore, has_hsm_options)?;
         let secret = SecretKey::generate(self.curve).map_err(ExitError::io)?;
         let path = files.write(&secret)?;
 

@@ -83,19 +83,7 @@ impl ObservationPeriod {
     ) -> Result<Notice> {
         let raised = self.raise_to_end(enrolled, chains);
 
-        if let Some(chain) = self.used_elsewhere.get(&key)
-            && (raised.is_err() || self.chain != Some(*chain))
-        {
-            let reason = raised
-                .err()
-                .unwrap_or_else(|| "the octez-node is on another chain".to_owned());
-            return Err(ExitError::failed(format!(
-                "another signer has used {key}, so it needs an observation period on {chain}, but \
-                 {reason}. Start the octez-node, or use a different one: `quorate key enable \
-                 {key} --head {chain}=URL`\n\
-                 nothing was changed"
-            )));
-        }
+        self.require_period_if_used_elsewhere(key, &raised)?;
 
         Ok(match (raised, &self.monitor_error) {
             (Ok(level), None) => Notice::Info(format!(
@@ -113,15 +101,42 @@ impl ObservationPeriod {
         })
     }
 
+    /// A key that another signer has used must get its period, and on the chain where that
+    /// happened. `raised` is the result of `raise_to_end`.
+    fn require_period_if_used_elsewhere(
+        &self,
+        key: PublicKeyHash,
+        raised: &Result<Level, String>,
+    ) -> Result<()> {
+        let Some(chain) = self.used_elsewhere.get(&key) else {
+            return Ok(());
+        };
+        let reason = match raised {
+            Ok(_) if self.chain == Some(*chain) => return Ok(()),
+            Ok(_) => "the octez-node is on another chain",
+            Err(reason) => reason.as_str(),
+        };
+
+        Err(ExitError::failed(format!(
+            "another signer has used {key}, so it needs an observation period on {chain}, but \
+             {reason}. Start the octez-node, or use a different one: `quorate key enable {key} \
+             --head {chain}=URL`\n\
+             nothing was changed"
+        )))
+    }
+
     /// Raises the first level of a new key to the chain head, because a keys file can't account for
     /// what was signed after it was written.
     pub(super) fn raise_to_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<Notice> {
-        let end = self.end.as_ref().ok()?;
-        let head = Level::new(end.get().checked_sub(OBSERVATION_LEVELS)?)?;
-        let Chains::Listed(levels) = chains else {
+        let (Some(chain), Some(head)) = (self.chain, self.head()) else {
+            // Without a working octez-node, the level in the file is all that we have.
             return None;
         };
-        let level = levels.get_mut(&self.chain?)?;
+        let level = match chains {
+            Chains::Listed(levels) => levels.get_mut(&chain)?,
+            // One chain's head says nothing about the others that this level applies to.
+            Chains::Any { .. } => return None,
+        };
         if *level >= head {
             return None;
         }
@@ -136,6 +151,8 @@ impl ObservationPeriod {
 
     /// Keeps `chains` from cutting an observation period short. The key's first level can drop, but
     /// only as far as the end of a period that starts now.
+    ///
+    /// Only the octez-node's chain is protected, and only if the key already has a level on it.
     pub(super) fn preserve(
         &self,
         key: PublicKeyHash,
@@ -145,6 +162,7 @@ impl ObservationPeriod {
         let current = enrolled.policy.chains.first_level(self.chain?)?;
         let floor = match self.end {
             Ok(end) => current.min(end),
+            // We can't tell whether a period is still running, so the level must not drop at all.
             Err(_) => current,
         };
         let level = self.first_level_mut(enrolled, chains)?;
@@ -157,6 +175,12 @@ impl ObservationPeriod {
             "Using first level {floor} for {key} instead of the lower one in the file. To lower \
              it further, use `quorate key edit`."
         )))
+    }
+
+    /// Returns the chain head at which the period starts, if it is known.
+    fn head(&self) -> Option<Level> {
+        let end = self.end.as_ref().ok()?;
+        Level::new(end.get().checked_sub(OBSERVATION_LEVELS)?)
     }
 
     fn raise_to_end(

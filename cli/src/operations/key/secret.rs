@@ -28,7 +28,8 @@ impl Import {
             return self.import_into_hsm(config, source);
         }
 
-        let files = KeyFiles::new(keystore, !self.name.is_empty())?;
+        let has_hsm_options = !self.name.is_empty();
+        let files = KeyFiles::new(keystore, has_hsm_options)?;
         match self.secret.read(Some(files.password))? {
             Input::Key(secret) => self.import_key(config, &files, &secret),
             Input::Shares(shares) => self.import_shares(config, &files, shares),

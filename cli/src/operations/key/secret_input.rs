@@ -154,7 +154,8 @@ impl SecretInput {
         }
 
         output::paragraph(&format!("Reading the {name} key."));
-        let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
+        let ask_password = false;
+        let passwords = Passwords::open(password_file.map(Path::to_owned), ask_password)?;
         let input = Self::open(None, Some(name.to_owned()), passwords)?;
         input.parse_key(text, None).map(Some)
     }
@@ -262,7 +263,8 @@ fn decrypt_expected(
     let secret = match secret {
         Secret::Plain(secret) => secret,
         Secret::Encrypted(encrypted) => {
-            let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
+            let ask_password = false;
+            let passwords = Passwords::open(password_file.map(Path::to_owned), ask_password)?;
             passwords.decrypt(&encrypted, None, SecretKind::Key)?
         }
     };

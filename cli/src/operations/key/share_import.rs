@@ -115,6 +115,7 @@ impl ShareImport {
     }
 
     fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
+        // Update even without new authorized keys, because that also records the stored splits.
         ThresholdKeys::update(config, |records| {
             if self.authorized_keys.is_empty() {
                 return;
@@ -153,12 +154,13 @@ impl ShareImport {
         check_holder(share, &facts)?;
 
         let existing = stored_shares(config, key);
-        if existing
+        let is_split_stored = existing
             .iter()
-            .all(|(_, stored)| stored.sharing != share.sharing)
-        {
+            .any(|(_, stored)| stored.sharing == share.sharing);
+        if !is_split_stored {
             check_no_holder_was_removed(share, &facts)?;
         }
+        // Changing a stored share's password gives the node nothing new, even if it is retired.
         if !is_reimport {
             check_not_retired(share, &records)?;
         }
@@ -174,9 +176,13 @@ fn stored_shares(config: &Config, key: PublicKeyHash) -> Vec<(PathBuf, ShareFile
 
 fn check_holder(share: &ShareFile, facts: &Facts) -> Result<()> {
     let holder = share.holder;
-    let Some(own_id) = facts.me.filter(|id| *id != holder) else {
+    let Some(own_id) = facts.me else {
+        // The node is stopped or not in a cluster, so there is no ID to compare with.
         return Ok(());
     };
+    if own_id == holder {
+        return Ok(());
+    }
 
     let fix = if share.sharing.holders().contains(&own_id.0) {
         format!("import node-{own_id} instead")

@@ -98,7 +98,8 @@ impl Split {
         check_empty(&self.out)?;
         self.check_full_key_file()?;
 
-        let passwords = Passwords::open(self.password_file.clone(), false)?;
+        let ask_password = false;
+        let passwords = Passwords::open(self.password_file.clone(), ask_password)?;
         let input = SecretInput::open(self.key_file.clone(), self.name.clone(), passwords)?;
         let (keys, source) = self.read_or_generate_keys(&input)?;
 
@@ -163,8 +164,8 @@ impl Split {
 
         if let Some(path) = &self.full_key_file {
             let password = generate_password()?;
-            // `false` records that the password was generated rather than chosen.
-            FullKeyFile::new(keys, password.as_bytes(), false, number)?.write(path)?;
+            let is_password_chosen = false;
+            FullKeyFile::new(keys, password.as_bytes(), is_password_chosen, number)?.write(path)?;
             return Ok(Storage {
                 new_file: Some(path.clone()),
                 generated_password: Some(password),
@@ -185,6 +186,7 @@ impl Split {
             });
         }
 
+        // Without a counter, the split is numbered only if the operator has passed `--number`.
         let number = self.number.map(|_| number);
         if let Some(number) = number {
             let next = number.saturating_add(1);
@@ -208,8 +210,9 @@ impl Split {
         let path = self.out.join(FULL_KEY_FILE);
 
         let number = self.number_after(0);
-        // `true` records that the operator chose the password, which keeps later splits flat too.
-        FullKeyFile::new(keys, password.as_bytes(), true, number)?.write(&path)?;
+        // Recording this keeps later splits flat too.
+        let is_password_chosen = true;
+        FullKeyFile::new(keys, password.as_bytes(), is_password_chosen, number)?.write(&path)?;
         Ok(Storage {
             new_file: Some(path),
             generated_password: None,
@@ -353,6 +356,7 @@ impl Split {
             public_key,
             proof_of_possession: possession,
             shares,
+            // This describes the split as a whole, so the holder is a placeholder.
             signers: ShareReport::new(&sharing, NodeId(0)),
         })
     }

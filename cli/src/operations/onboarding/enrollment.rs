@@ -104,8 +104,9 @@ impl<'a> PendingEnrollment<'a> {
     /// Obtains the secret keys, after checking that no other cluster is using them.
     pub(super) async fn store_keys(&mut self, sources: &KeySources) -> Result<()> {
         self.preflight.check_other_clusters(&self.hashes()).await?;
+        let backup_keys = [];
         sources
-            .store(self.machine, &mut self.baker, &[], self.prompt)
+            .store(self.machine, &mut self.baker, &backup_keys, self.prompt)
             .await
     }
 

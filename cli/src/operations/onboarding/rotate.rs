@@ -73,6 +73,7 @@ impl Rotate {
         let manager = baker.address;
 
         let new_keys = if self.generate {
+            // Fail before asking any more questions if the keys could not be saved.
             self.unused_path()?;
             self.warn_if_on_own_disk(&machine.config()?.data_dir);
             generate_keys()?
@@ -109,7 +110,9 @@ impl Rotate {
                 for new in unenrolled {
                     secrets::store_key(machine, &new.secret)?;
                 }
-                machine.admin_client()?.reload(false).await?;
+                // Retrying a rejected PIN could lock an HSM.
+                let retry_pins = false;
+                machine.admin_client()?.reload(retry_pins).await?;
                 enrollment.enroll().await
             };
             enroll.await.map_err(with_resume_advice)?;
@@ -169,7 +172,8 @@ impl Rotate {
 
     /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
     fn save_keys(&self, keys: &[NewKey]) -> Result<()> {
-        let passwords = Passwords::open(self.password_file.clone(), false)?;
+        let ask_password = false;
+        let passwords = Passwords::open(self.password_file.clone(), ask_password)?;
         let password = chosen_password::read(&passwords, Purpose::NewKeys)?;
         let mut entries = Vec::new();
         for NewKey { name, secret, .. } in keys {
@@ -275,11 +279,13 @@ fn objection_to_key(
         return Some("can't be a companion key, which must be tz4");
     }
 
-    let enrolled = reports.enrolled(key.hash)?;
-    if !enrolled.enabled {
+    // A new key normally isn't enrolled. If an earlier run has enrolled it, we can resume as long
+    // as it is enabled in the same role.
+    let enrolled = reports.enrolled(key.hash);
+    if enrolled.is_some_and(|enrolled| !enrolled.enabled) {
         return Some("has been disabled. Generate a new key, or run `quorate key enable`");
     }
-    if enrolled.policy.role != key.role {
+    if enrolled.is_some_and(|enrolled| enrolled.policy.role != key.role) {
         return Some("is already enrolled with a different role");
     }
     None

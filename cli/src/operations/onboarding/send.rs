@@ -11,7 +11,7 @@ use tezos::PublicKeyHash;
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
-use crate::operations::key::check::print_missing;
+use crate::operations::key::check::{Readiness, report_readiness};
 use crate::operations::key::enrolled;
 use crate::operations::next_steps::show_health;
 use crate::ui::prompt::singular_or_plural;
@@ -19,7 +19,8 @@ use crate::ui::{Progress, Prompt};
 
 /// Sends the missing keys, and then shows the cluster's health.
 pub(crate) async fn send_and_report(machine: &Machine, prompt: Prompt) -> Result<()> {
-    send(machine, &[], prompt).await?;
+    let confirmed_recipients = [];
+    send(machine, &confirmed_recipients, prompt).await?;
     show_health(machine).await
 }
 
@@ -102,14 +103,14 @@ impl<'a> Plan<'a> {
             .partition(|key| status.is_in_device(key));
         let mut plan = Self::default();
 
-        let has_all_shares = print_missing(node, &threshold_keys).await;
-        if !has_all_shares {
+        let shares = report_readiness(node, &threshold_keys).await;
+        if shares == Readiness::NeedsAttention {
             plan.failures
                 .push("key shares are never sent. Import each one on its own node.".to_owned());
         }
 
-        let has_all_devices = print_missing(node, &device_keys).await;
-        if !has_all_devices {
+        let devices = report_readiness(node, &device_keys).await;
+        if devices == Readiness::NeedsAttention {
             plan.failures.push(
                 "the key is enrolled, but it is in a hardware signer and cannot be sent. Each node \
                  above needs a working device, or must become a voting-only node."
@@ -123,6 +124,7 @@ impl<'a> Plan<'a> {
                 .iter()
                 .find(|node| node.id == report.node && !node.votes_only)
             else {
+                // A voting-only node has no keystore, and an unknown node must get no keys.
                 continue;
             };
             let missing: Vec<_> = report

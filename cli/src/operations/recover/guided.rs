@@ -92,6 +92,7 @@ pub(crate) async fn from_survivor(
     // Save the watermarks before replacing the node, so that an interrupted recovery can resume.
     recovery_files::export_disk(machine)?;
     recovery_files::store_backups(machine, backups)?;
+    // The new node has no members to wait for, because `finish` bootstraps it alone.
     machine.create(&[]).await?;
     machine.listen_for_other_clusters().await?;
 
@@ -114,6 +115,7 @@ pub(crate) async fn from_backups(
 ) -> Result<()> {
     let reports = downgrade::expected_reports(&machine.admin_client()?).await?;
     let keys = old.keys_to_activate(&reports);
+    // None of `keys` is enabled here, so any that is enrolled must have been disabled.
     for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
         confirm_enabling_again(key, options.prompt)?;
     }
@@ -305,8 +307,10 @@ async fn check_peers_unreachable(machine: &Machine) -> Result<()> {
         .filter(|node| status.me != Some(node.id));
 
     for peer in peers {
-        if peer.is_responsive() || fetch_fingerprint(&peer.address).await == Some(peer.fingerprint)
-        {
+        // A peer can be up without being connected to this node, so also try its address directly.
+        let is_running = peer.is_responsive()
+            || fetch_fingerprint(&peer.address).await == Some(peer.fingerprint);
+        if is_running {
             let peer = peer.describe();
             return Err(ExitError::failed(format!(
                 "{peer} is still running, so {UNCHANGED} Run `quorate check` there."

@@ -1,7 +1,11 @@
 //! Preserves the guarantees of threshold keys across a recovery: no node holds the full key, and
 //! shares from a retired split stay unusable.
 //!
-//! A split is *retired* once it has been deleted or superseded by a newer one.
+//! A key can be split into shares many times, and only shares of the same *split* can be combined.
+//! The offline file with the full key counts the splits, and each share carries its split's number
+//! unless it was made without that counter. A split is *retired* once it has been deleted or
+//! superseded by a newer one. The new nodes don't know this history, so it comes from the backups
+//! (`OldCluster`).
 
 use node::admin::ExportedKey;
 use node::config::Config;
@@ -16,24 +20,32 @@ use crate::recovery::OldCluster;
 use crate::ui::{Progress, output};
 
 /// Checks that no node holds a threshold key in full, and that this node has no retired share.
+///
+/// Only the local share is compared with the backups, because that takes its split number, which
+/// nodes leave out when they list their shares. The others learn of the newest split after
+/// `restore_records`.
+///
+/// An unreachable node reports no keys, so it passes unchecked.
 pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<()> {
     let _progress = Progress::start("Checking the key shares");
     for key in old.threshold_keys() {
         let hash = key.public_key_hash;
-        // `false` only lists the shares, without deleting old ones.
-        let shares = node.shares(false).await?;
+        let delete_old = false;
+        let shares = node.shares(delete_old).await?;
         let resplit = format!(
             "run `{}` on the offline computer, and import the new shares",
             resplit_command(shares.keys().copied())
         );
 
         for report in node.key_status(&[hash]).await? {
-            let held_shares = shares
-                .get(&report.node)
-                .and_then(|response| response.as_ref().ok()?.holdings.get(&hash));
+            let held_shares = match shares.get(&report.node) {
+                Some(Ok(listed)) => listed.holdings.get(&hash),
+                Some(Err(_)) | None => None,
+            };
             let has_full_key = match held_shares {
                 Some(held_shares) => held_shares.has_whole_key,
-                // A node reports this property only for a key that is in one of its keystores.
+                // A node reports `deterministic` only for a key that is in one of its keystores.
+                // As it has listed no share, we take that to be the full key.
                 None => report.keys.iter().any(|key| key.deterministic.is_some()),
             };
 
@@ -51,17 +63,27 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
     Ok(())
 }
 
+/// Refuses a retired share, and warns about one from the split that the lost cluster was using.
 fn check_local_share(config: &Config, key: &ExportedKey, resplit: &str) -> Result<()> {
     let hash = key.public_key_hash;
-    let share = share_file::read_from_keystores(&config.keystores)
+
+    // A key's shares are all in one keystore, which lists them from oldest to newest. Earlier ones
+    // are expected to be retired, because a node keeps them until every node has the new one.
+    let newest_share = share_file::read_from_keystores(&config.keystores)
         .map(|(_, share)| share)
         .filter(|share| share.key() == hash)
         .last();
-    let (Some(share), Some(splits)) = (share, &key.splits) else {
+    let Some(share) = newest_share else {
+        return Ok(());
+    };
+    let Some(splits) = &key.splits else {
+        // The backups have no history to compare the share with.
         return Ok(());
     };
 
     if splits.is_retired(&share) {
+        // An older copy of the full key has a stale counter, so without `--number`, its next split
+        // would count as retired too.
         let next_number = match &splits.newest {
             Some(newest) => newest.number.saturating_add(1),
             None => 1,
@@ -72,7 +94,8 @@ fn check_local_share(config: &Config, key: &ExportedKey, resplit: &str) -> Resul
         )));
     }
 
-    if share.split.is_some() && share.split == splits.newest {
+    let is_split_of_lost_cluster = share.split.is_some() && share.split == splits.newest;
+    if is_split_of_lost_cluster {
         output::danger(&format!(
             "the shares of {hash} can be combined with those on the lost disks. As soon as \
              possible, {resplit}"
@@ -92,6 +115,8 @@ pub(super) async fn restore_records(
         return Ok(());
     }
 
+    // The file must belong to the node's user. Switching users is permanent but affects only one
+    // thread, so the rest of the recovery keeps its privileges.
     user::on_own_thread(|| {
         user::become_owner(config)?;
         ThresholdKeys::update(config, |records| {
@@ -102,6 +127,8 @@ pub(super) async fn restore_records(
         })
     })?;
 
-    node.reload(false).await?;
+    // The node picks up the file when it reloads. Retrying a rejected PIN could lock an HSM.
+    let retry_pins = false;
+    node.reload(retry_pins).await?;
     Ok(())
 }

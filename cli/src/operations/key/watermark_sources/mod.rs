@@ -100,61 +100,79 @@ pub(crate) fn gather(
     chains: Option<&Chains>,
     now: SystemTime,
 ) -> Result<GatheredWatermarks, String> {
-    let mut manual = Vec::new();
-    let mut found = Vec::new();
-    let mut table_rows = Vec::new();
-    let mut reminders = Vec::new();
-    let mut not_exported = Vec::new();
+    let mut collected = Collected::default();
     let mut errors = Vec::new();
-
     for source in sources {
-        let (format, path) = match source {
-            WatermarkSource::Manual(import) => {
-                manual.push(import.clone());
-                continue;
-            }
-            WatermarkSource::Files(format, path) => (*format, path),
-        };
+        match source {
+            WatermarkSource::Manual(import) => collected.manual.push(import.clone()),
+            WatermarkSource::Files(format, path) => match format.read(path, keys, chains, now) {
+                Ok(content) => collected.add(*format, path, content),
+                Err(error) => errors.push(error),
+            },
+        }
+    }
 
+    errors.extend(collected.dynamodb_errors(keys));
+    if !errors.is_empty() {
+        return Err(errors.join("\n"));
+    }
+
+    let mut gathered = migrate::gather(&collected.by_path, keys, &collected.manual, chains)?;
+    gathered.lines.extend(collected.reminders);
+    Ok(gathered)
+}
+
+/// What the readable sources contain, before it is merged.
+#[derive(Default)]
+struct Collected {
+    /// The watermarks that the operator has typed.
+    manual: Vec<ImportedWatermark>,
+    /// The watermarks from files, each list with the path that it came from.
+    by_path: Vec<(String, Vec<ForeignWatermark>)>,
+    /// A copy of those that came from DynamoDB exports, which are checked for gaps as a whole.
+    table_rows: Vec<ForeignWatermark>,
+    /// How to export each DynamoDB table that a file only names.
+    export_instructions: Vec<String>,
+    /// What the operator must verify, shown along with a successful result.
+    reminders: Vec<String>,
+}
+
+impl Collected {
+    fn add(&mut self, format: SignerFormat, path: &Path, content: Content) {
         let name = path.display().to_string();
-        match format.read(path, keys, chains, now) {
-            Ok(Content::Rows(watermarks)) => {
+        match content {
+            Content::Rows(watermarks) => {
                 // An operator exports these files, so their age doesn't show whether the signer has
                 // stopped.
                 if matches!(format, SignerFormat::DynamoDb | SignerFormat::Quorate) {
-                    reminders.push(format!(
+                    self.reminders.push(format!(
                         "{name}: make sure that the key has signed nothing elsewhere since this \
                          was exported"
                     ));
                 }
                 if format == SignerFormat::DynamoDb {
-                    table_rows.extend(watermarks.clone());
+                    self.table_rows.extend(watermarks.clone());
                 }
-                found.push((name, watermarks));
+                self.by_path.push((name, watermarks));
             }
-            Ok(Content::Table { export }) => not_exported.push(format!(
+            Content::Table { export } => self.export_instructions.push(format!(
                 "{name}: the high watermarks are in a DynamoDB table; stop that signer, run \
                  `{export}`, and add `--watermarks dynamodb:watermarks.json`"
             )),
-            Err(error) => errors.push(error),
         }
     }
 
-    // A file that only names a DynamoDB table is fine if an export was passed as well.
-    if table_rows.is_empty() {
-        errors.extend(not_exported);
-    } else {
-        for key in keys {
-            errors.extend(missing_rows(&table_rows, *key, &manual));
+    /// Returns the errors for a DynamoDB export that is missing or incomplete.
+    fn dynamodb_errors(&self, keys: &[PublicKeyHash]) -> Vec<String> {
+        // A file that only names a table is an error unless an export was passed as well.
+        if self.table_rows.is_empty() {
+            return self.export_instructions.clone();
         }
-    }
-    if !errors.is_empty() {
-        return Err(errors.join("\n"));
-    }
 
-    let mut gathered = migrate::gather(&found, keys, &manual, chains)?;
-    gathered.lines.extend(reminders);
-    Ok(gathered)
+        keys.iter()
+            .flat_map(|key| missing_rows(&self.table_rows, *key, &self.manual))
+            .collect()
+    }
 }
 
 /// Returns an error for each kind of message that has no watermark. A DynamoDB export can span
