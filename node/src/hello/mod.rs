@@ -1,8 +1,8 @@
 //! The extensions of a peer status message (`Hello`): their tags, payloads and encodings.
 //!
 //! The fields of `Hello` are fixed, so everything newer travels in `Hello::more`, where a node
-//! ignores the tags that it doesn't know. To add an extension, give it a [`Tag`] and a field in
-//! [`Extensions`], handle it in `encode` and `decode`, and add its bytes to the golden test.
+//! ignores the tags that it doesn't know. To add an extension, give it a `Tag` and a field in
+//! `Extensions`, handle it in `encode` and `decode`, and add its bytes to the golden test.
 //!
 //! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional
 //! fields, but binary payloads can't change at all.
