@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-/// The timeout for each test: several times what the slowest one takes on a busy machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(900);
+/// The timeout for each test: twice what the search for mutants takes on a busy machine.
+pub(crate) const LIMIT: Duration = Duration::from_secs(1800);
 
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";
