@@ -255,8 +255,16 @@ mod tests {
         for _ in 0..5 {
             let read = timeout(Duration::from_millis(10), files.read(&source)).await;
             assert!(read.is_err(), "{read:?}");
-            assert_eq!(threads().count(), 1);
         }
+
+        // A thread gets its name only once it runs, which can take a while on a busy machine.
+        let named = async {
+            while threads().count() == 0 {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(30), named).await.unwrap();
+        assert_eq!(threads().count(), 1);
 
         // Opening and closing the write end lets the read finish.
         drop(fs::OpenOptions::new().write(true).open(pipe).unwrap());
