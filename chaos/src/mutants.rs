@@ -247,7 +247,6 @@ const fn first_seed(mutant: Mutant) -> u64 {
         Mutant::UnusedKeysCounted => 9,
         Mutant::SearchNotEnded | Mutant::SearchEndedOnlyForVoters => 10,
         Mutant::NoBackoff | Mutant::AskerNotReset => 11,
-        Mutant::SearchConfirmsLeader | Mutant::BackoffNotEnded => 12,
         Mutant::SlowLeaderStays => 13,
         Mutant::NoTrial => 14,
         Mutant::LastEntryDecidesMode | Mutant::KeystoreDecidesMode | Mutant::AnyKeystoreSigns => {
@@ -262,9 +261,7 @@ const fn first_seed(mutant: Mutant) -> u64 {
 const fn theme(mutant: Mutant) -> Theme {
     match mutant {
         Mutant::AppendNotSynced | Mutant::RestartTrustsPageCache => Theme::Restarts,
-        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn | Mutant::OwnSignatureAccused => {
-            Theme::Elections
-        }
+        Mutant::VoteNotSynced | Mutant::OwnSignatureAccused => Theme::Elections,
         Mutant::ReleaseBeforeCommit
         | Mutant::DecisionFromLocalState
         | Mutant::TwoDigestsForOneLevelRound
@@ -307,8 +304,6 @@ const fn theme(mutant: Mutant) -> Theme {
         Mutant::RaftImpatient
         | Mutant::SearchNotEnded
         | Mutant::SearchEndedOnlyForVoters
-        | Mutant::SearchConfirmsLeader
-        | Mutant::BackoffNotEnded
         | Mutant::EarlyConflictPassedOn
         | Mutant::LostEntryPassedOn
         | Mutant::LeaderNotMissed

@@ -26,7 +26,7 @@ pub type Vote = openraft::alias::VoteOf<Types>;
 /// The term and index of an entry.
 pub type LogId = openraft::alias::LogIdOf<Types>;
 pub type Entry = openraft::alias::EntryOf<Types>;
-pub type EntryPayload = openraft::EntryPayload<Proposal, NodeId, Member>;
+pub type EntryPayload = openraft::EntryPayload<Proposal, Membership>;
 /// The cluster's nodes, and which of them are voters.
 pub type Membership = openraft::Membership<NodeId, Member>;
 /// The membership and the entry that set it.

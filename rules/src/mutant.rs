@@ -49,8 +49,6 @@ mutants! {
     CloneAccepted = "clone accepted",
     /// Trust a node's new process while its previous process is still running.
     EndAssumed = "end of a process assumed",
-    /// Let a restarted leader resume its term without an election.
-    LeaderRestoreLeftOn = "leader restore left on",
     /// Release a signature that must be recorded first.
     RecordSkipped = "record skipped",
     /// Overwrite the recorded signature with a later one.
@@ -135,10 +133,6 @@ mutants! {
     SearchNotEnded = "search of the log not ended",
     /// Search the whole log of a node that took no part in the election.
     SearchEndedOnlyForVoters = "search of the log ended only for voters",
-    /// Cut the log search short with a conflict that openraft counts as the peer's own response.
-    SearchConfirmsLeader = "end of the search confirms the leader",
-    /// Keep skipping redundant messages even though openraft backs off before each one.
-    BackoffNotEnded = "backoff not ended",
     /// Report a conflict to openraft that was caused only by reordered messages.
     EarlyConflictPassedOn = "conflict of an early message passed on",
     /// Tell openraft that a peer has lost an acknowledged entry.

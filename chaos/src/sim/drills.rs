@@ -304,8 +304,6 @@ impl Drill {
         let cut_at = Instant::now();
         sleep(ms(2_300)).await;
 
-        // By now, the link has ended openraft's search for the matching entry with a made-up
-        // conflict response. That must not count as an acknowledgment from the follower.
         let mut running = self.followers.iter().filter_map(|host| host.running());
         ensure(
             running.all(|node| node.cluster.view().borrow().quorum_ack_at < Some(cut_at)),

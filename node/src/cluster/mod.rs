@@ -271,7 +271,7 @@ impl Cluster {
         tasks.shutdown().await;
 
         if let Some(raft_node) = self.0.context.raft_node.get()
-            && let Err(error) = raft_node.raft.shutdown().await
+            && let Err(error) = raft_node.raft.try_shutdown().await
         {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }

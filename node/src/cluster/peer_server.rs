@@ -12,9 +12,9 @@ use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use openraft::alias::SnapshotOf;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 use raft_store::audit::AuditEvent;
-use raft_store::codec::{self, Request, Response};
+use raft_store::codec::{self, AppendResponse, Request, Response};
 use raft_store::hello::Boot;
 use raft_store::types::{LeaderId, Types};
 use rules::NodeId;
@@ -161,23 +161,14 @@ impl Inner {
                 let appended = raft
                     .append_entries(request)
                     .await
+                    .map(AppendResponse::from)
                     .map_err(CallError::not_handled)?;
-                if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+                if !matches!(appended, AppendResponse::HigherVote(_)) {
                     self.leader_monitor.record_append(raft_node);
                 }
                 Response::Append(appended)
             }
-            Request::Vote(request) => {
-                let LeaderId { term, voted_for } = request.vote.leader_id;
-                let vote = raft.vote(request).await.map_err(CallError::not_handled)?;
-                if vote.vote_granted {
-                    raft_node.replica.auditor().emit(|| AuditEvent::Vote {
-                        term,
-                        candidate: voted_for,
-                    });
-                }
-                Response::Vote(vote)
-            }
+            Request::Vote(request) => Response::Vote(handle_vote(raft_node, request).await?),
             Request::PreVote(request) => {
                 Response::Vote(self.leader_monitor.pre_vote(raft_node, request).await?)
             }
@@ -218,23 +209,6 @@ impl Inner {
         };
         let _permit = self.leader_monitor.acquire_append_permit().await?;
 
-        // Openraft stops if it installs a snapshot that ends before the local log does, but it
-        // skips a snapshot whose entries are already committed. So commit those entries first.
-        let last = meta.last_log_id;
-        if raft_node.log.durable().last > last {
-            let commit = AppendEntriesRequest {
-                vote,
-                prev_log_id: last,
-                entries: Vec::new(),
-                leader_commit: last,
-            };
-            raft_node
-                .raft
-                .append_entries(commit)
-                .await
-                .map_err(CallError::not_handled)?;
-        }
-
         let snapshot = SnapshotOf::<Types, _> {
             meta,
             snapshot: data.to_vec(),
@@ -243,6 +217,33 @@ impl Inner {
         let response = Response::Snapshot(installed.map_err(CallError::not_handled)?);
         codec::encode_form(&response).map_err(CallError::not_handled)
     }
+}
+
+async fn handle_vote(
+    raft_node: &RaftNode,
+    mut request: VoteRequest<Types>,
+) -> Result<VoteResponse<Types>, CallError> {
+    let raft = &raft_node.raft;
+
+    // Openraft lets a transfer override only the lease of the leader that started it, but our wire
+    // format doesn't name that leader. We assume that it is ours. A wrong guess can't cost more
+    // than an election, because a lease never authorizes a signature.
+    if let Some(leader) = &mut request.leadership_transfer_from {
+        *leader = raft
+            .with_raft_state(|state| *state.vote_ref())
+            .await
+            .map_err(CallError::not_handled)?;
+    }
+
+    let LeaderId { term, voted_for } = request.vote.leader_id;
+    let response = raft.vote(request).await.map_err(CallError::not_handled)?;
+    if response.vote_granted {
+        raft_node.replica.auditor().emit(|| AuditEvent::Vote {
+            term,
+            candidate: voted_for,
+        });
+    }
+    Ok(response)
 }
 
 fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {

@@ -34,9 +34,9 @@ pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>,
         max_in_snapshot_log_to_keep: snapshots.keep,
         purge_batch_size: snapshots.purge_batch,
         replication_lag_threshold: snapshots.every.max(snapshots.keep).saturating_mul(2),
-        // A leader that restarts must be elected again. If it resumed its term after a power cut,
-        // it could write another entry with a term and index that a follower already has.
-        enable_leader_restore: Some(mutant::active(Mutant::LeaderRestoreLeftOn)),
+        // Otherwise, a restarted leader would campaign immediately, without a pre-vote and before
+        // its peers have checked its disk for a rollback.
+        enable_leader_restore: Some(false),
         // Without a pre-vote, a node that cannot win would still raise the term and depose the
         // leader.
         enable_pre_vote: Some(true),
@@ -45,7 +45,7 @@ pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>,
         // A follower whose log has shrunk has lost data, so it must be rejected, not repaired.
         allow_log_reversion: None,
         // The default of 200 ms is too long for a peer that was only briefly unreachable.
-        backoff: "50ms 100ms 200ms ..400ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ..400ms".to_owned()),
         ..Config::default()
     };
     config.validate().map(Arc::new)

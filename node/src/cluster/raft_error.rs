@@ -5,23 +5,18 @@ use raft_store::types::Types;
 
 use crate::exit::{Exit, ExitError};
 
-/// Openraft reports a panic in its state machine's task as a storage error with this text.
-const STATE_MACHINE_GONE: &str = "cannot send to sm::Worker";
-
-/// Returns the error if Raft has failed, or `None` if it was shut down.
+/// Returns the error to exit with after Raft has stopped without being asked to.
 ///
 /// A panic is a crash, after which systemd restarts the node. It is no evidence that this node has
 /// lost data: the store, the rollback guard and the peers detect that themselves, and check again
 /// after the restart.
-pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
+pub(super) fn exit_error(fatal: &Fatal<Types>) -> ExitError {
     match fatal {
-        Fatal::Stopped => None,
-        Fatal::StorageError(error) if !error.to_string().contains(STATE_MACHINE_GONE) => {
-            Some(storage_error(format!("Raft stopped: {error}")))
+        Fatal::StorageError(error) => storage_error(format!("Raft stopped: {error}")),
+        // Openraft reports a panic in its state machine's task as `Stopped`.
+        Fatal::Panicked | Fatal::Stopped => {
+            ExitError::failed("Raft crashed; restart this node, and report the error logged above")
         }
-        Fatal::Panicked | Fatal::StorageError(_) => Some(ExitError::failed(
-            "Raft crashed; restart this node, and report the error logged above",
-        )),
     }
 }
 
@@ -42,13 +37,13 @@ mod tests {
 
     fn exit_after(cause: &str) -> Exit {
         let error = StorageError::write_state_machine(Types::err_from_string(cause));
-        exit_error(&Fatal::StorageError(error)).unwrap().exit
+        exit_error(&Fatal::StorageError(error)).exit
     }
 
     #[test]
     fn only_damaged_data_prevents_a_restart() {
-        assert_eq!(exit_error(&Fatal::Panicked).unwrap().exit, Exit::Failed);
-        assert_eq!(exit_after("cannot send to sm::Worker"), Exit::Failed);
+        assert_eq!(exit_error(&Fatal::Panicked).exit, Exit::Failed);
+        assert_eq!(exit_error(&Fatal::Stopped).exit, Exit::Failed);
         assert_eq!(
             exit_after("No space left on device (os error 28)"),
             Exit::Io

@@ -248,9 +248,11 @@ impl Cluster {
         let network = Links(context.clients.clone(), log.clone());
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
-            .map_err(|fatal| {
-                raft_error::exit_error(&fatal)
-                    .unwrap_or_else(|| ExitError::new(Exit::Damaged, "Raft did not start"))
+            .map_err(|error| match error {
+                RaftError::Fatal(fatal) => raft_error::exit_error(&fatal),
+                RaftError::APIError(invalid) => {
+                    ExitError::failed(format!("Raft did not start: {invalid}"))
+                }
             })?;
         let clock = Clock::clone(&context.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
@@ -277,6 +279,7 @@ impl Cluster {
 
         context.spawn(view_loop::run(
             Arc::clone(context),
+            Arc::clone(&inner.rivals),
             inner.pins.clone(),
             Arc::clone(&raft_node),
         ));

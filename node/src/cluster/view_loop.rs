@@ -6,21 +6,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Instant as _;
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::async_runtime::watch::RecvError;
 use openraft::errors::Fatal;
+use openraft::metrics::RaftServerMetrics;
 use raft_store::data_dir::RECREATE_ADVICE;
+use raft_store::types::Types;
 use rules::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::progress::ProgressTracker;
 use super::raft_node::RaftNode;
+use super::rivals::Rivals;
 use super::{Context, StateCheck, View, raft_error, state_check};
 use crate::exit::{Exit, ExitError};
 use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
 
+type ServerMetricsReceiver = WatchReceiverOf<Types, RaftServerMetrics<Types>>;
+
 /// Keeps the view and the pinned node keys up to date. Runs until it is aborted or Raft stops.
-pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<RaftNode>) {
+pub(super) async fn run(
+    context: Arc<Context>,
+    rivals: Arc<Rivals>,
+    pins: PinSet,
+    raft_node: Arc<RaftNode>,
+) {
     let mut raft_has_exited = false;
     let mut progress = ProgressTracker::default();
     let mut server_metrics = raft_node.raft.server_metrics();
@@ -28,6 +40,7 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
     let mut tick = context.ticker.interval(context.times.heartbeat);
 
     loop {
+        let seen = without_contact_time(&server_metrics);
         pins.replace(raft_node.pins());
 
         let mut view = current_view(&context, &raft_node);
@@ -53,19 +66,41 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
             Ok(()) => None,
         };
         if let Some(fatal) = fatal {
-            if let Some(error) = raft_error::exit_error(&fatal) {
-                context.stop(error);
+            // A fenced node shuts Raft down itself, and must stay up to report its watermarks.
+            if !rivals.is_fenced() {
+                context.stop(raft_error::exit_error(&fatal));
             }
             return;
         }
 
         tokio::select! {
-            changed = server_metrics.changed() => raft_has_exited = changed.is_err(),
+            changed = wait_for_change(&mut server_metrics, &seen) => {
+                raft_has_exited = changed.is_err();
+            }
             _ = peers.changed() => {}
             () = sleep(Duration::from_millis(1)), if is_stale => {}
             _ = tick.tick() => {}
         }
     }
+}
+
+/// Waits until the vote, role, leader or membership differs from `seen`. Fails if Raft has exited.
+async fn wait_for_change(
+    receiver: &mut ServerMetricsReceiver,
+    seen: &RaftServerMetrics<Types>,
+) -> Result<(), RecvError> {
+    while without_contact_time(receiver) == *seen {
+        receiver.changed().await?;
+    }
+    Ok(())
+}
+
+/// Omits the one field that changes with every message from the leader, which is too often to
+/// rebuild the view.
+fn without_contact_time(receiver: &ServerMetricsReceiver) -> RaftServerMetrics<Types> {
+    let mut metrics = receiver.borrow_watched().clone();
+    metrics.last_leader_contact = None;
+    metrics
 }
 
 /// Builds a view from Raft's metrics and the peer table. The delays and stuck nodes are left for

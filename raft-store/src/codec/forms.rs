@@ -112,6 +112,9 @@ impl SerdeForm for Membership {
     }
 
     fn from_form((voters, nodes): Self::Form) -> Result<Self, CodecError> {
+        if voters.iter().any(BTreeSet::is_empty) {
+            return Err(CodecError::Membership("a voter set is empty".to_owned()));
+        }
         Self::new(voters, nodes).map_err(|error| CodecError::Membership(error.to_string()))
     }
 }
@@ -131,7 +134,7 @@ impl SerdeForm for StoredMembership {
     }
 }
 
-impl SerdeForm for EntryPayload<Proposal, NodeId, Member> {
+impl SerdeForm for EntryPayload<Proposal, Membership> {
     type Form = PayloadForm;
 
     fn to_form(&self) -> Self::Form {

@@ -10,7 +10,7 @@
 //! readable, but changing a struct or inserting a variant requires a new [`FORMAT`].
 //! `tests/store/codec.rs` compares the encodings with golden bytes.
 //!
-//! **Invariant:** openraft's types are never serialized directly, because an alpha release could
+//! **Invariant:** openraft's types are never serialized directly, because a new release could
 //! reorder their fields. [`forms`] and [`rpc`] define our own representation of each.
 
 mod error;
@@ -25,7 +25,7 @@ pub use self::{
     error::{CodecError, NewerFormat},
     forms::SerdeForm,
     limits::{FORMAT, MAX_FRAME},
-    rpc::{Request, Response},
+    rpc::{AppendResponse, Request, Response},
 };
 use crate::types::LogId;
 

@@ -1,7 +1,7 @@
 //! The Raft messages that nodes exchange, and their [serialized forms](super::forms).
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use rules::NodeId;
@@ -50,14 +50,39 @@ impl Request {
 /// The response to a [`Request`].
 #[derive(Debug, Clone)]
 pub enum Response {
-    Append(AppendEntriesResponse<Types>),
+    Append(AppendResponse),
     /// Answers both `Vote` and `PreVote`.
     Vote(VoteResponse<Types>),
     Snapshot(SnapshotResponse<Types>),
     TransferLeader(TransferLeaderResponse<Types>),
 }
 
-/// The form of an [`AppendEntriesResponse`].
+/// The response to [`Request::Append`]. Unlike openraft's [`AppendResult`], it omits the log IDs
+/// that the leader already knows from its request.
+#[derive(Debug, Clone)]
+pub enum AppendResponse {
+    /// The peer has stored every entry in the request.
+    Success,
+    /// The peer has stored the entries up to this one.
+    PartialSuccess(Option<LogId>),
+    /// The peer lacks the entry that precedes the request.
+    Conflict,
+    /// The peer rejects the sender as its leader.
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<Types>> for AppendResponse {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            // `Raft::append_entries` stores a request in full or not at all.
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// The form of an [`AppendResponse`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AppendResponseForm {
     Success,
@@ -120,7 +145,7 @@ impl SerdeForm for AppendEntriesRequest<Types> {
     }
 }
 
-impl SerdeForm for AppendEntriesResponse<Types> {
+impl SerdeForm for AppendResponse {
     type Form = AppendResponseForm;
 
     fn to_form(&self) -> Self::Form {
@@ -151,15 +176,18 @@ impl SerdeForm for VoteRequest<Types> {
         (
             self.vote.to_form(),
             self.last_log_id.to_form(),
-            self.leadership_transfer,
+            self.leadership_transfer_from.is_some(),
         )
     }
 
-    fn from_form((vote, last, leadership_transfer): Self::Form) -> Result<Self, CodecError> {
+    fn from_form((vote, last, is_transfer): Self::Form) -> Result<Self, CodecError> {
+        let vote = Vote::from_form(vote)?;
         Ok(Self {
-            vote: SerdeForm::from_form(vote)?,
+            vote,
             last_log_id: SerdeForm::from_form(last)?,
-            leadership_transfer,
+            // The form doesn't say which leader is handing over. The candidate's vote is only a
+            // placeholder, which the receiver must replace.
+            leadership_transfer_from: is_transfer.then_some(vote),
         })
     }
 }

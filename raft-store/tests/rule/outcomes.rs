@@ -11,7 +11,7 @@ use openraft::alias::SnapshotOf;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{Config, OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
 use raft_store::codec;
@@ -198,7 +198,7 @@ impl RaftNetworkV2<Types> for NoPeers {
         &mut self,
         _: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         unreachable!()
     }
 

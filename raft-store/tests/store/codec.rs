@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use proptest::prelude::*;
-use raft_store::codec::{self, CodecError, MAX_FRAME, Request, Response, SerdeForm};
+use raft_store::codec::{
+    self, AppendResponse, CodecError, MAX_FRAME, Request, Response, SerdeForm,
+};
 use raft_store::rollback_guard::RollbackGuard;
 use raft_store::types::{
     Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
@@ -58,7 +60,7 @@ fn requests() -> Vec<Request> {
     let vote_request = VoteRequest {
         vote: Vote::new(5, NodeId(2)),
         last_log_id: Some(id(4, 40)),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(Vote::new(5, NodeId(2))),
     };
     vec![
         Request::Append(AppendEntriesRequest {
@@ -92,10 +94,10 @@ fn responses() -> Vec<Response> {
         actual: None,
     };
     vec![
-        Response::Append(AppendEntriesResponse::Success),
-        Response::Append(AppendEntriesResponse::PartialSuccess(Some(id(3, 7)))),
-        Response::Append(AppendEntriesResponse::Conflict),
-        Response::Append(AppendEntriesResponse::HigherVote(vote(9, 3))),
+        Response::Append(AppendResponse::Success),
+        Response::Append(AppendResponse::PartialSuccess(Some(id(3, 7)))),
+        Response::Append(AppendResponse::Conflict),
+        Response::Append(AppendResponse::HigherVote(vote(9, 3))),
         Response::Vote(VoteResponse::new(vote(5, 2), Some(id(4, 40)), true)),
         Response::Snapshot(SnapshotResponse::new(vote(3, 1))),
         Response::TransferLeader(Ok(())),

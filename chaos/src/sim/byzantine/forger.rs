@@ -10,9 +10,9 @@ use node::peers::peer_table::NumberedHello;
 use node::peers::transport::{PeerMessage, PeerRequest, RequestKind, Transport as _};
 use node::peers::trust::PeerTrust;
 use openraft::entry::RaftEntry as _;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use raft_store::codec;
-use raft_store::codec::{Request, Response};
+use raft_store::codec::{AppendResponse, Request, Response};
 use raft_store::state_machine::write_snapshot;
 use raft_store::types::{
     Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
@@ -81,7 +81,7 @@ impl Forger {
         let body = codec::encode_form(&Request::Append(append)).ok()?;
         let response = link.send(RequestKind::Raft, body).await?;
         match codec::decode_form(&response) {
-            Ok(Response::Append(AppendEntriesResponse::Success)) => Some(()),
+            Ok(Response::Append(AppendResponse::Success)) => Some(()),
             _ => None,
         }
     }

@@ -44,7 +44,7 @@ pub enum TransferError {
 
 /// The last transfer of leadership that this node started.
 ///
-/// Openraft cannot cancel a transfer: until another node leads, this one neither proposes entries
+/// Openraft cannot cancel a transfer: until the next election, this node neither proposes entries
 /// nor sends heartbeats. So [`run`] continues the transfer until then.
 #[derive(Clone, Copy, Debug)]
 struct Transfer {
@@ -81,10 +81,12 @@ pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
 
         // Openraft's fallback election timer must follow the same rules as our own campaigns.
         let is_eligible = monitor.poll_eligibility(&raft_node);
-        raft_node
-            .raft
-            .runtime_config()
-            .elect(is_eligible && !monitor.awaits_election());
+        let may_campaign = is_eligible && !monitor.awaits_election();
+        let raft_config = raft_node.raft.runtime_config();
+        // Setting this wakes openraft up, even if the value is the same.
+        if raft_config.is_elect_enabled() != may_campaign {
+            raft_config.elect(may_campaign);
+        }
 
         if !context.view.borrow().is_leader {
             leadership.end_tenure();

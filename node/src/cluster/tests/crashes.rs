@@ -30,3 +30,22 @@ async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
     world.assert_granted(6, 1).await;
     world.wait_for_watermark(6).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_the_state_machine_stops_the_node() {
+    let world = World::enrolled().await;
+    let node = &world.nodes[&world.leader().await];
+    let raft = &node.0.context.raft_node.get().unwrap().raft;
+
+    let crashed: Result<(), _> = raft
+        .with_state_machine(|_machine| panic!("injected by the test"))
+        .await;
+    assert!(crashed.is_err());
+    // Openraft may only notice the next time that it needs the state machine.
+    raft.trigger().snapshot().await.ok();
+
+    let error = timeout(TIMEOUT, node.wait_for_fatal_error())
+        .await
+        .expect("the node must stop");
+    assert_eq!(error.exit, Exit::Failed, "{error}");
+}

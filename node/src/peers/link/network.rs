@@ -8,7 +8,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftLogReader as _, RaftNetworkFactory, RaftNetworkV2};
@@ -19,7 +19,7 @@ use rules::NodeId;
 use rules::member::Member;
 
 use super::clients::Clients;
-use super::pipeline::{self, AppendResult};
+use super::pipeline::{self, StreamItem};
 use super::raft_client::{RaftClient, network_error};
 use super::snapshot::{SNAPSHOT_TIMEOUT, join_snapshot};
 use crate::peers::transport::{RequestKind, SNAPSHOT_MAX};
@@ -59,7 +59,7 @@ impl RaftNetworkV2<Types> for Link {
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, StreamItem>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -72,7 +72,7 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         self.client.append(rpc, option.hard_ttl()).await
     }
 

@@ -1,17 +1,13 @@
 //! Replicates the leader's log to one peer in as few round trips as possible.
 //!
 //! Openraft supplies a stream of `AppendEntries` requests, and expects a stream of responses. In
-//! between, this module skips redundant requests, shortcuts a new leader's search for the end of
-//! the peer's log, and keeps several requests in flight on high-latency links.
-//!
-//! In openraft, a leader's *vote* identifies it and its term, and a *conflict* is the response of a
-//! peer that lacks the entry preceding a request. `mutant::active` injects bugs to test the
-//! simulator, and is always `false` in production.
+//! between, this module merges requests that carry no entries, and keeps several requests in flight
+//! on high-latency links. A *conflict* is the response of a peer that lacks the entry preceding a
+//! request.
 //!
 //! **Invariant:** every acknowledgment that openraft receives is the peer's own response to a
 //! message that was sent after openraft requested it. Nothing here can therefore commit an entry or
-//! confirm a leader by mistake. The only synthetic response is the conflict from
-//! [`Pipeline::search_shortcut`], which merely makes openraft send more entries.
+//! confirm a leader by mistake.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -22,16 +18,13 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{Fuse, FuturesOrdered, StreamExt as _, unfold};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::RPCError;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use raft_store::database::Log;
-use raft_store::types::{LogId, Types, Vote};
+use raft_store::types::{LogId, Types};
 use rules::mutant::{self, Mutant};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::raft_client::{RaftClient, last_log_id, network_error};
-use crate::peers::peer_table::PeerState;
 
 /// How long a request without entries waits for a later one that could carry its commit index.
 /// Followers may apply an entry this much later as a result.
@@ -47,13 +40,6 @@ const IN_FLIGHT_MAX: usize = 8;
 /// catching up still receives its heartbeats on time.
 const PIPELINED_ENTRIES_MAX: usize = 16;
 
-/// Reading and skipping more entries than this can take longer than another step of the search.
-const SKIPPED_ENTRIES_MAX: u64 = 16_384;
-
-/// If openraft takes longer than this to produce its next request, it is presumably backing off
-/// after a failure. It then pauses before every request until one receives a response.
-const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(40);
-
 /// A peer that takes this long to store entries is considered to have a slow disk.
 const SLOW_APPEND: Duration = Duration::from_millis(200);
 
@@ -63,7 +49,7 @@ const COMMIT_DELAY: Duration = Duration::from_millis(10);
 type Request = AppendEntriesRequest<Types>;
 
 /// One item in the stream of responses to openraft.
-pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(super) type StreamItem = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// Sends `requests` to the peer, and returns a stream of its responses. The stream ends after the
 /// first request that doesn't fully succeed.
@@ -72,7 +58,7 @@ pub(super) fn send(
     log: Log,
     requests: BoxStream<'static, Request>,
     rpc_timeout: Duration,
-) -> BoxStream<'static, AppendResult> {
+) -> BoxStream<'static, StreamItem> {
     let pipeline = Pipeline {
         client,
         log,
@@ -98,7 +84,7 @@ pub(super) fn send(
 }
 
 struct Outcome {
-    result: AppendResult,
+    result: StreamItem,
     /// Whether the peer has stored every entry in the request.
     is_complete: bool,
 }
@@ -125,8 +111,6 @@ impl Pipeline {
     ///
     /// Responses are returned in the order of their requests. Requests are delayed or skipped only
     /// while nothing is in flight, so those waits never hold up an acknowledgment.
-    /// `search_shortcut` must see a request before `coalesce`, which would skip the search step as
-    /// redundant.
     async fn next_outcome(&mut self) -> Option<Outcome> {
         if self.in_flight.is_empty() {
             if self.needs_commit_delay() {
@@ -134,14 +118,7 @@ impl Pipeline {
             }
 
             let request = self.requests.next().await?;
-            if let Some(conflict) = self.search_shortcut(&request) {
-                return Some(Outcome {
-                    result: Ok(Err(StreamAppendError::Conflict(conflict))),
-                    is_complete: false,
-                });
-            }
-
-            let request = self.coalesce(request).await;
+            let request = self.delay_if_empty(request).await;
             self.start(request);
         }
 
@@ -193,69 +170,6 @@ impl Pipeline {
         self.client.rtt() >= HIGH_LATENCY_RTT && !has_slow_disk
     }
 
-    /// If `request` is a step in openraft's search for the end of the peer's log, returns a
-    /// conflict that ends the search.
-    ///
-    /// A new leader bisects the log at the cost of one round trip per step, and can't commit
-    /// through this peer until it is done. A conflict at the first unacknowledged entry makes
-    /// openraft send everything from there instead, and [`Self::coalesce`] then skips what the peer
-    /// already has. Openraft 0.10.2 tries the end of the log first, and won't need this.
-    fn search_shortcut(&self, request: &Request) -> Option<LogId> {
-        let vote = request.vote;
-        let (acked, common) = self
-            .client
-            .read_peer(|peer| peer.acked_under_vote(vote).zip(common_prefix(peer, vote)))?;
-        let first_unacked = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
-        let previous = request.prev_log_id?;
-
-        // The conflict must lie strictly before the request. Openraft would take one within the
-        // request as evidence that the peer accepts this leader.
-        let is_search_step = first_unacked.index < previous.index && previous <= common;
-        let is_worthwhile = self.client.rtt() >= HIGH_LATENCY_RTT
-            && common.index.saturating_sub(first_unacked.index) <= SKIPPED_ENTRIES_MAX
-            && !mutant::active(Mutant::SearchNotEnded);
-        if !is_search_step || !is_worthwhile {
-            return None;
-        }
-
-        if mutant::active(Mutant::SearchConfirmsLeader) {
-            return Some(previous);
-        }
-        Some(first_unacked)
-    }
-
-    /// Returns the next request that is worth sending, starting from `request`.
-    async fn coalesce(&mut self, mut request: Request) -> Request {
-        let common = self
-            .client
-            .read_peer(|peer| common_prefix(peer, request.vote));
-
-        // Skip requests whose entries the peer already has. Another request will follow, because
-        // the common prefix ends before this leader's first entry.
-        while !request.entries.is_empty() && last_log_id(&request) <= common {
-            match timeout(NEXT_REQUEST_TIMEOUT, self.requests.next()).await {
-                Ok(Some(next)) => request = next,
-                Ok(None) => return request,
-                Err(_elapsed) if mutant::active(Mutant::BackoffNotEnded) => {}
-                // Send something after all, because only a response ends openraft's backoff.
-                Err(_elapsed) => break,
-            }
-        }
-
-        // Trim any remaining overlap from the front.
-        let overlap = request
-            .entries
-            .iter()
-            .take_while(|entry| Some(entry.log_id) <= common)
-            .count();
-        let last_trimmed = request.entries.drain(..overlap).next_back();
-        if let Some(entry) = last_trimmed {
-            request.prev_log_id = Some(entry.log_id);
-        }
-
-        self.delay_if_empty(request).await
-    }
-
     /// Briefly holds back a request without entries, in case a later request supersedes it. An
     /// urgent commit ends the wait.
     async fn delay_if_empty(&mut self, mut request: Request) -> Request {
@@ -280,12 +194,6 @@ impl Pipeline {
     fn start(&mut self, request: Request) {
         let is_pipelined = !self.in_flight.is_empty();
 
-        // An empty request ends at the same entry as its predecessor, so openraft would mistake the
-        // earlier response for this one's. Abandon the earlier requests to keep the invariant.
-        if request.entries.is_empty() {
-            self.in_flight = FuturesOrdered::new();
-        }
-
         self.last_sent = last_log_id(&request);
         self.last_sent_at = Instant::now();
         self.last_batch_len = request.entries.len();
@@ -305,7 +213,6 @@ async fn send_request(
     rpc_timeout: Duration,
     is_pipelined: bool,
 ) -> Outcome {
-    let previous = request.prev_log_id;
     let last = last_log_id(&request);
     let heartbeat = if request.entries.is_empty() {
         Some(request.clone())
@@ -322,15 +229,14 @@ async fn send_request(
     let result = match response {
         // The request may just have overtaken its predecessor, but openraft would conclude that the
         // peer has lost an entry.
-        Ok(AppendEntriesResponse::Conflict)
+        Ok(Err(AppendError::Conflict { .. }))
             if is_pipelined && !mutant::active(Mutant::EarlyConflictPassedOn) =>
         {
             Err(network_error(&io::Error::other(
                 "a pipelined request arrived out of order",
             )))
         }
-        Ok(response) => Ok(response.into_stream_result(previous, last)),
-        Err(error) => Err(error),
+        other => other,
     };
 
     let is_complete = matches!(result, Ok(Ok(stored)) if stored == last);
@@ -360,24 +266,4 @@ async fn repeat_heartbeat(client: &RaftClient, heartbeat: Option<Request>) -> In
     }
 
     pending().await
-}
-
-/// Returns the last entry of an earlier term that a peer is expected to share with the leader that
-/// has this vote.
-///
-/// This only saves round trips: the peer checks the preceding entry of each request anyway.
-fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
-    let at_vote = peer.log_end_at_vote(vote);
-
-    // A peer that didn't vote, or whose log has diverged, still has every entry that it reports as
-    // committed and stored.
-    if let Some(hello) = peer.trusted_hello()
-        && let Some(committed) = hello.committed
-        && Some(committed) <= hello.durable
-        && committed.leader_id.term < vote.leader_id.term
-        && !mutant::active(Mutant::SearchEndedOnlyForVoters)
-    {
-        return at_vote.max(Some(committed));
-    }
-    at_vote
 }

@@ -9,9 +9,9 @@ use std::io;
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use raft_store::codec::{self, Request, Response};
-use raft_store::types::{LogId, Types};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint};
+use raft_store::codec::{self, AppendResponse, Request, Response};
+use raft_store::types::{LogId, Types, Vote};
 use rules::NodeId;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
@@ -36,7 +36,7 @@ impl RaftClient {
         &self,
         request: AppendEntriesRequest<Types>,
         timeout: Duration,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let vote = request.vote;
         let previous = request.prev_log_id;
         let last = last_log_id(&request);
@@ -59,10 +59,10 @@ impl RaftClient {
             "response to an append"
         );
 
-        let acked = match &response {
-            AppendEntriesResponse::Success => last,
-            AppendEntriesResponse::PartialSuccess(stored) => *stored,
-            AppendEntriesResponse::Conflict
+        let acked = match response {
+            AppendResponse::Success => last,
+            AppendResponse::PartialSuccess(stored) => stored,
+            AppendResponse::Conflict
                 if previous <= known_stored && !mutant::active(Mutant::LostEntryPassedOn) =>
             {
                 let evidence = "it is missing a log entry that it had acknowledged";
@@ -73,13 +73,30 @@ impl RaftClient {
                 }
                 return Err(network_error(&io::Error::other(evidence)));
             }
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
+            AppendResponse::Conflict => {
+                let log_id = previous.ok_or_else(|| self.unexpected_response())?;
+                let hint = self.conflict_hint(vote);
+                return Ok(Err(AppendError::Conflict { log_id, hint }));
+            }
+            AppendResponse::HigherVote(higher) => return Ok(Err(AppendError::HigherVote(higher))),
         };
 
         if let Some(acked) = acked {
             self.clients.peers.record_ack(self.target, vote, acked);
         }
-        Ok(response)
+        Ok(Ok(acked))
+    }
+
+    /// Tells openraft where to resume after a conflict. Without a hint, it would bisect the log at
+    /// the cost of one round trip per step. Our wire format carries no hints, so we derive one from
+    /// what the peer has told us earlier.
+    fn conflict_hint(&self, vote: Vote) -> Option<ConflictHint<Types>> {
+        if mutant::active(Mutant::SearchNotEnded) {
+            return None;
+        }
+
+        let common = self.read_peer(|peer| common_prefix(peer, vote))?;
+        Some(ConflictHint::new(vec![common]))
     }
 
     pub(super) async fn call(
@@ -136,4 +153,24 @@ pub(super) fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId
         Some(entry) => Some(entry.log_id),
         None => request.prev_log_id,
     }
+}
+
+/// Returns the last entry of an earlier term that a peer is expected to share with the leader that
+/// has this vote.
+///
+/// This only saves round trips: the peer checks the preceding entry of each request anyway.
+fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
+    let at_vote = peer.log_end_at_vote(vote);
+
+    // A peer that didn't vote, or whose log has diverged, still has every entry that it reports as
+    // committed and stored.
+    if let Some(hello) = peer.trusted_hello()
+        && let Some(committed) = hello.committed
+        && Some(committed) <= hello.durable
+        && committed.leader_id.term < vote.leader_id.term
+        && !mutant::active(Mutant::SearchEndedOnlyForVoters)
+    {
+        return at_vote.max(Some(committed));
+    }
+    at_vote
 }

@@ -227,7 +227,10 @@ impl PeerTable {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
 
-        // Acknowledgments can arrive out of order.
+        // Acknowledgments can arrive out of order, even across terms.
+        if state.acked.is_some_and(|(latest, _)| latest > vote) {
+            return;
+        }
         let highest = state.acked_under_vote(vote).unwrap_or(last).max(last);
         state.acked = Some((vote, highest));
     }
@@ -235,7 +238,10 @@ impl PeerTable {
     /// Records that a peer voted for this node in `term`, with a log that is a prefix of ours.
     pub(super) fn record_vote(&self, peer: NodeId, term: u64, log_end: LogId) {
         let mut peers = self.0.peers.lock();
-        peers.entry(peer).or_default().granted_vote = Some(GrantedVote { term, log_end });
+        let granted = &mut peers.entry(peer).or_default().granted_vote;
+        if granted.as_ref().is_none_or(|latest| latest.term <= term) {
+            *granted = Some(GrantedVote { term, log_end });
+        }
     }
 
     /// Permanently distrusts a boot that has lost data while running, which means that its machine
