@@ -69,7 +69,7 @@ impl SimDisk {
             }),
         });
 
-        disk.set_driver(Arc::new(SyncHook(Arc::clone(&sim_disk))));
+        disk.set_driver(Arc::new(SyncHook(Arc::downgrade(&sim_disk))));
         sim_disk
     }
 
@@ -172,24 +172,33 @@ impl fmt::Debug for SimDisk {
 }
 
 /// Starts the fsyncs that the node requests, and records their results in the history.
+///
+/// The reference is weak because the [`SimDisk`] owns the [`MemoryDisk`], which owns this hook.
 #[derive(Debug)]
-struct SyncHook(Arc<SimDisk>);
+struct SyncHook(Weak<SimDisk>);
 
 impl Driver for SyncHook {
     fn sync_requested(&self) {
-        let mut state = self.0.state.lock();
+        let Some(disk) = self.0.upgrade() else {
+            return;
+        };
+
+        let mut state = disk.state.lock();
         state.is_requested = true;
         if !state.is_syncing {
             state.is_syncing = true;
-            tokio::spawn(Arc::clone(&self.0).run());
+            tokio::spawn(Arc::clone(&disk).run());
         }
     }
 
     fn durable(&self, synced: &[Synced]) {
-        let Some(environment) = self.0.environment.upgrade() else {
+        let Some(disk) = self.0.upgrade() else {
             return;
         };
-        let machine = self.0.machine;
+        let Some(environment) = disk.environment.upgrade() else {
+            return;
+        };
+        let machine = disk.machine;
         let Some(node) = environment.node_of(machine) else {
             return;
         };
@@ -222,6 +231,8 @@ impl Driver for SyncHook {
     }
 
     fn stopped(&self, reason: &str) {
-        (self.0.on_failure)(reason);
+        if let Some(disk) = self.0.upgrade() {
+            (disk.on_failure)(reason);
+        }
     }
 }

@@ -217,6 +217,11 @@ impl Cluster {
         self.0.forward_handler.key_holder.lock().replace(key_holder);
     }
 
+    /// Unregisters the key holder. It owns a clone of this handle, so neither is freed until then.
+    pub fn clear_key_holder(&self) {
+        self.0.forward_handler.key_holder.lock().take();
+    }
+
     /// Registers the handler for secret keys that peers send to this node.
     pub(crate) fn set_key_receiver(&self, receiver: Weak<dyn KeyReceiver>) {
         self.0.forward_handler.key_receiver.set(receiver).ok();
@@ -276,8 +281,7 @@ impl Cluster {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
 
-        // The key holder owns a clone of this handle, so break the reference cycle.
-        self.0.forward_handler.key_holder.lock().take();
+        self.clear_key_holder();
         self.0.rivals.save_history();
         self.0.context.data_dir.close();
     }

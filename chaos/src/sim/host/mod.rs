@@ -55,6 +55,10 @@ struct State {
     address: Address,
     boots: u64,
     running: Option<RunningNode>,
+    /// The nodes that ended without [`Cluster::shutdown`], which their key holders keep alive.
+    /// They're freed with the host, because freeing a node wakes its tasks, and doing that during
+    /// the run could change the history of a saved seed.
+    crashed: Vec<Cluster>,
     /// After a fault has replaced the disk, the node may refuse to run, and isn't restarted.
     disk_replaced: bool,
     membership: Membership,
@@ -461,13 +465,29 @@ impl Host {
             return false;
         };
         process.kill();
-        self.state.lock().running = None;
+
+        let mut state = self.state.lock();
+        if let Some(running) = state.running.take()
+            && running.cluster.key_holder().is_some()
+        {
+            state.crashed.push(running.cluster);
+        }
         true
     }
 
     fn record_exit(&self, code: Option<i32>) {
         if let Some(node) = self.node() {
             self.environment.history.write(Event::Ended { node, code });
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        // A run that returns early leaves its nodes running.
+        self.shutdown();
+        for cluster in &self.state.get_mut().crashed {
+            cluster.clear_key_holder();
         }
     }
 }
@@ -489,4 +509,29 @@ fn address_of(machine: Machine, port: u64) -> Address {
     format!("192.0.2.{}:{port}", machine.0)
         .parse()
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::plan::Plan;
+    use crate::sim::setup::{create_cluster, in_virtual_time};
+    use crate::sim::world::World;
+
+    #[test]
+    fn a_finished_run_frees_its_disks_and_crashed_nodes() {
+        let (disk, key_holder) = in_virtual_time(1, async {
+            let world = World::new(Plan::draw(1, Duration::from_secs(10), Some(Theme::Members)));
+            create_cluster(&world).await.unwrap();
+            let host = world.host(Machine(1)).unwrap();
+            let key_holder = host.cluster().unwrap().key_holder().unwrap();
+
+            assert!(host.crash(Crash::Kill));
+            world.shutdown();
+            (Arc::downgrade(&host.sim_disk), Arc::downgrade(&key_holder))
+        });
+
+        assert_eq!(disk.strong_count(), 0);
+        assert_eq!(key_holder.strong_count(), 0);
+    }
 }
