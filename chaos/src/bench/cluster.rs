@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use cli::dev::cluster::Cluster;
 use cli::dev::config::Plan;
@@ -13,6 +14,7 @@ use super::disks::Disks;
 use super::load::Load;
 use super::{Args, Error};
 use crate::real::test_keys::TestKey;
+use crate::screen;
 
 // The values of the table's keystore column.
 pub(super) const FILE: &str = "file";
@@ -62,12 +64,18 @@ impl Build {
             builds.push(Self::start(args, &program, None, two_bakers).await?);
         }
 
-        // Earlier versions support neither threshold keys nor the `auto` mode.
-        if setup.keystore != SHARE && setup.signatures != "auto" {
-            for path in &args.compare {
-                let name = Some(path.display().to_string());
-                builds.push(Self::start(args, path, name, setup).await?);
+        // Earlier versions don't support threshold keys.
+        if setup.keystore == SHARE {
+            return Ok(builds);
+        }
+
+        for path in &args.compare {
+            let name = path.display().to_string();
+            if setup.signatures == "auto" && !supports_auto_mode(path)? {
+                screen::note(&format!("skipped: {name} has no `auto` mode"));
+                continue;
             }
+            builds.push(Self::start(args, path, Some(name), setup).await?);
         }
         Ok(builds)
     }
@@ -128,6 +136,18 @@ impl Build {
             disks,
         })
     }
+}
+
+/// Reads the build's help, because an unreleased build has the previous release's version number.
+fn supports_auto_mode(program: &Path) -> Result<bool, Error> {
+    let output = Command::new(program.canonicalize()?)
+        .args(["key", "enroll", "--help"])
+        .output()
+        .map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+    let help = String::from_utf8_lossy(&output.stdout);
+    Ok(help
+        .split(|character: char| !character.is_alphanumeric())
+        .any(|word| word == "auto"))
 }
 
 /// Gives each node its key file or share, and enrolls the key with the default policy.

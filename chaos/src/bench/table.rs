@@ -12,11 +12,11 @@ use crate::real::distance::LatencyResults;
 use crate::screen;
 
 const HEADER: &str = "\
-Times in milliseconds.
+Times in milliseconds. The ratio is p50 divided by the lower bound.
 
-                            |       | one request after another     |                               | CPU time
-                            |       | to the leader | to a follower | 16 connections 64 connections | per signature
-keystore signatures    key  | bound |   p50     p99 |   p50     p99 |   per s    p50   per s    p50 | leader follower";
+                            |       | one request after another               |                               | CPU time
+                            |       | to the leader      | to a follower      | 16 connections 64 connections | per signature
+keystore signatures    key  | bound |   p50  ratio   p99 |   p50  ratio   p99 |   per s    p50   per s    p50 | leader follower";
 
 pub(super) const DISTANCE_HEADER: &str = "\
 Times in milliseconds: median / longest.
