@@ -194,8 +194,12 @@ fn outcome(
         .iter()
         .any(|violation| violation.invariant != "evidence");
 
+    let has_double_signed = violations
+        .iter()
+        .any(|violation| violation.invariant == "I1");
+
     // A violation takes precedence over a failed step, which it may well have caused.
-    if is_violated && scenario.expects_violation {
+    if has_double_signed && scenario.expects_violation {
         return ScenarioOutcome::FoundAsExpected(invariant_names(violations));
     }
     if is_violated {

@@ -17,7 +17,7 @@ pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     pub(crate) text: &'static str,
     pub(crate) needs: &'static [Requirement],
-    /// Whether the faults exceed what Quorate tolerates, so that the checker must find a violation.
+    /// Whether the faults exceed what Quorate tolerates, so the checker must find double signing.
     pub(crate) expects_violation: bool,
     /// Only meant to catch hangs, so it's several times the normal duration on a busy machine.
     pub(crate) limit: Duration,
