@@ -1,7 +1,11 @@
 //! Power cuts during `init`, `cluster bootstrap` and `key enroll`. The same command must then
 //! complete, or report that nothing is left to do.
 
+use std::slice;
+use std::time::Duration;
+
 use checker::history::{Action, Event, OperatorReply};
+use cli::dev::deadline::wait_for;
 use lossyfs::Survival;
 use node::run::audit::monotonic_us;
 use rand::RngExt as _;
@@ -14,7 +18,7 @@ use crate::real::power::{Fsync, arm_power_cut};
 use crate::real::requirement::Requirement;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::test_keys::TestKey;
-use crate::real::world::STEP_TIMEOUT;
+use crate::real::world::{STEP_TIMEOUT, World};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -48,6 +52,19 @@ pub(crate) const ALL: &[Scenario] = &[
 
 /// Part of the message of `quorate init` if there is a node already.
 const ALREADY_INITIALIZED: &str = "already contains a node";
+
+/// Part of the message of `quorate key enroll` if an earlier attempt was committed.
+const ALREADY_ENROLLED: &str = "already enrolled";
+
+/// Parts of the messages of a command whose node failed while it was handling a request.
+const INTERRUPTED: [&str; 2] = ["may or may not have", "this node has stopped"];
+
+/// How many power cuts to try per key. Even an idle leader syncs now and then, so a cut can come
+/// before the command has reached the node.
+const ENROLL_ATTEMPTS: usize = 4;
+
+/// Longer than the interval between updates of the rollback guard.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let mut n = 1;
@@ -182,74 +199,113 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     world.bootstrap().await?;
     context.record_run_start(&[]);
 
-    for (round, key) in keys.iter().enumerate() {
-        let leader = context.world()?.leader().await?;
-        let n = context.random.random_range(1..4);
-        let fsync = if round % 2 == 0 {
-            Fsync::Before(n)
-        } else {
-            Fsync::After(n)
-        };
-
+    let mut was_interrupted = false;
+    let fsyncs = [Fsync::Before(1), Fsync::After(1)].into_iter().cycle();
+    for (key, fsync) in keys.iter().zip(fsyncs) {
         let command_id = context.journal.next_number();
         context.journal.record(Event::OperatorAsked {
             command: command_id,
             action: Action::Enroll(key.history_key()),
         });
 
-        arm_power_cut(&context.disk(leader)?, fsync);
-        let first = context
-            .world()?
-            .enroll(leader, std::slice::from_ref(key))
-            .await;
-        context
-            .world()?
-            .machine(leader)?
-            .wait_for_power_cut("power cut during enroll", STEP_TIMEOUT)
-            .await?;
-        let cut = context.kill_after_cut("power cut during enroll", &[leader], monotonic_us())?;
-
-        let survival = context.draw_survival();
-        context.restore_power(cut, survival)?;
-        context.world_mut()?.members().await?;
-        context.world()?.leader().await?;
-
-        let second = context
-            .world()?
-            .enroll(leader, std::slice::from_ref(key))
-            .await;
-        expect_enrolled(context, key, leader, &first, &second).await?;
+        was_interrupted |= interrupt_enroll(context, key, fsync).await?;
+        rerun_enroll(context.world()?, key).await?;
         context.journal.record(Event::OperatorReplied {
             command: command_id,
             reply: OperatorReply::Committed,
         });
-
         context.world_mut()?.wait_until_ready(&NODES).await?;
-        context.start_bakers(std::slice::from_ref(key))?;
-        context.wait_for_signatures(2).await?;
     }
-    Ok(())
+    if !was_interrupted {
+        return Err(ScenarioError::no_effect(
+            "power cut during enroll",
+            "every cut came before or after the command",
+        ));
+    }
+
+    // The bakers start last, because their fsyncs would trigger each cut before the command's did.
+    context.start_bakers(&keys)?;
+    context.wait_for_signatures(2).await
 }
 
-/// Checks that the key is enrolled after the second command.
-async fn expect_enrolled(
-    context: &ScenarioContext,
+/// Enrolls a key on a leader that loses power at `fsync`, and restarts that node. Returns whether a
+/// cut interrupted one of the command's requests.
+async fn interrupt_enroll(
+    context: &mut ScenarioContext,
     key: &TestKey,
-    node: u64,
-    first: &Result<(), ScenarioError>,
-    second: &Result<(), ScenarioError>,
-) -> Result<(), ScenarioError> {
-    let (_, reports) = context.world()?.keys(node).await?;
-    let enrolled = reports
-        .iter()
-        .find(|report| report.public_key == key.public_key)
-        .and_then(|report| report.enrolled.as_ref());
-    if enrolled.is_some() {
-        return Ok(());
-    }
+    fsync: Fsync,
+) -> Result<bool, ScenarioError> {
+    let name = "power cut during enroll";
+    for _ in 0..ENROLL_ATTEMPTS {
+        let world = context.world()?;
+        let leader = world.leader().await?;
+        let disk = context.disk(leader)?;
+        wait_for_quiet_disk(&disk).await;
 
-    Err(ScenarioError::step(format!(
-        "{} is not enrolled; the first command returned {first:?}, the second {second:?}",
-        key.public_key.hash()
-    )))
+        arm_power_cut(&disk, fsync);
+        let result = world.enroll(leader, slice::from_ref(key)).await;
+        world
+            .machine(leader)?
+            .wait_for_power_cut(name, STEP_TIMEOUT)
+            .await?;
+        let cut = context.kill_after_cut(name, &[leader], monotonic_us())?;
+
+        let survival = context.draw_survival();
+        context.restore_power(cut, survival)?;
+        context.world_mut()?.members().await?;
+
+        let Err(error) = result else {
+            // The followers committed the key without the leader's disk. Check it before the rerun,
+            // which would hide its loss.
+            wait_until_enrolled(context.world()?, key).await?;
+            return Ok(false);
+        };
+        let message = error.to_string();
+        if INTERRUPTED.iter().any(|part| message.contains(*part)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Waits briefly for a pause between fsyncs, so that the next one is likely to be the command's.
+async fn wait_for_quiet_disk(disk: &lossyfs::Control) {
+    for _ in 0..10 {
+        let fsyncs = disk.stats().fsyncs;
+        tokio::time::sleep(QUIET_PERIOD).await;
+        if disk.stats().fsyncs == fsyncs {
+            return;
+        }
+    }
+}
+
+/// Reruns `quorate key enroll`, and retries because leadership may still be changing.
+async fn rerun_enroll(world: &World, key: &TestKey) -> Result<(), ScenarioError> {
+    let leader = world.leader().await?;
+    let enroll = || async {
+        let result = world.enroll(leader, slice::from_ref(key)).await;
+        match result.map_err(|error| error.to_string()) {
+            Err(message) if message.contains(ALREADY_ENROLLED) => Ok(()),
+            result => result,
+        }
+    };
+    wait_for("`key enroll` to complete", STEP_TIMEOUT, enroll).await?;
+    wait_until_enrolled(world, key).await
+}
+
+/// Waits until every node reports the key as enrolled.
+async fn wait_until_enrolled(world: &World, key: &TestKey) -> Result<(), ScenarioError> {
+    let check = || async {
+        for node in NODES {
+            let (_, reports) = world.keys(node).await.map_err(|error| error.to_string())?;
+            let is_enrolled = reports
+                .iter()
+                .any(|report| report.public_key == key.public_key && report.enrolled.is_some());
+            if !is_enrolled {
+                return Err(format!("node {node} lacks {}", key.public_key.hash()));
+            }
+        }
+        Ok(())
+    };
+    Ok(wait_for("the key to be enrolled", STEP_TIMEOUT, check).await?)
 }
