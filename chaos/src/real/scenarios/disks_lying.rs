@@ -1,22 +1,18 @@
 //! Disks whose fsync succeeds but stores nothing. Quorate survives one of them, but not two.
 
-use std::sync::Arc;
-
 use checker::history::Event;
-use cli::dev::message::consensus;
 use cli::dev::process::WaitOutcome;
 use lossyfs::Survival;
 use node::run::audit::monotonic_us;
-use tezos::{Kind, Level, LevelRound, Round};
 
-use crate::real::baker::{Baker, Decision};
+use super::probe::Probe;
+use crate::real::baker::Decision;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::{DiskKind, NODES};
 use crate::real::requirement::Requirement;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
-use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
@@ -39,18 +35,16 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// The probe's client number in the history. The load uses 1 and 2.
-const PROBE_BAKER: u64 = 3;
-
 /// The exit code of a node whose peers detect that it was rolled back.
 const EXIT_REJECTED: i32 = 65;
 
 async fn one_lying_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let probe = start_cluster_with_probe(context).await?;
+    context.create_machines(DiskKind::Lossy, &Settings::default())?;
+    let probe = Probe::create_cluster(context).await?;
     let liar = context.world()?.leader().await?;
 
     let began_us = start_lying(context, &[liar])?;
-    expect_decision(&probe, 0, liar, Decision::Signed).await?;
+    probe.expect_decision(0, liar, Decision::Signed).await?;
     context.wait_for_signatures(4).await?;
     let proof = ignored_fsyncs_proof(context, &[liar])?;
     let fault = context.record_fault(began_us, "one lying disk", &[liar], &proof);
@@ -64,7 +58,7 @@ async fn one_lying_disk(context: &mut ScenarioContext) -> Result<(), ScenarioErr
     context.disk(liar)?.set_fsync_ignored(false);
     wait_for_status_or_rejection(context, liar).await?;
 
-    expect_decision(&probe, 1, liar, Decision::Refused).await?;
+    probe.expect_decision(1, liar, Decision::Refused).await?;
     context.wait_for_signatures(4).await?;
     context.record_fault_end(fault);
 
@@ -96,14 +90,15 @@ async fn wait_for_status_or_rejection(
 }
 
 async fn two_lying_disks(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let probe = start_cluster_with_probe(context).await?;
+    context.create_machines(DiskKind::Lossy, &Settings::default())?;
+    let probe = Probe::create_cluster(context).await?;
     let (leader, followers) = context.world()?.leader_and_followers().await?;
     let liars = [leader, context.pick_node(&followers)?];
     let honest: Vec<u64> = NODES.into_iter().filter(|id| !liars.contains(id)).collect();
 
     let began_us = start_lying(context, &liars)?;
     context.world_mut()?.kill(&honest)?;
-    expect_decision(&probe, 0, leader, Decision::Signed).await?;
+    probe.expect_decision(0, leader, Decision::Signed).await?;
     let proof = ignored_fsyncs_proof(context, &liars)?;
     let fault = context.record_fault(began_us, "two lying disks", &liars, &proof);
 
@@ -116,7 +111,7 @@ async fn two_lying_disks(context: &mut ScenarioContext) -> Result<(), ScenarioEr
     context.restore_power(cut, Survival::Drop)?;
     context.world_mut()?.wait_until_ready(&liars).await?;
 
-    expect_decision(&probe, 1, leader, Decision::Signed).await?;
+    probe.expect_decision(1, leader, Decision::Signed).await?;
 
     for id in liars {
         context.disk(id)?.set_fsync_ignored(false);
@@ -126,65 +121,6 @@ async fn two_lying_disks(context: &mut ScenarioContext) -> Result<(), ScenarioEr
     // The honest node stays down, because it would reject the other two as rolled back.
     context.lost.extend(honest);
     Ok(())
-}
-
-/// Sends conflicting messages with a key that the load doesn't use, so that nothing else advances
-/// its watermark.
-struct Probe {
-    key: TestKey,
-    baker: Baker,
-}
-
-/// Creates a cluster whose load uses all keys but one.
-async fn start_cluster_with_probe(context: &mut ScenarioContext) -> Result<Probe, ScenarioError> {
-    let keys = context.test_keys();
-    let (probe_key, load_keys) = keys
-        .split_last()
-        .ok_or_else(|| ScenarioError::step("there is no key"))?;
-
-    context.create_machines(DiskKind::Lossy, &Settings::default())?;
-    let world = context.world_mut()?;
-    world.init().await?;
-    world.start(&NODES)?;
-    world.bootstrap().await?;
-    world.enroll(1, &keys).await?;
-    world.wait_until_ready(&NODES).await?;
-
-    context.record_run_start(&keys);
-    context.start_bakers(load_keys)?;
-    context.wait_for_signatures(3).await?;
-
-    let baker = Baker::new(PROBE_BAKER, context.world()?, Arc::clone(&context.journal))?;
-    Ok(Probe {
-        key: probe_key.clone(),
-        baker,
-    })
-}
-
-/// Requests one of two messages for the same level and round, first from `node`.
-async fn expect_decision(
-    probe: &Probe,
-    variant: u64,
-    node: u64,
-    expected: Decision,
-) -> Result<(), ScenarioError> {
-    let key = &probe.key.public_key;
-    let level =
-        Level::new(FIRST_LEVEL).ok_or_else(|| ScenarioError::step("the first level is invalid"))?;
-    let level_round = LevelRound::new(level, Round::default());
-    let message = consensus(key.curve(), Kind::Block, CHAIN, level_round, variant);
-
-    let first = NODES.iter().position(|id| *id == node).unwrap_or_default();
-    let decision = probe
-        .baker
-        .request_until_decided(first, key, &message)
-        .await;
-    if decision == expected {
-        return Ok(());
-    }
-    Err(ScenarioError::step(format!(
-        "probe message {variant} was {decision:?}, not {expected:?}"
-    )))
 }
 
 /// Makes the disks of `nodes` ignore fsyncs, and returns the time at which the fault began.

@@ -12,6 +12,7 @@ mod pauses;
 mod power;
 mod power_moments;
 mod power_setup;
+mod probe;
 mod swapped;
 
 use super::scenario::Scenario;

@@ -3,11 +3,13 @@
 use lossyfs::Survival;
 use rand::RngExt as _;
 
+use super::probe::Probe;
+use crate::real::baker::Decision;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::NODES;
-use crate::real::network::NEEDS_WITH_FUSE;
+use crate::real::machine::{DiskKind, NODES};
+use crate::real::network::{NEEDS_WITH_FUSE, Routing};
 use crate::real::power::{Fsync, SURVIVAL_MODES};
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 
@@ -103,9 +105,9 @@ async fn power_cycle(
 }
 
 async fn cut_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context
-        .start_power_cut_cluster(&Settings::default())
-        .await?;
+    context.create_machines(DiskKind::Lossy, &Settings::default())?;
+    context.connect(Routing::Direct)?;
+    let mut probe = Probe::create_cluster(context).await?;
 
     for (number, survival) in SURVIVAL_MODES.into_iter().enumerate() {
         let (leader, followers) = context.world()?.leader_and_followers().await?;
@@ -116,9 +118,30 @@ async fn cut_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
             context.cut_power("power cut of both followers", &followers)?
         };
 
+        // The load can still receive signatures that were committed before the cut, so only a new
+        // message shows whether the last node signs on its own.
+        let running = context.world()?.running();
+        let &[survivor] = running.as_slice() else {
+            return Err(ScenarioError::step(format!(
+                "expected one running node, but found {running:?}"
+            )));
+        };
+        if probe.is_signed_by(0, survivor).await? {
+            return Err(ScenarioError::step(format!(
+                "node {survivor} signed without a quorum"
+            )));
+        }
+
         context.restore_power(cut, survival)?;
         context.wait_for_recovery(&NODES, survival).await?;
         context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
+
+        // The same message succeeds now, so it wasn't the message that kept the node from signing.
+        probe.expect_decision(0, survivor, Decision::Signed).await?;
+        probe
+            .expect_decision(1, survivor, Decision::Refused)
+            .await?;
+        probe.next_round();
     }
     Ok(())
 }
