@@ -165,47 +165,41 @@ impl Cluster<'_> {
         });
         problems.extend(needed);
 
-        self.check_attestations(report, octez_node, chain).await
+        check_attestations(report, &self.keys.enabled(), async |hash| {
+            self.last_attestation(octez_node, chain, hash).await
+        })
+        .await
     }
 
-    /// Looks for an attestation above the high watermarks, which only another signer can make
-    /// (R24).
-    async fn check_attestations(
+    async fn last_attestation(
         &self,
-        report: &mut Report,
         octez_node: &OctezNode,
         chain: ChainId,
-    ) -> Result<()> {
-        let mut findings = Vec::new();
-        for hash in self.keys.enabled() {
-            let Some(level) = octez_node.last_attested(&[hash]).await? else {
-                continue;
-            };
+        hash: PublicKeyHash,
+    ) -> Result<Attestation> {
+        let Some(level) = octez_node.last_attested(&[hash]).await? else {
+            return Ok(Attestation::Absent);
+        };
 
-            // Watermarks that a quorum confirms after we read the chain cover everything that we
-            // signed.
-            let export = self.node.watermarks().await?;
-            // Unconfirmed watermarks may lag, which would make our own attestation look foreign.
-            if !export.confirmed {
-                return Ok(());
-            }
-
-            let is_ours = export
-                .keys
-                .iter()
-                .filter(|key| key.public_key_hash == hash)
-                .flat_map(|key| &key.enrolled.watermarks)
-                .any(|watermark| watermark.chain == chain && watermark.level >= level);
-            if !is_ours {
-                findings.push(foreign_attestation(hash, level));
-            }
+        // Watermarks that a quorum confirms after we read the chain cover everything that we
+        // signed.
+        let export = self.node.watermarks().await?;
+        // Unconfirmed watermarks may lag, which would make our own attestation look foreign.
+        if !export.confirmed {
+            return Ok(Attestation::Unknown);
         }
 
-        report.record(
-            "the last minute of the chain shows no other signer",
-            findings,
-        );
-        Ok(())
+        let is_ours = export
+            .keys
+            .iter()
+            .filter(|key| key.public_key_hash == hash)
+            .flat_map(|key| &key.enrolled.watermarks)
+            .any(|watermark| watermark.chain == chain && watermark.level >= level);
+        Ok(if is_ours {
+            Attestation::Ours
+        } else {
+            Attestation::Foreign(level)
+        })
     }
 
     async fn check_local_signers(&self, report: &mut Report) {
@@ -282,6 +276,36 @@ impl Cluster<'_> {
     }
 }
 
+/// Who made a key's most recent attestation on the chain.
+enum Attestation {
+    Absent,
+    Ours,
+    Foreign(Level),
+    Unknown,
+}
+
+/// Looks for an attestation above the high watermarks, which only another signer can make (R24).
+async fn check_attestations(
+    report: &mut Report,
+    keys: &[PublicKeyHash],
+    last_attestation: impl AsyncFn(PublicKeyHash) -> Result<Attestation>,
+) -> Result<()> {
+    let mut findings = Vec::new();
+    for &hash in keys {
+        match last_attestation(hash).await? {
+            Attestation::Absent | Attestation::Ours => {}
+            Attestation::Foreign(level) => findings.push(foreign_attestation(hash, level)),
+            Attestation::Unknown => return Ok(()),
+        }
+    }
+
+    report.record(
+        "the last minute of the chain shows no other signer",
+        findings,
+    );
+    Ok(())
+}
+
 fn foreign_attestation(key: PublicKeyHash, level: Level) -> Finding {
     let diagnosis = format!("Another signer has attested level {level} with {key}");
     Finding::cluster(Code::OtherSigner, Severity::Stake, diagnosis).with_command(
@@ -317,5 +341,39 @@ fn check_drills(report: &mut Report, status: &Status) {
                 "quorate drill",
             ),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::exit::ExitError;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_foreign_attestation_is_reported_even_if_a_later_key_cannot_be_checked() {
+        let keys: [PublicKeyHash; 2] = [
+            "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
+            "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN",
+        ]
+        .map(|key| key.parse().unwrap());
+
+        for lookup_fails in [false, true] {
+            let mut report = Report::default();
+            let result = check_attestations(&mut report, &keys, async |hash| {
+                if hash == keys[0] {
+                    Ok(Attestation::Foreign(Level::new(7).unwrap()))
+                } else if lookup_fails {
+                    Err(ExitError::failed("timed out"))
+                } else {
+                    Ok(Attestation::Unknown)
+                }
+            })
+            .await;
+
+            assert_eq!(result.is_err(), lookup_fails);
+            assert!(report.outcome().is_err());
+            assert_eq!(report.to_json()["passed"], serde_json::json!([]));
+        }
     }
 }
