@@ -108,3 +108,67 @@ fn check_command_line(
     finding.problem.key = needed;
     report.add(finding);
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use nix::unistd::Uid;
+    use serde_json::json;
+
+    use super::*;
+    use crate::local::wallets::{Alias, SigningMethod, Wallet};
+
+    #[test]
+    fn the_order_of_bakers_does_not_decide_whether_a_key_is_missing() {
+        for pid in [Some(std::process::id()), None] {
+            assert!(!lacks_key(pid, ["run remotely", "run remotely a"]));
+            assert!(!lacks_key(pid, ["run remotely a", "run remotely"]));
+            assert!(!lacks_key(pid, ["run remotely a", "run remotely b"]));
+            assert!(lacks_key(pid, ["run remotely a", "run remotely a"]));
+        }
+    }
+
+    /// Checks two bakers whose wallet has the aliases `a` and `b`.
+    fn lacks_key(pid: Option<u32>, commands: [&str; 2]) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let bakers = commands.map(|command| Program {
+            is_baker: true,
+            user: Uid::effective(),
+            wallet: Some(dir.path().to_owned()),
+            service: None,
+            container: None,
+            pid,
+            is_enabled: true,
+            started_by: BTreeSet::new(),
+            argv: command.split(' ').map(str::to_owned).collect(),
+        });
+        let mut client = WalletClient::open(&bakers, Wallet(dir.path().to_owned())).unwrap();
+
+        let mut keys: Vec<RosterKey> = Vec::new();
+        for (name, hash) in [
+            ("a", "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"),
+            ("b", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
+        ] {
+            client.aliases.push(Alias {
+                name: name.to_owned(),
+                key: hash.parse().unwrap(),
+                signing_method: SigningMethod::Remote(String::new()),
+            });
+            let key = json!({
+                "key": hash,
+                "role": "consensus",
+                "authorized_keys": [],
+                "bakers": {},
+                "shared": false,
+                "signs_text": false,
+                "attested": [],
+            });
+            keys.push(serde_json::from_value(key).unwrap());
+        }
+
+        let mut report = Report::for_connect();
+        check(&mut report, &client, &Vec::from_iter(&keys));
+        report.outcome().is_err()
+    }
+}
