@@ -23,6 +23,7 @@ use super::target::Target;
 use crate::Result;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
+use crate::local::octez::Program;
 use crate::local::old_signer::{DetectedSigner, stored_keys};
 use crate::local::shell_command::{ShellCommand, account};
 use crate::local::stopping::stop_command;
@@ -97,10 +98,7 @@ impl Plan {
                 continue;
             }
 
-            // A signer with other keys, or with keys that we can't list, may serve someone else.
-            let has_only_migrated_keys = stored_keys(signer)
-                .is_some_and(|keys| keys.iter().all(|key| migrated_keys.contains(key)));
-            if !has_only_migrated_keys {
+            if !has_only_migrated_keys(signer, migrated_keys) {
                 continue;
             }
             let Ok(command) = stop_command(signer) else {
@@ -200,6 +198,11 @@ impl Plan {
     }
 }
 
+/// A signer with other keys, or with keys that we can't list, may serve someone else.
+fn has_only_migrated_keys(signer: &Program, migrated_keys: &[PublicKeyHash]) -> bool {
+    stored_keys(signer).is_some_and(|keys| keys.iter().all(|key| migrated_keys.contains(key)))
+}
+
 fn failed_test(test: &ShellCommand) -> Option<Finding> {
     let _progress = Progress::start("Requesting a test signature");
     let error = test.run_with_timeout("60").err()?;
@@ -227,5 +230,32 @@ fn introduce(client: &WalletClient<'_>) -> String {
             "No baker was found for {user}'s wallet {dir}. If a baker does use it, restart that \
              baker afterward."
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::unistd::Uid;
+
+    use super::*;
+
+    #[test]
+    fn a_signer_whose_wallet_looks_empty_does_not_count_as_migrated() {
+        let dir = tempfile::tempdir().unwrap();
+        let signer = Program {
+            is_baker: false,
+            user: Uid::effective(),
+            wallet: Some(dir.path().to_owned()),
+            service: None,
+            container: None,
+            pid: None,
+            is_enabled: true,
+            started_by: BTreeSet::new(),
+            argv: Vec::new(),
+        };
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
+
+        assert!(!has_only_migrated_keys(&signer, &[]));
+        assert!(!has_only_migrated_keys(&signer, &[key]));
     }
 }
