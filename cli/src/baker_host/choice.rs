@@ -191,6 +191,26 @@ mod tests {
     }
 
     #[test]
+    fn running_cluster_for_any_chain_keeps_its_load_balancer_from_a_restricted_one() {
+        let listen = SocketAddr::from(([127, 0, 0, 1], 6732));
+        let mut any_chain = cluster("a", &[1, 2, 3], KEY, MAINNET);
+        any_chain.chains.clear();
+        let mut old = [Candidate {
+            cluster: any_chain,
+            listen,
+            is_running: true,
+            is_unused: false,
+        }];
+
+        let new = cluster("b", &[4], KEY, TESTNET);
+        assert_eq!(choose(&old, &new, None), Create);
+        assert_eq!(choose(&old, &new, Some(listen)), Create);
+
+        old[0].is_running = false;
+        assert_eq!(choose(&old, &new, None), Replace(0));
+    }
+
+    #[test]
     fn only_the_same_cluster_or_its_successor_takes_over_a_load_balancer() {
         let listen = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
 
