@@ -88,3 +88,31 @@ fn keys_json_needs_the_exported_table() {
             .any(|line| line.contains("since this was exported"))
     );
 }
+
+#[test]
+fn one_export_does_not_hide_a_second_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+    let source = |name: &str, text: String| {
+        let path = directory.path().join(name);
+        raft_store::disk::write_atomically(&path, &[text.as_bytes()]).unwrap();
+        WatermarkSource::Files(SignerFormat::DynamoDb, path)
+    };
+    let config = |table: &str| {
+        format!(r#"{{"chain_ratchet": "dynamodb", "ddb_table": "{table}", "keys": ["{key}"]}}"#)
+    };
+    let rows = ["Baking", "Preendorsement", "Endorsement"].map(|kind| {
+        format!(r#"{{"sig_type": "{kind}_NetXdQprcVkpaWU_{key}", "lastblock": 7, "lastround": 0}}"#)
+    });
+    let sources = [
+        source("a.json", config("primary")),
+        source("b.json", config("standby")),
+        source("watermarks.json", format!("[{}]", rows.join(","))),
+    ];
+
+    let keys = [key.parse().unwrap()];
+    let gathered = gather(&sources, &keys, None, SystemTime::UNIX_EPOCH).unwrap();
+    let text = gathered.lines.join("\n");
+    assert!(text.contains("--table-name primary"), "{text}");
+    assert!(text.contains("--table-name standby"), "{text}");
+}
