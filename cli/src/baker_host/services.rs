@@ -110,7 +110,7 @@ pub(crate) fn start_follower() -> Result<()> {
         return Ok(());
     }
 
-    let program = std::env::current_exe().map_err(ExitError::io)?;
+    let program = installed_program()?;
     if !program.ancestors().all(is_protected) {
         return Err(ExitError::failed(format!(
             "{FOLLOWER_UNIT} was not installed, because it would run {} as root, and other users \
@@ -127,6 +127,11 @@ pub(crate) fn start_follower() -> Result<()> {
         &template.replace("/usr/bin/quorate", &program.to_string_lossy()),
     )?;
     enable(FOLLOWER_UNIT, "restart")
+}
+
+/// Returns the path at which this program is installed.
+fn installed_program() -> Result<PathBuf> {
+    std::env::current_exe().map_err(ExitError::io)
 }
 
 /// Returns whether only root and its group can write to a path. Rejecting world-writable
@@ -173,4 +178,34 @@ pub(crate) fn how_to_disconnect(slot: &ConnectionSlot, machine: &Machine) -> Str
         command = format!("{command} && kill {}", daemon.0);
     }
     format!("If you have retired that cluster, disconnect it with `{command}`.")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{env, fs};
+
+    use super::*;
+
+    #[test]
+    fn the_installed_path_survives_an_upgrade() {
+        const LINK: &str = "QUORATE_TEST_EXECUTABLE_LINK";
+
+        if let Some(link) = env::var_os(LINK) {
+            fs::remove_file(&link).unwrap();
+            assert_eq!(installed_program().unwrap(), PathBuf::from(link));
+            return;
+        }
+
+        // Run this test again through a hard link, which it can safely remove.
+        let executable = env::current_exe().unwrap();
+        let dir = tempfile::tempdir_in(executable.parent().unwrap()).unwrap();
+        let link = dir.path().join("quorate");
+        fs::hard_link(&executable, &link).unwrap();
+        let output = Command::new(&link)
+            .arg("the_installed_path_survives_an_upgrade")
+            .env(LINK, &link)
+            .output()
+            .unwrap();
+        assert!(output.status.success() && !link.exists(), "{output:?}");
+    }
 }
