@@ -106,6 +106,19 @@ fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
 }
 
 #[test]
+fn a_superseded_cluster_lists_the_competing_cluster_before_a_denunciation() {
+    let mut facts = facts("given way");
+    let mut denounced = key(1);
+    denounced.enabled = false;
+    denounced.denunciations = 1;
+    facts.enrolled.insert(denounced.hash, denounced);
+
+    let problems = Status::new(facts).problems();
+    let codes: Vec<_> = problems.iter().map(|problem| problem.code).collect();
+    assert_eq!(codes, [Code::Rival, Code::Denounced]);
+}
+
+#[test]
 fn a_silent_baker_is_listed_before_an_unreachable_node() {
     let mut facts = facts("baker off for a moment");
     dead(&mut facts, 3);
