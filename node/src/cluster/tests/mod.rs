@@ -6,6 +6,7 @@
 mod bootstrap;
 mod copies;
 mod crashes;
+mod formats;
 mod hellos;
 mod hostile;
 mod impostors;
