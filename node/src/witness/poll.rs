@@ -242,3 +242,49 @@ fn needs_early_refresh(tally: &Tally) -> bool {
         None => tally.delegate.is_some(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use test_kit::octez_node::MockOctezNode;
+    use tezos::{ChainId, Curve, SecretKey};
+
+    use super::*;
+
+    fn random_address() -> PublicKeyHash {
+        let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+        secret.public_key().hash()
+    }
+
+    #[tokio::test]
+    async fn failed_rpcs_keep_what_is_known_about_the_same_delegate() {
+        let address = random_address();
+        let chain = MockOctezNode::start(ChainId::MAINNET, 100);
+        chain.facts().baker = Some((address, address));
+        chain.facts().keys = Some((address, None));
+        chain.facts().is_deactivated = true;
+
+        let node: OctezNode = chain.head().parse().unwrap();
+        let position = json!({ "level": 100, "cycle": 0, "cycle_position": 99 });
+        let poll = Poll {
+            node: &node,
+            baker: None,
+            position: serde_json::from_value(position).unwrap(),
+            now_s: 0,
+        };
+        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
+        tally.delegate = Some(address);
+        poll.refresh_delegate(&mut tally).await;
+        let known = tally.baker.clone().unwrap();
+        assert!(known.is_deactivated && !known.keys.is_empty(), "{known:?}");
+
+        chain.facts().unstubbed_status = Some(503);
+        poll.refresh_delegate(&mut tally).await;
+        assert_eq!(tally.baker, Some(known));
+
+        tally.delegate = Some(random_address());
+        poll.refresh_delegate(&mut tally).await;
+        let other = tally.baker.unwrap();
+        assert!(!other.is_deactivated && other.keys.is_empty(), "{other:?}");
+    }
+}
