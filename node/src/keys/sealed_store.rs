@@ -496,4 +496,21 @@ mod tests {
         assert_eq!(shares.len(), 1);
         assert_eq!(*shares[0].sharing(), kept.sharing);
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_share_is_dropped_when_another_holders_file_replaces_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let unsealer = without_token(dir.path());
+        let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
+        let mut keys = UnsealedKeys::default();
+        let replacement = ShareFile {
+            holder: NodeId(2),
+            ..add_share(&mut keys, &full_key)
+        };
+        replacement.store(&unsealer.dir, None).unwrap();
+        unsealer.publish(keys);
+
+        unsealer.unseal_all().await.unwrap_err();
+        assert_eq!(unsealer.keys.borrow().count(), 0);
+    }
 }
