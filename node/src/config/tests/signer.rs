@@ -109,3 +109,15 @@ fn the_longer_device_timeout_does_not_change_common_settings() {
             .contains("deadline_ms = 1701")
     );
 }
+
+#[test]
+fn settings_are_found_under_the_legacy_table_name() {
+    let legacy = table("http://127.0.0.1:20190").replace("[[keystore]]", "[[keys]]");
+    parse(&legacy).unwrap();
+
+    let error = parse(&legacy.replace(KEYS, "keys = []")).unwrap_err();
+    assert!(error.contains(":6: keys.0.keys: is empty"), "{error}");
+
+    // Released versions ignore another backend's settings under this name.
+    parse("[[keys]]\nbackend = 'file'\npassword_file = 'p'\nslot = 0\n").unwrap();
+}
