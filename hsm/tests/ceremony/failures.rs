@@ -70,6 +70,19 @@ async fn one_failure_leaves_exactly_one_new_key() {
     check(6);
 }
 
+#[tokio::test]
+#[ignore = "needs SoftHSM"]
+async fn a_refused_copy_request_leaves_no_key_pair() {
+    let tokens = Tokens::new();
+    let (mut token, faults) = open(&tokens).await;
+    let refusal = Return("CKR_TEMPLATE_INCONSISTENT".into());
+    fail_always(&faults, "C_GetAttributeValue", refusal);
+
+    let error = token.create_copy_request().await.unwrap_err();
+    assert!(error.is_refusal(), "{error}");
+    assert_eq!(object_count(&tokens), 0);
+}
+
 /// Rolling the key back would be wrong, because it can't be unwrapped again without the request.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
