@@ -1,8 +1,12 @@
 //! Tests the readiness checks and the HTTP responses of the ops port.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Mutex;
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::counter::Counter;
 use rules::NodeId;
 use rules::health::DiskHealth;
 use tezos::PublicKeyHash;
@@ -286,6 +290,28 @@ async fn probes_return_200_or_503() {
     );
     assert_eq!(probe.status("GET", "/readyz/leader").await, "200");
     drop(probe.stop);
+}
+
+#[tokio::test]
+async fn a_rejected_method_does_not_run_the_route() {
+    #[derive(Debug)]
+    struct Scrapes(Counter);
+
+    impl Collector for Scrapes {
+        fn encode(&self, _encoder: DescriptorEncoder<'_>) -> fmt::Result {
+            self.0.inc();
+            Ok(())
+        }
+    }
+
+    let probe = probe(follower()).await;
+    let scrapes: Counter = Counter::default();
+    probe.metrics.register_collector(Scrapes(scrapes.clone()));
+
+    assert_eq!(probe.status("POST", "/metrics").await, "405");
+    assert_eq!(scrapes.get(), 0);
+    assert_eq!(probe.status("GET", "/metrics").await, "200");
+    assert_eq!(scrapes.get(), 1);
 }
 
 #[tokio::test]
