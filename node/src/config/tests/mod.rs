@@ -193,6 +193,16 @@ fn times_that_make_a_failover_too_slow_are_refused() {
 }
 
 #[test]
+fn a_short_leader_wait_is_reported_with_its_exact_bound() {
+    let with_wait = |ms: u32| parse(&format!("{MINIMAL}[times]\nleader_wait_ms = {ms}\n"));
+    with_wait(1000).unwrap();
+
+    let error = with_wait(999).unwrap_err().to_string();
+    assert!(error.contains("election_max_ms (1000 ms)"), "{error}");
+    assert!(error.contains("leader_wait_ms = 1000 "), "{error}");
+}
+
+#[test]
 fn two_listeners_on_one_port_are_refused() {
     let reported = errors(&format!("{MINIMAL}[ops]\nlisten = \"127.0.0.1:6732\"\n"));
     assert_eq!(reported, ["5 ops.listen"]);
