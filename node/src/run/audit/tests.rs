@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use raft_store::types::EntryId;
 use rules::NodeId;
 use tezos::{Curve, PublicKeyHash, Signature};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
 
 use super::*;
 
@@ -145,6 +147,33 @@ fn a_moved_file_is_created_again_on_reopen() {
     audit.reopen().unwrap();
     emit_release(&audit, false);
     assert_eq!(test_dir.lines().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_to_reopen_is_logged_once_per_outage() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt()
+        .with_writer(log.reopen().unwrap())
+        .finish();
+    let _guard = tracing::subscriber::set_default(subscriber);
+
+    let test_dir = TestDir::new();
+    let audit = Arc::new(AuditFile::open(&test_dir.file()).unwrap());
+    // A handler for SIGHUP would keep the test process alive after its terminal closes.
+    let hangup = signal(SignalKind::user_defined2()).unwrap();
+    tokio::spawn(reopen_audit(hangup, Some(audit)));
+
+    // The fraction keeps our changes to the directory from coinciding with a check.
+    let several_checks = CHECK_INTERVAL.mul_f32(2.1);
+    for outages in 1..=2 {
+        fs::remove_dir_all(test_dir.directory.path()).unwrap();
+        sleep(several_checks).await;
+        fs::create_dir(test_dir.directory.path()).unwrap();
+        sleep(several_checks).await;
+
+        let text = fs::read_to_string(log.path()).unwrap();
+        assert_eq!(text.matches("cannot reopen").count(), outages, "{text}");
+    }
 }
 
 #[test]
