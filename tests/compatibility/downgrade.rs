@@ -11,6 +11,7 @@ use tezos::{Curve, Kind};
 
 use super::builds::release_build;
 use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
+use crate::keys::two_bakers::wait_for_page;
 use crate::support::world::{PATIENCE, World, attestation, quorate};
 
 const RELEASE_0_7_0: &str = "9c812f83";
@@ -112,5 +113,44 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
         copy(&backup, &database);
         let log = refusal(&mut world, 1, reader).await;
         assert!(log.contains("the guard has"), "{log}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
+    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    wait_for_page(&world, 3, "/nodes", r#""active_log_format":4"#).await;
+    shut_down(&mut world, 3).await;
+
+    let log = refusal(&mut world, 3, &release_build(RELEASE_0_7_0)).await;
+    assert!(log.contains("this version reads up to"), "{log}");
+    wait_for_page(&world, 1, "/", "reinstall the newer version").await;
+
+    world.cluster.node(3).unwrap().program = quorate().into();
+    world.start(3);
+    world.ready().await;
+}
+
+#[test]
+#[ignore = "needs dpkg"]
+fn the_package_warns_only_when_an_older_version_replaces_it() {
+    test_kit::need("dpkg");
+    let prerm = include_str!("../../deploy/debian/prerm");
+    let script = format!("dpkg_query() {{ echo 0.8.0-1; }}\nalias dpkg-query=dpkg_query\n{prerm}");
+
+    for (version, warns) in [("0.7.0-1", true), ("0.8.0-1", false), ("0.10.0-1", false)] {
+        let output = test_kit::command("sh")
+            .args(["-c", &script, "prerm", "upgrade", version])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(
+            text.contains("reinstall 0.8.0-1"),
+            warns,
+            "{version}: {text}"
+        );
     }
 }

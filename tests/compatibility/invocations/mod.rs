@@ -43,6 +43,15 @@ fn risky_invocations_warn_and_a_signer_with_our_key_fails_the_check() {
     run_script("compatibility/invocations/warnings.sh", quorate().as_ref());
 }
 
+#[test]
+#[ignore = "needs Node.js and user namespaces"]
+fn check_and_setup_advise_reinstalling_the_version_that_wrote_the_data() {
+    run_script(
+        "compatibility/invocations/newer-data.sh",
+        quorate().as_ref(),
+    );
+}
+
 /// Runs a script, given by its path below `tests`, against `program`.
 fn run_script(script: &str, program: &Path) {
     for tool in ["curl", "ip", "node", "script"] {
