@@ -290,19 +290,22 @@ async fn check_attestations(
     keys: &[PublicKeyHash],
     last_attestation: impl AsyncFn(PublicKeyHash) -> Result<Attestation>,
 ) -> Result<()> {
-    let mut findings = Vec::new();
+    let mut has_passed = true;
     for &hash in keys {
         match last_attestation(hash).await? {
             Attestation::Absent | Attestation::Ours => {}
-            Attestation::Foreign(level) => findings.push(foreign_attestation(hash, level)),
+            Attestation::Foreign(level) => {
+                // Report it at once, because the next lookup can end the check.
+                report.add(foreign_attestation(hash, level));
+                has_passed = false;
+            }
             Attestation::Unknown => return Ok(()),
         }
     }
 
-    report.record(
-        "the last minute of the chain shows no other signer",
-        findings,
-    );
+    if has_passed {
+        report.record("the last minute of the chain shows no other signer", None);
+    }
     Ok(())
 }
 
