@@ -18,7 +18,7 @@ use crate::local::octez::Program;
 /// requests from the load balancer.
 pub(super) fn check(report: &mut Report, client: &WalletClient<'_>, keys: &[&RosterKey]) {
     // Running bakers come first, then enabled ones, so this is the one most likely to bake. One
-    // check covers the wallet, because it also counts the keys that other running bakers name.
+    // check covers the wallet, because it also counts the keys that other bakers name.
     if let Some(baker) = client.bakers.first() {
         check_command_line(report, baker, client, keys);
     }
@@ -62,16 +62,21 @@ fn check_command_line(
     client: &WalletClient<'_>,
     keys: &[&RosterKey],
 ) {
-    let mut named = client.keys_named_by(baker);
-    if named.is_empty() {
-        return;
+    // Several bakers can divide a wallet's keys between them. Count the running ones or, if there
+    // are none, those that are as likely to start as this one.
+    let is_peer = |other: &Program| match baker.pid {
+        Some(_) => other.pid.is_some(),
+        None => other.is_enabled == baker.is_enabled,
+    };
+    let mut named = Vec::new();
+    for peer in client.bakers.iter().filter(|other| is_peer(other)) {
+        let peer_keys = client.keys_named_by(peer);
+        if peer_keys.is_empty() {
+            // This baker uses the whole wallet.
+            return;
+        }
+        named.extend(peer_keys);
     }
-    // Several bakers can divide a wallet's keys between them.
-    named.extend(
-        client
-            .running_bakers()
-            .flat_map(|other| client.keys_named_by(other)),
-    );
 
     // `KeyRole::Baker` is the delegate's manager key. Beside a consensus key, it is only used for
     // operations.
