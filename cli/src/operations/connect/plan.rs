@@ -200,7 +200,10 @@ impl Plan {
 
 /// A signer with other keys, or with keys that we can't list, may serve someone else.
 fn has_only_migrated_keys(signer: &Program, migrated_keys: &[PublicKeyHash]) -> bool {
-    stored_keys(signer).is_some_and(|keys| keys.iter().all(|key| migrated_keys.contains(key)))
+    // A signer with an empty wallet was detected because it serves a key, so that wallet doesn't
+    // show what else it serves.
+    stored_keys(signer)
+        .is_some_and(|keys| !keys.is_empty() && keys.iter().all(|key| migrated_keys.contains(key)))
 }
 
 fn failed_test(test: &ShellCommand) -> Option<Finding> {
