@@ -93,7 +93,9 @@ impl Candidate {
         if old.id.is_some() && old.id == new.id {
             return Some(Affinity::SameCluster);
         }
-        let loses_chain = !new.chains.is_empty() && !old.chains.is_subset(&new.chains);
+        // A running cluster reports its own chains, so there an empty set means all of them.
+        let loses_chain =
+            !new.chains.is_empty() && (old.chains.is_empty() || !old.chains.is_subset(&new.chains));
         if self.is_running && (loses_chain || !old.keys.is_subset(&new.keys)) {
             return None;
         }
