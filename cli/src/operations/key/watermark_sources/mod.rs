@@ -155,10 +155,19 @@ impl Collected {
                 }
                 self.by_path.push((name, watermarks));
             }
-            Content::Table { export } => self.export_instructions.push(format!(
-                "{name}: the high watermarks are in a DynamoDB table; stop that signer, run \
-                 `{export}`, and add `--watermarks dynamodb:watermarks.json`"
-            )),
+            Content::Table { export } => {
+                self.export_instructions.push(format!(
+                    "{name}: the high watermarks are in a DynamoDB table; stop that signer, run \
+                     `{export}`, and add `--watermarks dynamodb:watermarks.json`. Use a separate \
+                     file for each table"
+                ));
+                // An export doesn't name its table, and can span several files, so only the
+                // operator can tell whether every table is covered.
+                self.reminders.push(format!(
+                    "{name}: make sure that the exports include this signer's table, or the key \
+                     could double sign. To export it, run `{export}`"
+                ));
+            }
         }
     }
 
