@@ -131,7 +131,13 @@ pub(crate) fn start_follower() -> Result<()> {
 
 /// Returns the path at which this program is installed.
 fn installed_program() -> Result<PathBuf> {
-    std::env::current_exe().map_err(ExitError::io)
+    let path = std::env::current_exe().map_err(ExitError::io)?;
+    // Linux adds this suffix if an upgrade replaces the executable while we wait at a prompt.
+    let replaced = path
+        .to_str()
+        .and_then(|path| path.strip_suffix(" (deleted)"))
+        .map(PathBuf::from);
+    Ok(replaced.unwrap_or(path))
 }
 
 /// Returns whether only root and its group can write to a path. Rejecting world-writable
