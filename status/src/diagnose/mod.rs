@@ -58,6 +58,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     if other_signers::is_superseded(facts) {
         // Any other advice would help to revive a cluster that must stay off.
         problems.extend(rivals.map(|rival| other_signers::rival_problem(rival, Severity::Stake)));
+        problems.sort_by_key(|problem| (problem.cost, problem.code));
         return problems;
     }
 
