@@ -71,8 +71,7 @@ impl Cluster {
 /// Activates the format for a command that a follower has forwarded. Versions up to 0.7.0 leave
 /// that to the leader.
 ///
-/// `Ok` means that the caller should propose the command, even if nothing was activated. Only the
-/// sender keeps an unreadable command out of the log, as `Cluster::propose` does before forwarding.
+/// `Ok` means that the caller should propose the command, even if nothing was activated.
 pub(super) async fn activate_format_for_forwarded(
     context: &Context,
     replica: &Replica,
@@ -86,11 +85,13 @@ pub(super) async fn activate_format_for_forwarded(
 
     match check_support(context, replica, format) {
         Ok(()) => {}
-        // The rules decide under the current format. They accept a second baker, whose format
-        // `activate_pending_format` activates later, and refuse a command in an inactive format.
-        Err(FormatUnavailable::Outdated(_)) => return Ok(()),
+        // The older node can read the command, and `activate_pending_format` activates the format
+        // after the upgrade.
+        Err(FormatUnavailable::Outdated(_)) if is_active(replica, command.format()) => {
+            return Ok(());
+        }
         // Every version takes this to mean that nothing was proposed, and retries.
-        Err(FormatUnavailable::Unreported(_)) => {
+        Err(FormatUnavailable::Outdated(_) | FormatUnavailable::Unreported(_)) => {
             return Err(CommitError::NotLeader { leader: None });
         }
     }
