@@ -58,8 +58,12 @@ fn check_first_levels(chains: &Chains) -> Result<(), String> {
 ///
 /// The state machine keeps a lowered first level above this cluster's own watermarks, but knows
 /// nothing of what a previous signer has signed. This check covers only the chain of the configured
-/// octez-node, and only if the policy already allows that chain. Raising a first level permits
-/// nothing new, so it works even while octez-node is down.
+/// octez-node. Raising a first level permits nothing new, so it works even while octez-node is
+/// down.
+///
+/// Adding a chain is exempt, like enrolling with an explicit first level: the operator is stating
+/// where the previous signer stopped. Removing a listed chain and adding it again can't evade the
+/// check, because the removal closes the levels below the old first level.
 async fn check_above_head(
     admin: &Admin,
     key: PublicKeyHash,

@@ -100,7 +100,8 @@ fn execute(
                     // One key must not keep the others' levels open, so we ignore refusals. None of
                     // them leaves a level signable: either the key doesn't sign on this chain, it's
                     // already past the level, or it has too many chains, which is detected only
-                    // after the level has been closed.
+                    // after the level has been closed. A key for any chain can thus exceed
+                    // `CHAINS_MAX`, which storage tolerates because each watermark has its own row.
                     raise_watermarks(key, *chain, None, *level, at_s).ok();
                 }
             }
@@ -301,7 +302,8 @@ fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal>
 /// Replaces the chains on which the key can sign.
 fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(), Refusal> {
     // Removing a chain discards its first level. Preserve it as a watermark, so that adding the
-    // chain again can't reopen the levels below.
+    // chain again can't reopen the levels below. `Chains::Any` names no chains, so its first level
+    // survives only on those that have a watermark, as `docs/limits.md` warns.
     for chain in known_chains(key) {
         if chains.first_level(chain).is_none() {
             close_below_first_level(key, chain, at_s);

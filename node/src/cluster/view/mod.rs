@@ -379,7 +379,8 @@ impl View {
     /// `worst` or better.
     ///
     /// Unlike `responding_capabilities`, this doesn't check trust: `from_peer` uses the last hello
-    /// even if its boot has since been distrusted. `successors` adds its own check.
+    /// even if its boot has since been distrusted. A rejected hello doesn't refresh liveness, so
+    /// such a peer ages out like one that has lost power. `successors` adds its own check.
     pub(super) fn live_voters(
         &self,
         worst: Liveness,
