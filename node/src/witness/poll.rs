@@ -140,20 +140,22 @@ impl Poll<'_> {
             return;
         };
 
-        let keys = match self.node.delegate_keys(address).await {
-            Ok(keys) => keys,
-            Err(_) => tally
-                .baker
-                .take()
-                .map(|delegate| delegate.keys)
-                .unwrap_or_default(),
-        };
-        let is_deactivated = self.node.is_deactivated(address).await.unwrap_or(false);
-        tally.baker = Some(Delegate {
+        let keys = self.node.delegate_keys(address).await;
+        let is_deactivated = self.node.is_deactivated(address).await;
+
+        // A failed RPC leaves its previous answer in place, unless that was about another delegate.
+        tally.baker.take_if(|delegate| delegate.address != address);
+        let delegate = tally.baker.get_or_insert_with(|| Delegate {
             address,
-            keys,
-            is_deactivated,
+            keys: Vec::new(),
+            is_deactivated: false,
         });
+        if let Ok(keys) = keys {
+            delegate.keys = keys;
+        }
+        if let Ok(is_deactivated) = is_deactivated {
+            delegate.is_deactivated = is_deactivated;
+        }
     }
 
     /// Finds the delegate that a key signs for, trying the cheapest sources first.
