@@ -231,11 +231,7 @@ impl Unsealer {
             .retain(|key, _| key_files.contains(&sealed::path(&self.dir, key)));
         if let Some(files) = share_files {
             keys.shares.retain(|_, shares| {
-                shares.retain(|share| {
-                    files
-                        .iter()
-                        .any(|(_, file)| file.sharing == *share.sharing())
-                });
+                shares.retain(|share| files.iter().any(|(_, file)| file.describes(share)));
                 !shares.is_empty()
             });
         }
@@ -339,7 +335,7 @@ impl UnsealedKeys {
         let cached = previous
             .shares
             .get(&file.key())
-            .and_then(|shares| shares.iter().find(|share| *share.sharing() == file.sharing));
+            .and_then(|shares| shares.iter().find(|share| file.describes(share)));
         if let Some(share) = cached {
             share::add(&mut self.shares, Arc::clone(share));
             return Ok(());

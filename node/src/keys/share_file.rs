@@ -155,6 +155,11 @@ impl ShareFile {
         self.sharing.public_key().hash()
     }
 
+    /// Returns whether this file is for the same split and holder as `share`.
+    pub(super) fn describes(&self, share: &Share) -> bool {
+        self.sharing == *share.sharing() && self.holder == share.holder()
+    }
+
     /// Checks that the decrypted `secret` is the share that this file describes.
     pub fn check(&self, secret: &SecretKey) -> Result<(), &'static str> {
         share::check(&self.sharing, self.holder, &self.possession, secret)
