@@ -111,6 +111,9 @@ impl Backend {
     }
 }
 
+/// The former name of `[[keystore]]`, which is still accepted.
+const LEGACY_TABLE: &str = "keys";
+
 /// The default of `sealing_key`.
 pub const SEALING_KEY: &str = "quorate-seal";
 
@@ -158,9 +161,15 @@ pub(super) fn check(
     timeout: Duration,
     checker: &mut Checker<'_>,
 ) -> Vec<KeystoreConfig> {
+    let name = if checker.is_set(LEGACY_TABLE) {
+        LEGACY_TABLE
+    } else {
+        "keystore"
+    };
+
     let mut keystores: Vec<KeystoreConfig> = Vec::new();
     for (index, table) in tables.into_iter().enumerate() {
-        let prefix = format!("keystore.{index}");
+        let prefix = format!("{name}.{index}");
         let Some(keystore) = table.check(&prefix, data_dir, timeout, checker) else {
             continue;
         };
@@ -199,10 +208,13 @@ impl Table {
             return None;
         };
 
+        // Released versions ignore another backend's settings in a legacy table, so rejecting them
+        // would keep a node from starting after an upgrade.
+        let is_legacy = checker.is_set(LEGACY_TABLE);
         let name = backend.name();
         for setting in backend.unsupported_settings() {
             let field = format!("{prefix}.{setting}");
-            if checker.is_set(&field) {
+            if !is_legacy && checker.is_set(&field) {
                 let text = format!(
                     "is not a setting of backend {name:?}; remove it, or change the backend"
                 );
