@@ -113,17 +113,17 @@ impl Ops {
 
 impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let Some(response) = self.route(&request).await else {
-            return reply::empty(StatusCode::NOT_FOUND);
-        };
-        if matches!(*request.method(), Method::GET | Method::HEAD) {
+        // Check the method first, because some routes record their caller or wait for a change.
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            let mut response = reply::empty(StatusCode::METHOD_NOT_ALLOWED);
+            let allowed = HeaderValue::from_static("GET, HEAD");
+            response.headers_mut().insert(header::ALLOW, allowed);
             return response;
         }
 
-        let mut response = reply::empty(StatusCode::METHOD_NOT_ALLOWED);
-        let allowed = HeaderValue::from_static("GET, HEAD");
-        response.headers_mut().insert(header::ALLOW, allowed);
-        response
+        self.route(&request)
+            .await
+            .unwrap_or_else(|| reply::empty(StatusCode::NOT_FOUND))
     }
 }
 
