@@ -188,7 +188,7 @@ impl Appender {
 /// open file. Runs until aborted.
 pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile>>) {
     let mut ticks = interval(CHECK_INTERVAL);
-    let mut last_error = None;
+    let mut last_error: Option<ExitError> = None;
     loop {
         let requested = tokio::select! {
             Some(()) = hangup.recv() => true,
@@ -204,18 +204,18 @@ pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile
                 None
             }
         });
-        let Ok(Some(result)) = reopened.await else {
+        let Ok(result) = reopened.await else {
             continue;
         };
 
-        match result {
-            Ok(()) => tracing::info!("reopened the audit file"),
-            Err(error) if requested || last_error.as_ref() != Some(&error) => {
+        match &result {
+            Some(Ok(())) => tracing::info!("reopened the audit file"),
+            Some(Err(error)) if requested || last_error.as_ref() != Some(error) => {
                 tracing::error!(%error, "cannot reopen the audit file; still using the old one");
-                last_error = Some(error);
             }
-            Err(_) => {}
+            Some(Err(_)) | None => {}
         }
+        last_error = result.and_then(Result::err);
     }
 }
 
