@@ -37,7 +37,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(2);
 
 /// The exit codes of a node that can't be restarted, because it was removed or its data is corrupt
-/// or missing.
+/// or missing. The exception is a node that was downgraded, which only its error message reveals.
 pub(crate) const PERMANENT_EXIT_CODES: [Exit; 2] = [Exit::Damaged, Exit::Identity];
 
 /// Precedes the exit code on the last line of a failed node's log. Without systemd, there is no

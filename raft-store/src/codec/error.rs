@@ -43,7 +43,8 @@ impl CodecError {
 /// Stored data that was written by a newer version of Quorate.
 ///
 /// This is kept distinct from corruption because the data is most likely intact, so the operator
-/// must not be told to replace the node. The runbook quotes "this version reads up to".
+/// must not be told to replace the node. The runbook and the CLI rely on the words "this version
+/// reads up to".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the data is in format {found}, but this version reads up to format {supported}; reinstall \

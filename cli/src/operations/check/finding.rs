@@ -21,6 +21,7 @@ pub(crate) enum LocalCode {
     NoNode,
     NodeDamaged,
     NodeDisabled,
+    NodeDowngraded,
     NodeStopped,
     NodeUnresponsive,
     SecretsUnreadable,

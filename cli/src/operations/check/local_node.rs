@@ -15,6 +15,7 @@ use crate::Result;
 use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};
 use crate::local::user;
 use crate::local::worker::Task;
+use crate::operations::downgrade::{REINSTALL_ADVICE, is_data_too_new};
 use crate::ui::Progress;
 
 const FREE_BYTES_MIN: u64 = 256 << 20;
@@ -137,6 +138,9 @@ pub(crate) fn diagnose_outage(
     }
 
     let (reason, exit) = machine.last_exit_error();
+    if is_data_too_new(&reason) {
+        return downgraded(machine, &reason);
+    }
     if !PERMANENT_EXIT_CODES.contains(&exit) || !is_setup_verified {
         return stopped(machine, config, &reason);
     }
@@ -181,14 +185,28 @@ fn unresponsive(machine: &Machine) -> Finding {
     }
 }
 
+fn downgraded(machine: &Machine, reason: &str) -> Finding {
+    let diagnosis = format!("This node stopped at data from a newer version: {reason}");
+    Finding::new(LocalCode::NodeDowngraded, Severity::Now, diagnosis).with_command(
+        format!("{REINSTALL_ADVICE}\nAfter reinstalling, run"),
+        start_command(machine),
+    )
+}
+
+fn start_command(machine: &Machine) -> &'static str {
+    if machine.is_service() {
+        "systemctl reset-failed quorate; systemctl start quorate"
+    } else {
+        "quorate node"
+    }
+}
+
 fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
     let mut diagnosis = "This node is not running".to_owned();
-    let mut command = "quorate node";
-    if machine.is_service() {
-        command = "systemctl reset-failed quorate; systemctl start quorate";
-        if let Some(time) = service_property("ExecMainExitTimestamp") {
-            diagnosis.push_str(&format!(" (since {time})"));
-        }
+    if machine.is_service()
+        && let Some(time) = service_property("ExecMainExitTimestamp")
+    {
+        diagnosis.push_str(&format!(" (since {time})"));
     }
 
     let fix = match rustix::fs::statvfs(&config.data_dir) {
@@ -206,7 +224,7 @@ fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
         Severity::Now,
         format!("{diagnosis}: {reason}"),
     )
-    .with_command(fix, command)
+    .with_command(fix, start_command(machine))
 }
 
 /// Reads the secrets as the node would at startup. This drops the calling thread's privileges.

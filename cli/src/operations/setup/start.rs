@@ -7,6 +7,7 @@ use super::options::{Goal, Setup};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};
+use crate::operations::downgrade::{REINSTALL_ADVICE, is_data_too_new};
 use crate::operations::next_steps;
 use crate::ui::{Prompt, output, prompt};
 
@@ -79,6 +80,9 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
             reason: "This machine has run `quorate join`, and is waiting to be added.".to_owned(),
         }),
         Ok(_) => Ok(ExistingNode::Running),
+        Err(error) if is_data_too_new(&error.message) => Err(ExitError::failed(format!(
+            "the existing node cannot start: {error}\n{REINSTALL_ADVICE}"
+        ))),
         Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => Ok(ExistingNode::Unusable {
             reason: format!("The existing node cannot start: {error}"),
         }),
