@@ -5,6 +5,7 @@
 //! unreachable although something is listening at its address. A `draining` node is shutting down,
 //! and a `votes_only` node has no keystore.
 
+use rules::command::AUTO_MODE_FORMAT;
 use rules::state::NodeStatus;
 use tezos::sanitize::shell_quote;
 
@@ -343,6 +344,11 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
                 let cause = error.split(" (os error").next().unwrap_or(error);
                 fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
             }
+            if may_be_downgraded(facts, node) {
+                fix.push_str(
+                    "If you downgraded it, reinstall the newer version instead of replacing it.\n",
+                );
+            }
             fix.push_str(
                 "Start its machine, and run `quorate check` there. If it is permanently lost, \
                  replace it by running this on a healthy node",
@@ -351,6 +357,18 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
                 .with_command(fix, invite)
         }
     }
+}
+
+/// Returns whether the node's machine is up, and version 0.7.0 would be unable to start there.
+///
+/// Such a node exits before it can report its version, and its own `quorate check` wrongly advises
+/// replacing it.
+fn may_be_downgraded(facts: &Facts, node: &NodeReport) -> bool {
+    let is_port_closed = node
+        .error
+        .as_ref()
+        .is_some_and(|error| error.contains("Connection refused"));
+    is_port_closed && facts.log_format >= Some(AUTO_MODE_FORMAT)
 }
 
 /// Returns the fix for a node that was added to the cluster but knows none of its members.
