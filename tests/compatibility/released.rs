@@ -18,11 +18,12 @@ use rules::state::{CHAINS_MAX, KEYS_MAX};
 use rustix::process::Signal;
 use serde_json::Value;
 use test_kit::releases::releases;
+use test_kit::wait_for;
 use tezos::Curve;
 
 use crate::api::https::{DAY, TestCertificate, issue_certificate};
 use crate::status::commands::check_json;
-use crate::support::world::{CURVES, World, attestation, level_round, plan};
+use crate::support::world::{CURVES, PATIENCE, World, attestation, level_round, plan};
 
 /// Maps each observed output, such as `status --json: .nodes[].id`, to its type.
 type Outputs = BTreeMap<String, String>;
@@ -48,10 +49,12 @@ async fn every_released_field_route_and_metric_exists_r34() {
         ..plan(&CURVES)
     };
     let world = World::create(plan, use_https).await;
-    let found = collect_outputs(&world).await;
+    let mut found = collect_outputs(&world).await;
+    found.extend(collect_optional_fields().await);
 
     for release in releases() {
         assert_compatible(&release, &found);
+        assert_codes_kept(&release);
     }
     assert_outputs_documented(&found);
     assert_codes_documented();
@@ -59,6 +62,7 @@ async fn every_released_field_route_and_metric_exists_r34() {
 
     if let Some(dir) = env::var_os(RECORD_TO) {
         record_outputs(&found, Path::new(&dir));
+        fs::write(Path::new(&dir).join("codes.txt"), codes().join("\n") + "\n").unwrap();
         archive_data(&world, Path::new(&dir)).await;
     }
 }
@@ -106,6 +110,74 @@ async fn collect_outputs(world: &World) -> Outputs {
     found
 }
 
+/// Collects the fields that appear only with a problem or an `auto` key. This uses a second
+/// cluster, because the first one's data is archived.
+async fn collect_optional_fields() -> Outputs {
+    const FIELDS: [&str; 4] = [
+        ".problems[]",
+        ".warnings[]",
+        ".findings[]",
+        ".auto_signatures",
+    ];
+
+    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    let mut found = Outputs::new();
+    for command in ["key list --json", "watermarks export --include-enabled"] {
+        let args: Vec<&str> = command.split(' ').collect();
+        let json = serde_json::from_str(&world.quorate(1, &args).await).unwrap();
+        collect_fields(&format!("{command}: "), &json, &mut found);
+    }
+
+    // The problem of an unreachable node is also a warning, and comes with a command.
+    world.kill(3);
+    for command in ["status --json", "cluster status --json", "check --json"] {
+        let args: Vec<&str> = command.split(' ').collect();
+        let output = wait_for("the node_silent problem", PATIENCE, || async {
+            let (_, output) = world.run_command(1, &args).await;
+            if output.contains(r#""node_silent""#) {
+                Ok(output)
+            } else {
+                Err(output)
+            }
+        })
+        .await
+        .unwrap();
+
+        // Standard error follows the JSON.
+        let mut values = serde_json::Deserializer::from_str(&output).into_iter::<Value>();
+        let json = values.next().unwrap().unwrap();
+        collect_fields(&format!("{command}: "), &json, &mut found);
+    }
+
+    found.retain(|name, _| FIELDS.iter().any(|field| name.contains(field)));
+    for field in FIELDS {
+        assert!(found.keys().any(|name| name.ends_with(field)), "no {field}");
+    }
+    found
+}
+
+/// Returns the problem codes and the check codes. The latter are private to the CLI, whose own
+/// tests verify that the documented ones exist.
+fn codes() -> Vec<&'static str> {
+    let check_codes = section("Check codes")
+        .lines()
+        .filter_map(|row| row.split('|').nth(1))
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    status::Code::ALL
+        .iter()
+        .map(|code| code.name())
+        .chain(check_codes)
+        .collect()
+}
+
+fn assert_codes_kept(release: &Path) {
+    let recorded = fs::read_to_string(release.join("codes.txt")).unwrap_or_default();
+    let codes = codes();
+    for code in recorded.lines() {
+        assert!(codes.contains(&code), "{} had {code}", release.display());
+    }
+}
+
 fn assert_compatible(release: &Path, found: &Outputs) {
     let recorded = fs::read_to_string(release.join("outputs.txt")).unwrap_or_default();
 
@@ -135,21 +207,17 @@ fn record_outputs(found: &Outputs, dir: &Path) {
 
 /// Returns whether an output belongs to a list that can be empty in another run.
 fn is_transient(name: &str) -> bool {
-    const TEXT_LISTS: [&str; 4] = [
-        ".warnings[]",
-        ".findings[].commands[]",
-        ".reports[].notes[]",
-        ".reports[].passed[]",
-    ];
+    name.ends_with(".reports[].notes[]") || name.ends_with(".reports[].passed[]")
+}
 
-    name.contains(".problems[]") || TEXT_LISTS.iter().any(|list| name.ends_with(list))
+fn section(title: &str) -> &'static str {
+    let (_, rest) = REFERENCE.split_once(&format!("\n## {title}\n")).unwrap();
+    rest.split("\n## ").next().unwrap()
 }
 
 /// Returns the code spans in a section of the reference.
 fn documented_names(title: &str) -> BTreeSet<String> {
-    let (_, rest) = REFERENCE.split_once(&format!("\n## {title}\n")).unwrap();
-    let section = rest.split("\n## ").next().unwrap();
-    section
+    section(title)
         .split('`')
         .skip(1)
         .step_by(2)
@@ -311,6 +379,7 @@ async fn collect_routes(world: &World, found: &mut Outputs) {
         (&ops, "/nodes".to_owned()),
         (&ops, "/baker-host".to_owned()),
         (&ops, format!("/membership?nonce={}", "0".repeat(64))),
+        (&ops, "/membership/changes".to_owned()),
         (&ops, "/livez".to_owned()),
         (&ops, "/readyz".to_owned()),
         (&ops, "/readyz/leader".to_owned()),

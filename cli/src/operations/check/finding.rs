@@ -13,6 +13,7 @@ use status::{Code, Problem, Severity};
 ///
 /// **Invariant:** the serialized names are stable, and none of them is also the name of a [`Code`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[cfg_attr(test, derive(serde::Deserialize))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LocalCode {
     // The local node
@@ -157,6 +158,24 @@ impl From<Problem> for Finding {
             local_code: None,
             problem,
             is_advisory: false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each release records its check codes from the reference.
+    #[test]
+    fn every_documented_check_code_exists() {
+        let reference = include_str!("../../../../docs/reference.md");
+        let (_, rest) = reference.split_once("\n## Check codes\n").unwrap();
+        let (section, _) = rest.split_once("\n## ").unwrap();
+
+        let first_cells = section.lines().filter_map(|row| row.split('|').nth(1));
+        for code in first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
+            serde_json::from_value::<LocalCode>(json!(code)).unwrap();
         }
     }
 }
