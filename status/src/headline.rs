@@ -98,11 +98,11 @@ impl Headline {
 
         match problems.first() {
             Some(problem) if problem.stops_baking() && has_recovered => Self {
-                last_signature_s: evidence.signature_within(1),
+                last_signature_s: evidence.signature_within_minutes(1),
                 ..warning(RESUMED, &problem.what)
             },
             Some(problem) if problem.stops_baking() => Self {
-                last_signature_s: evidence.signature_within(1),
+                last_signature_s: evidence.signature_within_minutes(1),
                 ..evidence.urgent(problem)
             },
             first if facts.is_stale() => {
@@ -113,7 +113,7 @@ impl Headline {
                 )
             }
             first => Self {
-                last_signature_s: evidence.signature_within(5),
+                last_signature_s: evidence.signature_within_minutes(5),
                 ..evidence.judge_activity(first)
             },
         }
@@ -202,7 +202,7 @@ impl Evidence<'_> {
     )]
     fn urgent(&self, problem: &Problem) -> Headline {
         let is_partly_working =
-            self.working_key().is_some() || self.find(Activity::Degraded).is_some();
+            self.working_key().is_some() || self.key_with(Activity::Degraded).is_some();
         let silence = self.silence_after_misses();
         let title = match problem.code {
             Code::NoCluster | Code::Starting => {
@@ -215,7 +215,7 @@ impl Evidence<'_> {
             Code::Certificate | Code::Conflict => "your baker needs your attention",
             // The other nodes might have a quorum without this one.
             _ if !self.facts.has_leader() => "this node cannot sign",
-            _ if self.find(Activity::Stopped).is_some() => MISSING,
+            _ if self.key_with(Activity::Stopped).is_some() => MISSING,
             Code::Missed => silence.as_ref().map_or(LOSING, |silence| &silence.title),
             _ if is_partly_working => LOSING,
             _ => "Quorate is not signing",
@@ -225,13 +225,13 @@ impl Evidence<'_> {
 
     /// Chooses the headline when no problem is urgent. The worst news takes precedence.
     fn judge_activity(&self, first_problem: Option<&Problem>) -> Headline {
-        if let Some(key) = self.find(Activity::Stopped) {
+        if let Some(key) = self.key_with(Activity::Stopped) {
             return Headline::new(Outlook::Bad, MISSING, &describe_attestation_gap(key));
         }
         if let Some(headline) = self.silence_after_misses() {
             return headline;
         }
-        if let Some(key) = self.find(Activity::Degraded) {
+        if let Some(key) = self.key_with(Activity::Degraded) {
             if self.has_recovered() {
                 let age = duration(attestation_gap_s(key));
                 let reason = format!("it missed earlier levels, but last attested {age} ago");
@@ -253,9 +253,9 @@ impl Evidence<'_> {
 
     /// Returns whether every key with recent misses is attesting again, and no other has stopped.
     fn has_recovered(&self) -> bool {
-        self.find(Activity::Stopped).is_none()
+        self.key_with(Activity::Stopped).is_none()
             && self.describe_lagging_key().is_none()
-            && self.find(Activity::Degraded).is_some()
+            && self.key_with(Activity::Degraded).is_some()
             && self.keys.iter().all(|(key, activity)| {
                 *activity != Activity::Degraded || has_resumed(self.facts, key)
             })
@@ -263,15 +263,15 @@ impl Evidence<'_> {
 
     /// Reports that signing has stopped altogether, which matters more than earlier misses.
     fn silence_after_misses(&self) -> Option<Headline> {
-        self.find(Activity::Degraded)
-            .filter(|key| is_overdue(key) && self.find(Activity::Signing).is_none())
+        self.key_with(Activity::Degraded)
+            .filter(|key| is_overdue(key) && self.key_with(Activity::Signing).is_none())
             .and_then(silence)
     }
 
     fn signing(&self, key: &KeyFacts, first_problem: Option<&Problem>) -> Headline {
         let age = duration(key.last_signature_age_s().unwrap_or_default());
         let mut reason = format!("the last signature was {age} ago");
-        if self.find(Activity::Signing).is_none() {
+        if self.key_with(Activity::Signing).is_none() {
             reason.push_str(", and your baker has had no attestation rights since");
         }
 
@@ -299,7 +299,7 @@ impl Evidence<'_> {
 
     /// Describes a key that probably has rights but isn't signing. Pending keys have none.
     fn describe_lagging_key(&self) -> Option<String> {
-        if let Some(key) = self.find(Activity::Observing) {
+        if let Some(key) = self.key_with(Activity::Observing) {
             return self.describe_wait(key);
         }
 
@@ -316,7 +316,7 @@ impl Evidence<'_> {
     /// Explains why nothing is being signed although no key is known to be missing attestations. A
     /// key that has gone quiet could be an outage, so it outranks one that is waiting to start.
     fn idle(&self) -> Headline {
-        let unconfirmed = self.find(Activity::Unconfirmed);
+        let unconfirmed = self.key_with(Activity::Unconfirmed);
         if let Some(headline) = unconfirmed.and_then(silence) {
             return headline;
         }
@@ -346,12 +346,12 @@ impl Evidence<'_> {
     }
 
     fn working_key(&self) -> Option<&KeyFacts> {
-        self.find(Activity::Signing)
-            .or_else(|| self.find(Activity::BetweenRights))
+        self.key_with(Activity::Signing)
+            .or_else(|| self.key_with(Activity::BetweenRights))
     }
 
     /// Returns the most recently used key with this activity.
-    fn find(&self, wanted: Activity) -> Option<&KeyFacts> {
+    fn key_with(&self, wanted: Activity) -> Option<&KeyFacts> {
         self.keys
             .iter()
             .filter(|(_, activity)| *activity == wanted)
@@ -361,7 +361,7 @@ impl Evidence<'_> {
 
     /// Returns the age in seconds of the newest signature, if it's that recent and there is a
     /// leader.
-    fn signature_within(&self, minutes: u64) -> Option<u64> {
+    fn signature_within_minutes(&self, minutes: u64) -> Option<u64> {
         // Tests shorten minutes, but a signature always counts as recent for a real one.
         let limit_s = self.facts.minutes_to_seconds(minutes).max(60);
         self.facts

@@ -1,7 +1,7 @@
 //! Diagnostics that only one node can observe.
 //!
 //! Nodes exchange these as JSON in their status messages, so that all of them report the same
-//! problems. Older versions read them too, so existing fields can't change.
+//! problems. Older versions read them too, so the serialized names can't change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,7 +21,8 @@ use crate::phrasing::duration;
 pub struct NodeDiagnostics {
     pub name: Option<NodeName>,
     /// The number of readiness checks from each recently active client.
-    pub checks: BTreeMap<IpAddr, u32>,
+    #[serde(rename = "checks")]
+    pub health_checks: BTreeMap<IpAddr, u32>,
     /// The host names that those clients have given. They aren't authenticated, so they are only
     /// ever displayed, and always together with the address.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -35,22 +36,30 @@ pub struct NodeDiagnostics {
     pub drill: DrillHistory,
     pub faults: Vec<Fault>,
     /// Refused and failed requests from the node's own clients, newest first.
-    pub unsigned: Vec<RejectionStats>,
-    pub speed: SigningLatency,
+    #[serde(rename = "unsigned")]
+    pub rejections: Vec<RejectionStats>,
+    #[serde(rename = "speed")]
+    pub signing_latency: SigningLatency,
     /// The duration of the last fsync.
     pub fsync_us: Option<u64>,
     /// The median round-trip time to each peer.
-    pub trips_ms: BTreeMap<NodeId, u64>,
+    #[serde(rename = "trips_ms")]
+    pub round_trips_ms: BTreeMap<NodeId, u64>,
     /// The peers whose recent round trips were all too slow.
-    pub far: BTreeSet<NodeId>,
+    #[serde(rename = "far")]
+    pub high_latency_peers: BTreeSet<NodeId>,
     /// The threshold keys that the node knows about, each with its newest split.
-    pub shared: BTreeMap<PublicKeyHash, Option<SplitNumber>>,
+    #[serde(rename = "shared")]
+    pub threshold_keys: BTreeMap<PublicKeyHash, Option<SplitNumber>>,
     /// A sample of the node's full keys, reported only if the cluster has threshold keys.
-    pub whole_keys: Vec<PublicKeyHash>,
+    #[serde(rename = "whole_keys")]
+    pub full_keys: Vec<PublicKeyHash>,
     /// The threshold keys for which the node lacks a share of the newest split.
-    pub retired: Vec<PublicKeyHash>,
+    #[serde(rename = "retired")]
+    pub keys_with_retired_shares: Vec<PublicKeyHash>,
     /// Threshold keys whose share trusts a client key that the policy doesn't authorize.
-    pub extra_bakers: Vec<(PublicKeyHash, PublicKey)>,
+    #[serde(rename = "extra_bakers")]
+    pub extra_authorized_keys: Vec<(PublicKeyHash, PublicKey)>,
 }
 
 /// The results of `quorate drill` on one node.
@@ -95,7 +104,8 @@ pub struct SigningLatency {
 pub struct RejectionStats {
     pub last: RejectedRequest,
     /// The requested key, which might not be enrolled.
-    pub asked: PublicKeyHash,
+    #[serde(rename = "asked")]
+    pub requested_key: PublicKeyHash,
     /// The key's generation at the time of the last request, if it was enrolled.
     pub generation: Option<u64>,
     /// `None` unless these are consensus messages.

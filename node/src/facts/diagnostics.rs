@@ -138,8 +138,8 @@ impl Observer {
 
         let peer = view.peers.get(&id)?;
         let mut diagnostics = peer.extensions.diagnostics.clone()?;
-        // `unsigned` lists refused and failed requests, with their ages when the peer sent them.
-        for rejection in &mut diagnostics.unsigned {
+        // The ages were measured when the peer sent its status message.
+        for rejection in &mut diagnostics.rejections {
             rejection.last.age_s = rejection.last.age_s.saturating_add(peer.age()?.as_secs());
         }
         Some(diagnostics)
@@ -169,15 +169,15 @@ impl Observer {
 
     fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
-        let extra_bakers = self.extra_authorized_keys();
+        let extra_authorized_keys = self.extra_authorized_keys();
         // Full keys are reported only in a cluster that has threshold keys.
-        let whole_keys = if self.threshold_keys(view).is_empty() {
+        let full_keys = if self.threshold_keys(view).is_empty() {
             Vec::new()
         } else {
             self.keyring.full_keys().take(KEYS_MAX).collect()
         };
         // The newest split that this node knows for each threshold key.
-        let shared = self
+        let threshold_keys = self
             .keyring
             .trust_state()
             .0
@@ -198,7 +198,7 @@ impl Observer {
             .filter(|(_, peer)| peer.last_rtt().is_some());
         NodeDiagnostics {
             name: self.config.name.clone(),
-            checks: state
+            health_checks: state
                 .checks
                 .iter()
                 .map(|(client, checks)| (*client, checks.count))
@@ -215,18 +215,18 @@ impl Observer {
             ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
             drill: state.drill,
             faults,
-            shared,
-            whole_keys,
-            extra_bakers,
-            retired: self.keyring.keys_with_retired_shares(),
-            unsigned: recent.rejections(),
-            speed: recent.signing_latency(),
+            threshold_keys,
+            full_keys,
+            extra_authorized_keys,
+            keys_with_retired_shares: self.keyring.keys_with_retired_shares(),
+            rejections: recent.rejections(),
+            signing_latency: recent.signing_latency(),
             fsync_us: microseconds(view.last_fsync),
-            trips_ms: measured_peers
+            round_trips_ms: measured_peers
                 .clone()
                 .map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt())))
                 .collect(),
-            far: measured_peers
+            high_latency_peers: measured_peers
                 .filter(|(_, peer)| peer.rtt_exceeds(ROUND_TRIP_MAX))
                 .map(|(id, _)| *id)
                 .collect(),

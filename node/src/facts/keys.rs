@@ -15,7 +15,7 @@ use crate::hello::WitnessRecords;
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
-    pub(super) fn enrolled(&self, now_s: u64) -> BTreeMap<PublicKeyHash, KeyFacts> {
+    pub(super) fn enrolled_keys(&self, now_s: u64) -> BTreeMap<PublicKeyHash, KeyFacts> {
         let records = self.witness.records();
         let Some(state) = self.cluster.replica().map(|replica| replica.state()) else {
             return BTreeMap::new();
@@ -70,8 +70,8 @@ impl Sources<'_> {
             .collect();
         let signs_elsewhere = signed_on_chain.len() < signed.len();
         // A key that is merely allowed on the monitored chain isn't expected to attest there.
-        let is_used_on_chain =
-            !signed_on_chain.is_empty() || tally.is_some_and(|tally| tally.delegate.is_some());
+        let is_used_on_chain = !signed_on_chain.is_empty()
+            || tally.is_some_and(|tally| tally.delegate_address.is_some());
 
         let granted_levels = |kind| match chain {
             Some(chain) => self.state.granted_levels(hash, chain, kind),
@@ -92,7 +92,7 @@ impl Sources<'_> {
         // While octez-node's head is stalled, an unchanged miss count isn't a successful check.
         let is_stalled = tally.is_some_and(|tally| tally.is_stalled);
         let delegate = tally.and_then(|tally| {
-            let mut delegate = tally.baker.clone()?;
+            let mut delegate = tally.registration.clone()?;
             delegate.is_deactivated &= self.is_current(tally.head_at_s);
             Some(delegate)
         });
@@ -126,14 +126,14 @@ impl Sources<'_> {
                 .map(|tally| tally.recent_misses.clone())
                 .unwrap_or_default(),
             last_miss_age_s: tally.map(|tally| self.age_s(tally.missed_after_s)),
-            miss_streak: tally.map_or(0, |tally| tally.missing.count),
+            miss_streak: tally.map_or(0, |tally| tally.miss_streak.count),
             denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
                 .other_signer_proof(hash, key)
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
             delegate,
-            upcoming_protocol: tally.and_then(|tally| tally.adoption.clone()),
+            upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
         }
     }
 

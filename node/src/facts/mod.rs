@@ -107,7 +107,7 @@ impl Observer {
             }
         }
 
-        let enrolled = self.enrolled(leader_clock(&view).as_secs());
+        let enrolled = self.enrolled_keys(leader_clock(&view).as_secs());
         let enabled: Vec<_> = enrolled
             .values()
             .filter(|key| key.enabled)
@@ -172,16 +172,16 @@ impl Observer {
             address_changed: as_joined
                 .is_some_and(|member| member.address != self.config.peers_address),
             settling: is_connecting || is_reporting,
-            bootstrap_on: self.bootstrap_on(&view),
-            not_watched: self.unmonitored_reason(&view),
+            bootstrap_on: self.members_awaiting_bootstrap(&view),
+            unmonitored_reason: self.unmonitored_reason(&view),
             is_connecting,
             shared_keys: threshold_keys,
             faults: self.own_faults(),
             enrolled,
             minute_ms: milliseconds(times.minute()),
-            connect: self.config.baker.map(|_| self.config.connect_command()),
+            connect_command: self.config.baker.map(|_| self.config.connect_command()),
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),
-            heartbeats_to: self.config.heartbeat_url.as_ref().map(ToString::to_string),
+            monitoring_ping_host: self.config.heartbeat_url.as_ref().map(ToString::to_string),
             page_url: Some(self.page_url()),
             log_format,
         }
@@ -268,7 +268,7 @@ impl Observer {
             },
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
-            silence: call_error.as_deref().and_then(unreachable_reason),
+            unreachable_reason: call_error.as_deref().and_then(unreachable_reason),
             error: facts.distrust_reason.clone().or(call_error),
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
@@ -318,7 +318,7 @@ impl Observer {
     }
 
     /// Returns the addresses of the members that a new cluster waits for.
-    fn bootstrap_on(&self, view: &View) -> Vec<Address> {
+    fn members_awaiting_bootstrap(&self, view: &View) -> Vec<Address> {
         let ClusterState::Bound(binding) = self.cluster.data_dir().cluster() else {
             return Vec::new();
         };

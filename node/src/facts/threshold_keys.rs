@@ -2,8 +2,7 @@
 //!
 //! A threshold key is a BLS key that is divided into one *share* per node. A *split* is one such
 //! set of shares, and splitting the key again supersedes it. Each node keeps a local *trust state*,
-//! which records the newest split of each key and the clients that its share signs for. Diagnostics
-//! list threshold keys under the name `shared`.
+//! which records the newest split of each key and the clients that its share signs for.
 //!
 //! A node persists only statements that the full key has signed. Any other claim counts only while
 //! its sender is a member, so a compromised node has no influence after it is removed.
@@ -34,7 +33,7 @@ impl Observer {
             .flat_map(|peer| peer.extensions.shares.keys().copied());
         let reported = self
             .peer_diagnostics(view)
-            .flat_map(|diagnostics| diagnostics.shared.into_keys());
+            .flat_map(|diagnostics| diagnostics.threshold_keys.into_keys());
 
         self.keyring
             .trust_state()
@@ -50,7 +49,7 @@ impl Observer {
     pub(super) fn sync_threshold_keys(&self, view: &View) {
         let splits: Vec<_> = self
             .peer_diagnostics(view)
-            .flat_map(|diagnostics| diagnostics.shared)
+            .flat_map(|diagnostics| diagnostics.threshold_keys)
             .filter_map(|(key, split)| Some((key, split?)))
             .collect();
         if let Some(replica) = self.cluster.replica() {

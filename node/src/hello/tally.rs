@@ -28,7 +28,8 @@ pub(crate) struct Tally {
     /// Increases with every change, so that nodes can tell which of two copies is newer.
     pub(crate) version: u64,
     pub(crate) chain: ChainId,
-    pub(crate) day: TallyPeriod,
+    #[serde(rename = "day")]
+    pub(crate) period: TallyPeriod,
     /// Whether earlier counts of this period were lost, because all nodes were off.
     pub(crate) is_partial: bool,
     pub(crate) attestations: LevelCounter,
@@ -37,7 +38,8 @@ pub(crate) struct Tally {
     /// The blocks that were due and are not in the chain, if the octez-node lists the rights.
     pub(crate) blocks_missed: Option<u32>,
     /// The baker that this key signs for.
-    pub(crate) delegate: Option<PublicKeyHash>,
+    #[serde(rename = "delegate")]
+    pub(crate) delegate_address: Option<PublicKeyHash>,
     /// The chain's head at the last poll.
     pub(crate) head: Option<Level>,
     /// When `head` was observed.
@@ -47,12 +49,14 @@ pub(crate) struct Tally {
     pub(crate) denunciations: u32,
     /// The time of the last poll before the most recent missed attestation.
     pub(crate) missed_after_s: u64,
-    #[serde(default)]
-    pub(crate) missing: MissStreak,
+    #[serde(default, rename = "missing")]
+    pub(crate) miss_streak: MissStreak,
     /// The delegate's keys and activation status.
-    pub(crate) baker: Option<Delegate>,
+    #[serde(rename = "baker")]
+    pub(crate) registration: Option<Delegate>,
     /// The protocol that the chain is adopting, and its first level.
-    pub(crate) adoption: Option<(String, Level)>,
+    #[serde(rename = "adoption")]
+    pub(crate) upcoming_protocol: Option<(String, Level)>,
     /// Versions up to 0.7.0 neither send nor keep this.
     #[serde(default)]
     pub(crate) recent_misses: RecentMisses,
@@ -124,20 +128,20 @@ impl Tally {
         Self {
             version: 0,
             chain,
-            day: TallyPeriod::Date(now_s / SECONDS_PER_DAY),
+            period: TallyPeriod::Date(now_s / SECONDS_PER_DAY),
             is_partial,
             attestations: LevelCounter::default(),
             blocks: LevelCounter::default(),
             blocks_missed: None,
-            delegate: None,
+            delegate_address: None,
             head: None,
             head_at_s: 0,
             missed: None,
             denunciations: 0,
             missed_after_s: 0,
-            missing: MissStreak::default(),
-            baker: None,
-            adoption: None,
+            miss_streak: MissStreak::default(),
+            registration: None,
+            upcoming_protocol: None,
             recent_misses: RecentMisses::default(),
             is_stalled: false,
         }
@@ -147,7 +151,7 @@ impl Tally {
     /// after a full day without a response from octez-node.
     pub(crate) fn set_time(&mut self, now_s: u64) {
         let today = now_s / SECONDS_PER_DAY;
-        let is_over = match self.day {
+        let is_over = match self.period {
             TallyPeriod::Date(day) => day < today,
             TallyPeriod::Cycle(_) => now_s.saturating_sub(self.head_at_s) > SECONDS_PER_DAY,
         };
@@ -155,8 +159,8 @@ impl Tally {
             return;
         }
 
-        self.is_partial = matches!(self.day, TallyPeriod::Cycle(_));
-        self.day = TallyPeriod::Date(today);
+        self.is_partial = matches!(self.period, TallyPeriod::Cycle(_));
+        self.period = TallyPeriod::Date(today);
         self.attestations.count = 0;
         self.blocks.count = 0;
         self.blocks_missed = None;
@@ -178,7 +182,7 @@ impl Tally {
 
     /// Records the current cycle, and resets the counts if it has changed.
     pub(crate) fn set_cycle(&mut self, cycle: u32, first_level: u32) {
-        match self.day {
+        match self.period {
             TallyPeriod::Cycle(previous) if previous == cycle => return,
             TallyPeriod::Cycle(_) => self.is_partial = false,
             // The cycle is recounted from the replicated state, which keeps only recent levels.
@@ -187,7 +191,7 @@ impl Tally {
             }
         }
 
-        self.day = TallyPeriod::Cycle(cycle);
+        self.period = TallyPeriod::Cycle(cycle);
         self.attestations = LevelCounter::starting_at(first_level);
         self.blocks = LevelCounter::starting_at(first_level);
         self.blocks_missed = None;
@@ -218,7 +222,7 @@ impl Tally {
     /// New misses extend the streak, unless they show that the baker is down, which ends it. A
     /// minute without misses ends it only once either recovery threshold has been reached.
     pub(crate) fn update_miss_streak(&mut self, new_misses: u32) {
-        let streak = &mut self.missing;
+        let streak = &mut self.miss_streak;
         // The count restarts with each period, so it can be below `attested`. `signed` is then only
         // a sign of change, not an exact number.
         let signed = self.attestations.count.abs_diff(streak.attested);
@@ -291,7 +295,7 @@ mod tests {
         tally.attestations.add(&levels(90..99));
         tally.set_time(SECONDS_PER_DAY + 131);
         assert_eq!(
-            (tally.day, tally.attestations.count),
+            (tally.period, tally.attestations.count),
             (TallyPeriod::Date(1), 0)
         );
     }
@@ -314,7 +318,7 @@ mod tests {
             tally.attestations.count += signed;
             tally.update_miss_streak(missed);
             assert_eq!(
-                tally.missing.count, missing,
+                tally.miss_streak.count, missing,
                 "{signed} signed, {missed} missed"
             );
         }

@@ -109,7 +109,7 @@ fn golden_values() -> Extensions {
     Extensions {
         diagnostics: Some(NodeDiagnostics {
             name: Some("paris".parse().unwrap()),
-            trips_ms: [(NodeId(2), 40)].into(),
+            round_trips_ms: [(NodeId(2), 40)].into(),
             ..NodeDiagnostics::default()
         }),
         witness: Some(WitnessReport {

@@ -21,7 +21,7 @@ impl Faults {
 
     /// Sets or clears an error about a setting or the service that it points to. Only the first
     /// error of an outage is logged.
-    pub fn set_source(&self, setting: &'static str, error: Option<String>) {
+    pub fn set_setting_error(&self, setting: &'static str, error: Option<String>) {
         let fault = error.map(|error| Fault::Setting {
             name: setting.to_owned(),
             error,

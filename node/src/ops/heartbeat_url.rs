@@ -29,7 +29,7 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
         let pause_reason =
             alerts.pause_reason(&observer.status(), milliseconds(observer.metrics.uptime()));
         if !observer.cluster.view().borrow().is_leader {
-            observer.faults.set_source("heartbeat_url", None);
+            observer.faults.set_setting_error("heartbeat_url", None);
             continue;
         }
 
@@ -43,7 +43,7 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
         if !is_paused && sent_at.is_none_or(|at| at.elapsed() >= times.minute()) {
             sent_at = Some(Instant::now());
             let error = request(&url).await.err();
-            observer.faults.set_source("heartbeat_url", error);
+            observer.faults.set_setting_error("heartbeat_url", error);
         }
     }
 }

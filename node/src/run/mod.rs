@@ -191,7 +191,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     );
     metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
     let faults = observer.faults.clone();
-    faults.set_source("log.level", config.log.level.clone().err());
+    faults.set_setting_error("log.level", config.log.level.clone().err());
 
     let monitor = Monitor::start(
         HealthFacts::source(&cluster),

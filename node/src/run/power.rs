@@ -44,7 +44,7 @@ pub(super) async fn watch(
         // Require two identical readings, so that a brief dip doesn't move the leadership.
         if previous.as_ref() == Some(&reading) {
             publish(&reading, &power, &gauges);
-            faults.set_source("power", reading.as_ref().err().cloned());
+            faults.set_setting_error("power", reading.as_ref().err().cloned());
         }
         previous = Some(reading);
         sleep(POLL_INTERVAL).await;

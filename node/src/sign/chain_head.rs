@@ -45,7 +45,7 @@ impl ChainHead {
         let mut interval = times.witness_interval;
         loop {
             let result = node.head().await;
-            faults.set_source("octez_node", result.as_ref().err().map(ToString::to_string));
+            faults.set_setting_error("octez_node", result.as_ref().err().map(ToString::to_string));
 
             let head = result.ok();
             gauge.set(head.map_or(0, |(_, level)| level.get().into()));

@@ -113,7 +113,7 @@ fn record_error(
             count: 1,
             age_s: 0,
         },
-        asked: request.key(),
+        requested_key: request.key(),
         generation: enrolled.map(|enrolled| enrolled.generation),
         kind: consensus_kind(request),
         in_a_row: 1,

@@ -104,7 +104,7 @@ impl<'a> Counter<'a> {
         let position = node.cycle_position().await.ok()?;
         Some(Poll {
             node,
-            baker: self.config.baker,
+            configured_delegate: self.config.baker,
             position,
             now_s: self.cluster.now().as_secs(),
         })
@@ -134,9 +134,9 @@ impl<'a> Counter<'a> {
 
         // `key` lists all recent levels every time, and `add` skips those already counted.
         tally.attestations.add(&key.attestations);
-        // Despite its name, `day` holds the cycle once the chain is visible. The poll then counts
-        // the blocks that were actually included, so signed blocks are only a fallback.
-        if self.config.octez_node.is_none() || matches!(tally.day, TallyPeriod::Date(_)) {
+        // Once the cycle is known, the poll counts the blocks that were actually included, so
+        // signed blocks are only a fallback.
+        if self.config.octez_node.is_none() || matches!(tally.period, TallyPeriod::Date(_)) {
             tally.blocks.add(&key.blocks);
         }
 
@@ -195,7 +195,7 @@ impl<'a> Counter<'a> {
             .detect_stall(node, tally, polled_head, self.config.times.witness_interval)
             .await;
 
-        let period = tally.day;
+        let period = tally.period;
         let now_s = self.cluster.now().as_secs();
         let missed = tracker.check(node, tally, key, now_s).await;
         self.witness.0.missed.count(key.hash, missed);
@@ -203,7 +203,7 @@ impl<'a> Counter<'a> {
         if poll.is_some() {
             tracker.finish_minute(tally);
         }
-        if tally.day != period {
+        if tally.period != period {
             // The delegate's active key can change with the cycle, so refresh it right away.
             self.polled_at = None;
         }

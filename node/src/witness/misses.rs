@@ -49,7 +49,7 @@ pub(super) struct MissTracker {
     /// After a failure, only the regular poll retries, in case the RPC is blocked.
     has_failed: bool,
     /// Whether new misses could belong to the key's observation period.
-    was_observing: bool,
+    may_be_observation_period: bool,
     missed_this_minute: u32,
     /// The last head that `detect_stall` saw, and when it first saw that level.
     head: Option<(Level, Instant)>,
@@ -62,7 +62,7 @@ impl MissTracker {
             highest_level: None,
             quiet_since: Instant::now(),
             has_failed: false,
-            was_observing: false,
+            may_be_observation_period: false,
             missed_this_minute: 0,
             head: None,
             head_read_at: Instant::now(),
@@ -78,7 +78,7 @@ impl MissTracker {
         }
 
         // The chain counts the last levels of the observation period slightly after it has ended.
-        self.was_observing = tally
+        self.may_be_observation_period = tally
             .head
             .zip(key.first_level)
             .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINALITY_DEPTH));
@@ -143,19 +143,19 @@ impl MissTracker {
         // The chain counts misses per delegate, so they only apply to its active consensus key.
         let is_active = key.is_expected_to_bake
             && tally
-                .baker
+                .registration
                 .as_ref()
                 .is_none_or(|delegate| delegate.signs_with(key.hash));
-        let Some(delegate) = tally.delegate.filter(|_| is_active) else {
+        let Some(delegate) = tally.delegate_address.filter(|_| is_active) else {
             tally.missed = None;
             tally.recent_misses = RecentMisses::default();
             return 0;
         };
 
-        let new_misses = refresh(node, delegate, tally, key, now_s).await;
+        let new_misses = refresh_misses(node, delegate, tally, key, now_s).await;
         self.has_failed = new_misses.is_none();
         // These misses are intended. The tally has absorbed them, so they won't look new later.
-        if self.was_observing {
+        if self.may_be_observation_period {
             return 0;
         }
 
@@ -171,7 +171,7 @@ impl MissTracker {
 }
 
 /// Returns the number of new misses, or `None` if octez-node gave no usable response.
-async fn refresh(
+async fn refresh_misses(
     node: &OctezNode,
     delegate: PublicKeyHash,
     tally: &mut Tally,
@@ -203,7 +203,7 @@ async fn refresh(
         return Some(0);
     }
 
-    let mut levels = locate(node, delegate, head, count.saturating_sub(new_misses)).await;
+    let mut levels = locate_misses(node, delegate, head, count.saturating_sub(new_misses)).await;
     // A partial search counts as exact, because it finds the newest misses first, and the status
     // compares the newest miss with the key's last attestation. Older misses remain in the count,
     // but their levels go unlisted.
@@ -221,7 +221,12 @@ async fn refresh(
 
 /// Walks back from the head until the count is down to `known`, and returns the missed levels. The
 /// oldest are left out if they lie beyond `SEARCH_DEPTH`, or if octez-node doesn't serve a block.
-async fn locate(node: &OctezNode, delegate: PublicKeyHash, head: Level, known: u32) -> Vec<Level> {
+async fn locate_misses(
+    node: &OctezNode,
+    delegate: PublicKeyHash,
+    head: Level,
+    known: u32,
+) -> Vec<Level> {
     let mut missed = Vec::new();
     let mut next_count = None;
     for level in (0..=head.get())
@@ -292,12 +297,18 @@ mod tests {
 
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
         tally.head = Level::new(100);
-        assert_eq!(refresh(&node, hash, &mut tally, &key, 0).await, Some(0));
+        assert_eq!(
+            refresh_misses(&node, hash, &mut tally, &key, 0).await,
+            Some(0)
+        );
         assert_eq!(tally.recent_misses.tracked_since, Level::new(100));
 
         chain.facts().missed_at.push(105);
         chain.facts().level = 150;
-        assert_eq!(refresh(&node, hash, &mut tally, &key, 300).await, Some(1));
+        assert_eq!(
+            refresh_misses(&node, hash, &mut tally, &key, 300).await,
+            Some(1)
+        );
         assert_eq!(tally.recent_misses.tracked_since, Level::new(150));
     }
 }

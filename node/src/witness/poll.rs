@@ -2,9 +2,7 @@
 //!
 //! Access lists and proxies can block any RPC, so a failure only leaves its own figure unknown.
 //!
-//! A *tally* holds a key's counts of signed and missed levels in this cycle. It also contains the
-//! delegate's address (`delegate`), its registered keys and status (`baker`), and any upcoming
-//! protocol (`adoption`).
+//! A *tally* holds a key's counts of signed and missed levels in this cycle.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +55,7 @@ pub(super) struct CycleCache {
 pub(super) struct Poll<'a> {
     pub(super) node: &'a OctezNode,
     /// The delegate that `node.toml` names.
-    pub(super) baker: Option<PublicKeyHash>,
+    pub(super) configured_delegate: Option<PublicKeyHash>,
     pub(super) position: CyclePosition,
     pub(super) now_s: u64,
 }
@@ -78,7 +76,7 @@ impl Poll<'_> {
         tally.set_cycle(cycle, self.position.cycle_start());
 
         // Include disabled keys, because a denunciation can follow the discovery of another signer.
-        if let Some(delegate) = tally.delegate
+        if let Some(delegate) = tally.delegate_address
             && let Ok(count) = self.node.denunciations(delegate).await
         {
             tally.denunciations = count;
@@ -102,7 +100,7 @@ impl Poll<'_> {
         if !cache.has_delegate
             && let Some(delegate) = self.find_delegate(key, cache).await
         {
-            tally.delegate = Some(delegate);
+            tally.delegate_address = Some(delegate);
             cache.has_delegate = true;
         }
         self.count_blocks(tally, key, cache).await;
@@ -123,20 +121,20 @@ impl Poll<'_> {
         // A failed RPC must not clear a warning that it raised earlier.
         let mut protocols = Vec::new();
         if voted.is_err() || user_activated.is_err() {
-            protocols.extend(tally.adoption.take());
+            protocols.extend(tally.upcoming_protocol.take());
         }
         protocols.extend(voted.unwrap_or_default());
         protocols.extend(user_activated.unwrap_or_default());
 
         // The tally has room for one protocol, so a known one must not hide an unknown one.
-        tally.adoption = protocols
+        tally.upcoming_protocol = protocols
             .into_iter()
             .filter(|(_, first_level)| *first_level > head)
             .min_by_key(|(hash, first_level)| (is_known_protocol(hash), *first_level));
     }
 
     async fn refresh_delegate(&self, tally: &mut Tally) {
-        let Some(address) = tally.delegate else {
+        let Some(address) = tally.delegate_address else {
             return;
         };
 
@@ -144,8 +142,10 @@ impl Poll<'_> {
         let is_deactivated = self.node.is_deactivated(address).await;
 
         // A failed RPC leaves its previous answer in place, unless that was about another delegate.
-        tally.baker.take_if(|delegate| delegate.address != address);
-        let delegate = tally.baker.get_or_insert_with(|| Delegate {
+        tally
+            .registration
+            .take_if(|delegate| delegate.address != address);
+        let delegate = tally.registration.get_or_insert_with(|| Delegate {
             address,
             keys: Vec::new(),
             is_deactivated: false,
@@ -164,7 +164,7 @@ impl Poll<'_> {
         key: &KeyActivity,
         cache: &mut CycleCache,
     ) -> Option<PublicKeyHash> {
-        if let Some(baker) = self.baker
+        if let Some(baker) = self.configured_delegate
             && let Ok(keys) = self.node.delegate_keys(baker).await
             && keys.iter().any(|registered| registered.hash == key.hash)
         {
@@ -239,9 +239,11 @@ impl Poll<'_> {
 
 /// A deactivated delegate is refreshed on every poll, so the operator soon sees that a fix worked.
 fn needs_early_refresh(tally: &Tally) -> bool {
-    match &tally.baker {
-        Some(delegate) => delegate.is_deactivated || Some(delegate.address) != tally.delegate,
-        None => tally.delegate.is_some(),
+    match &tally.registration {
+        Some(delegate) => {
+            delegate.is_deactivated || Some(delegate.address) != tally.delegate_address
+        }
+        None => tally.delegate_address.is_some(),
     }
 }
 
@@ -270,23 +272,23 @@ mod tests {
         let position = json!({ "level": 100, "cycle": 0, "cycle_position": 99 });
         let poll = Poll {
             node: &node,
-            baker: None,
+            configured_delegate: None,
             position: serde_json::from_value(position).unwrap(),
             now_s: 0,
         };
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        tally.delegate = Some(address);
+        tally.delegate_address = Some(address);
         poll.refresh_delegate(&mut tally).await;
-        let known = tally.baker.clone().unwrap();
+        let known = tally.registration.clone().unwrap();
         assert!(known.is_deactivated && !known.keys.is_empty(), "{known:?}");
 
         chain.facts().unstubbed_status = Some(503);
         poll.refresh_delegate(&mut tally).await;
-        assert_eq!(tally.baker, Some(known));
+        assert_eq!(tally.registration, Some(known));
 
-        tally.delegate = Some(random_address());
+        tally.delegate_address = Some(random_address());
         poll.refresh_delegate(&mut tally).await;
-        let other = tally.baker.unwrap();
+        let other = tally.registration.unwrap();
         assert!(!other.is_deactivated && other.keys.is_empty(), "{other:?}");
     }
 }

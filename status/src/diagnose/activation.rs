@@ -47,7 +47,7 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
 
     // The chain monitor detects other signers by their preattestations.
     let is_monitored =
-        facts.not_watched.is_none() && key.policy.kinds.contains(&Kind::Preattestation);
+        facts.unmonitored_reason.is_none() && key.policy.kinds.contains(&Kind::Preattestation);
     let remark = match levels_left {
         ..=OBSERVED_LEVELS if is_monitored => "; no other signer seen so far",
         SUSPICIOUS_LEVELS.. => "; if that level is wrong, lower it with `quorate key edit`",

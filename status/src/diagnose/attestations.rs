@@ -259,9 +259,9 @@ fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
     let has_fresh_refusal = facts
         .nodes
         .iter()
-        .flat_map(|node| &node.facts.diagnostics.unsigned)
+        .flat_map(|node| &node.facts.diagnostics.rejections)
         .any(|requests| {
-            requests.asked == key.hash
+            requests.requested_key == key.hash
                 && requests.generation != Some(key.generation)
                 && requests.last.age_s < THREE_LEVELS_S
         });

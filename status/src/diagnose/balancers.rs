@@ -13,8 +13,8 @@ const CHECKS_MIN: u32 = 10;
 
 pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
     // In a cluster that was set up manually, each node may have its own checker, such as a kubelet.
-    // `connect`, the command that updates a baker host, exists only after `quorate setup`.
-    let Some(connect) = &facts.connect else {
+    // The connect command exists only after `quorate setup`.
+    let Some(connect) = &facts.connect_command else {
         return Vec::new();
     };
 
@@ -59,14 +59,14 @@ pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet
     let checked_by = |host: &IpAddr| {
         nodes
             .iter()
-            .filter(|node| node.facts.diagnostics.checks.contains_key(host))
+            .filter(|node| node.facts.diagnostics.health_checks.contains_key(host))
             .map(|node| node.id)
             .collect()
     };
 
     nodes
         .iter()
-        .flat_map(|node| &node.facts.diagnostics.checks)
+        .flat_map(|node| &node.facts.diagnostics.health_checks)
         .filter(|(_, count)| **count >= CHECKS_MIN)
         .map(|(host, _)| (*host, checked_by(host)))
         .collect()

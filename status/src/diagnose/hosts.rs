@@ -63,15 +63,21 @@ fn disk(node: &NodeReport) -> Option<Problem> {
     )
 }
 
-/// Reports a slow link. A node lists a peer as `far` if all recent round trips were too slow.
+/// Reports a slow link.
 fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
     // Both ends measure the link. If they agree, only the one with the lower ID reports it.
-    let peer_reports = peer.id <= node.id && peer.facts.diagnostics.far.contains(&node.id);
-    if !node.facts.diagnostics.far.contains(&peer.id) || peer_reports {
+    let peer_reports =
+        peer.id <= node.id && peer.facts.diagnostics.high_latency_peers.contains(&node.id);
+    if !node.facts.diagnostics.high_latency_peers.contains(&peer.id) || peer_reports {
         return None;
     }
 
-    let rtt_ms = node.facts.diagnostics.trips_ms.get(&peer.id).unwrap_or(&0);
+    let rtt_ms = node
+        .facts
+        .diagnostics
+        .round_trips_ms
+        .get(&peer.id)
+        .unwrap_or(&0);
     let diagnosis = format!(
         "The round trip from {} to {} takes {rtt_ms} ms, so requests can fail",
         node.name, peer.name

@@ -45,7 +45,10 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     // Requests for keys that aren't enrolled haven't been covered yet.
     for requests in facts.rejections() {
         let is_enrolled = requests.generation.is_some();
-        if !is_enrolled && !is_needed(requests.asked) && !has_rival(facts, requests.asked) {
+        if !is_enrolled
+            && !is_needed(requests.requested_key)
+            && !has_rival(facts, requests.requested_key)
+        {
             problems.extend(refusals::diagnose(facts, requests));
         }
     }
@@ -116,7 +119,7 @@ fn no_enabled_key(facts: &Facts) -> Problem {
 
     let problem = Problem::new(Code::NoKey, Severity::Now, "No key is enrolled");
     // Only a cluster that `quorate setup` created has a `connect` command.
-    if facts.connect.is_some() {
+    if facts.connect_command.is_some() {
         return problem.with_command(
             "To finish the setup, run this on the first node",
             "quorate setup",

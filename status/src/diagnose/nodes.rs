@@ -126,7 +126,7 @@ fn no_quorum(facts: &Facts) -> Problem {
         .collect();
     let incompatible: Vec<_> = missing
         .iter()
-        .filter(|node| node.silence == Some(UnreachableReason::OtherVersion))
+        .filter(|node| node.unreachable_reason == Some(UnreachableReason::OtherVersion))
         .map(|node| &node.name)
         .collect();
     if !incompatible.is_empty() {
@@ -311,7 +311,7 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
         format!("quorate invite {name}")
     };
 
-    match node.silence {
+    match node.unreachable_reason {
         Some(UnreachableReason::OtherVersion) => node_problem(
             node,
             Code::OtherVersion,

@@ -24,7 +24,7 @@ const ROUNDING_S: u64 = 2;
 /// some messages. Anything else is dropped once the key signs again.
 pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Problem> {
     let last = &requests.last;
-    let key = requests.asked;
+    let key = requests.requested_key;
 
     // A key's summary explains the wait for its first level, and a competing cluster has its own
     // problem.
@@ -91,7 +91,11 @@ fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
     if requests.in_a_row == 0 {
         return true;
     }
-    let Some((key, kind)) = facts.enrolled.get(&requests.asked).zip(requests.kind) else {
+    let Some((key, kind)) = facts
+        .enrolled
+        .get(&requests.requested_key)
+        .zip(requests.kind)
+    else {
         return false;
     };
 
@@ -135,7 +139,7 @@ fn suggests_new_protocol(facts: &Facts, requests: &RejectionStats) -> bool {
 }
 
 fn conflict(facts: &Facts, requests: &RejectionStats) -> Problem {
-    let key = requests.asked;
+    let key = requests.requested_key;
     let kind = &requests.last.kind;
     let sender = facts.describe_host(&requests.last.sender);
 

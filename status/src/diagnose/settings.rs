@@ -111,7 +111,7 @@ fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
 }
 
 fn chain_not_monitored(facts: &Facts) -> Option<Problem> {
-    let reason = facts.not_watched.as_ref()?;
+    let reason = facts.unmonitored_reason.as_ref()?;
     let is_reported_as_fault = facts
         .reachable_voters()
         .flat_map(NodeReport::faults)
@@ -175,7 +175,7 @@ fn single_node(facts: &Facts) -> Option<Problem> {
         facts.own_name()
     );
     // Only a cluster that `quorate setup` created has a `connect` command.
-    let command = if facts.connect.is_some() {
+    let command = if facts.connect_command.is_some() {
         "quorate setup"
     } else {
         "quorate invite"

@@ -1,8 +1,4 @@
 //! Finds leftovers that undermine threshold keys, by giving one compromised node too much power.
-//!
-//! Nodes report three kinds: a *full key*, which signs without any other node (`whole_keys`); a
-//! share of a split that a newer one has replaced (`retired`); and a share that trusts a client key
-//! that the policy doesn't authorize (`extra_bakers`).
 
 use std::collections::BTreeMap;
 
@@ -13,16 +9,18 @@ use crate::{Code, Facts, NodeDiagnostics, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (key, nodes) in group_nodes(facts, |diagnostics| diagnostics.whole_keys.clone()) {
+    for (key, nodes) in group_nodes(facts, |diagnostics| diagnostics.full_keys.clone()) {
         problems.push(full_key(facts, key, &join_with_and(nodes)));
     }
-    for (key, nodes) in group_nodes(facts, |diagnostics| diagnostics.retired.clone()) {
+    for (key, nodes) in group_nodes(facts, |diagnostics| {
+        diagnostics.keys_with_retired_shares.clone()
+    }) {
         problems.push(retired_share(key, &join_with_and(nodes)));
     }
 
     let extra_clients = group_nodes(facts, |diagnostics| {
         diagnostics
-            .extra_bakers
+            .extra_authorized_keys
             .iter()
             .map(|(key, client)| (*key, client.to_string()))
             .collect()

@@ -1,7 +1,7 @@
 //! The input of the diagnosis: everything that one node knows about its cluster.
 //!
 //! Times are expressed as ages, so nothing here needs a clock. `--json` prints every field that
-//! serde doesn't skip, so those fields can't be renamed or removed.
+//! serde doesn't skip, so their serialized names can't be changed or removed.
 
 mod key;
 mod misses;
@@ -64,7 +64,8 @@ pub struct Facts {
     /// The members of a new cluster on which `quorate cluster bootstrap` still has to run.
     pub bootstrap_on: Vec<Address>,
     /// Why the leader can't detect other signers.
-    pub not_watched: Option<String>,
+    #[serde(rename = "not_watched")]
+    pub unmonitored_reason: Option<String>,
     /// The keys that any member knows to be threshold keys.
     pub shared_keys: BTreeSet<PublicKeyHash>,
     /// Whether this node has just started and some peers have yet to accept it.
@@ -80,13 +81,13 @@ pub struct Facts {
     pub minute_ms: u64,
     /// The command that connects a baker host, if `quorate setup` created this cluster.
     #[serde(skip)]
-    pub connect: Option<String>,
+    pub connect_command: Option<String>,
     /// Whether this node runs under systemd.
     #[serde(skip)]
     pub is_service: bool,
     /// The host that receives the monitoring pings.
     #[serde(skip)]
-    pub heartbeats_to: Option<String>,
+    pub monitoring_ping_host: Option<String>,
     /// The URL of this node's status page.
     #[serde(skip)]
     pub page_url: Option<String>,
@@ -240,9 +241,12 @@ impl Facts {
     pub(crate) fn rejections(&self) -> impl Iterator<Item = &RejectionStats> {
         self.nodes
             .iter()
-            .flat_map(|node| &node.facts.diagnostics.unsigned)
+            .flat_map(|node| &node.facts.diagnostics.rejections)
             .filter(|requests| {
-                let generation = self.enrolled.get(&requests.asked).map(|key| key.generation);
+                let generation = self
+                    .enrolled
+                    .get(&requests.requested_key)
+                    .map(|key| key.generation);
                 generation == requests.generation || requests.last.reason == Reason::Conflict
             })
     }
@@ -252,6 +256,6 @@ impl Facts {
         key: PublicKeyHash,
     ) -> impl Iterator<Item = &RejectionStats> {
         self.rejections()
-            .filter(move |requests| requests.asked == key)
+            .filter(move |requests| requests.requested_key == key)
     }
 }

@@ -37,8 +37,8 @@ pub struct NodeReport {
     pub untrusted_because: Option<String>,
     /// Why the node doesn't trust the observer, or why the last request to it failed.
     pub error: Option<String>,
-    #[serde(default)]
-    pub silence: Option<UnreachableReason>,
+    #[serde(default, rename = "silence")]
+    pub unreachable_reason: Option<UnreachableReason>,
     /// For each enabled key, whether the node can sign with it.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
     /// The keys that the node accesses through an upstream signer.

@@ -23,7 +23,8 @@ pub(crate) struct KeyRow {
     pub(crate) needs_attention: bool,
     /// One sentence for each kind of message that the key has signed.
     pub(crate) last_signed: Vec<String>,
-    pub(crate) strip: Option<LevelHistory>,
+    #[serde(rename = "strip")]
+    pub(crate) history: Option<LevelHistory>,
 }
 
 /// Returns the keys that fit on the page, starting with those that need attention.
@@ -82,7 +83,7 @@ impl KeyRow {
             summary: stats.text.clone(),
             needs_attention,
             last_signed,
-            strip: key.and_then(|key| LevelHistory::new(status, key)),
+            history: key.and_then(|key| LevelHistory::new(status, key)),
         }
     }
 }
@@ -90,7 +91,8 @@ impl KeyRow {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct LevelHistory {
     /// One outcome per level, ending with the head.
-    pub(crate) marks: Vec<LevelOutcome>,
+    #[serde(rename = "marks")]
+    pub(crate) outcomes: Vec<LevelOutcome>,
     head: u32,
     is_head_estimated: bool,
 }
@@ -128,7 +130,7 @@ impl LevelHistory {
         let unseen = u32::try_from(age_s / BLOCK_TIME_S).ok()?.saturating_sub(1);
         let head = highest.get().saturating_add(unseen);
 
-        let marks = (0..HISTORY_LEVELS)
+        let outcomes = (0..HISTORY_LEVELS)
             .rev()
             .map(|depth| match head.checked_sub(depth).and_then(Level::new) {
                 Some(level) if missed.contains(&level) => LevelOutcome::Missed,
@@ -139,7 +141,7 @@ impl LevelHistory {
             })
             .collect();
         Some(Self {
-            marks,
+            outcomes,
             head,
             is_head_estimated: unseen > 0,
         })

@@ -208,7 +208,7 @@ fn latency(status: &Status) -> Option<String> {
     let latency = status
         .nodes
         .iter()
-        .map(|node| node.facts.diagnostics.speed)
+        .map(|node| node.facts.diagnostics.signing_latency)
         .fold(SigningLatency::default(), SigningLatency::merge);
     let average = nodes::milliseconds(latency.total_us.checked_div(latency.signed)?);
     let slowest = nodes::milliseconds(latency.slowest_us);
@@ -228,7 +228,7 @@ fn footer(status: &Status) -> String {
     for (address, name) in status.baker_hosts() {
         footer.push_str(&format!(" Baker host: {name} ({address})."));
     }
-    if let Some(host) = &status.heartbeats_to {
+    if let Some(host) = &status.monitoring_ping_host {
         footer.push_str(&format!(" Monitoring pings go to {host}."));
     }
     if let Some(age_s) = status.backup_age_s {

@@ -117,8 +117,8 @@ pub(super) fn links(nodes: &[NodeReport]) -> Vec<Link> {
 }
 
 fn round_trip(node: &NodeReport, peer: &NodeReport) -> String {
-    let outbound = node.facts.diagnostics.trips_ms.get(&peer.id);
-    let inbound = peer.facts.diagnostics.trips_ms.get(&node.id);
+    let outbound = node.facts.diagnostics.round_trips_ms.get(&peer.id);
+    let inbound = peer.facts.diagnostics.round_trips_ms.get(&node.id);
     match outbound.or(inbound) {
         Some(0) => "<1 ms".to_owned(),
         Some(ms) => format!("{ms} ms"),
@@ -129,7 +129,8 @@ fn round_trip(node: &NodeReport, peer: &NodeReport) -> String {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct BakerRow {
     pub(crate) authorized_key: PublicKeyHash,
-    pub(crate) pace: BakerProgress,
+    #[serde(rename = "pace")]
+    pub(crate) progress: BakerProgress,
 }
 
 /// Returns the redundant bakers, keeping those that lag the most if there are too many.
@@ -144,11 +145,11 @@ pub(super) fn bakers(facts: &Facts) -> Vec<BakerRow> {
         .into_iter()
         .map(|(authorized_key, progress)| BakerRow {
             authorized_key,
-            pace: progress,
+            progress,
         })
         .collect();
     if rows.len() > BAKERS_MAX {
-        rows.sort_by_key(|row| Reverse(row.pace));
+        rows.sort_by_key(|row| Reverse(row.progress));
         rows.truncate(BAKERS_MAX);
     }
     rows

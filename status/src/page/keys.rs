@@ -43,11 +43,11 @@ fn key(key: &KeyRow) -> Markup {
                 span.bad[key.needs_attention] { (with_code(&capitalize(&key.summary))) }
             }
             @if let Some(delegate) = key.delegate { small { "For baker " (delegate) } }
-            @if let Some(history) = &key.strip { (chart(history)) }
+            @if let Some(history) = &key.history { (chart(history)) }
             div.row {
                 small { @for sentence in &key.last_signed { (sentence) " " } }
-                @if let Some(history) = &key.strip {
-                    small { (history.caption(history.marks.len())) }
+                @if let Some(history) = &key.history {
+                    small { (history.caption(history.outcomes.len())) }
                 }
             }
         }
@@ -56,15 +56,18 @@ fn key(key: &KeyRow) -> Markup {
 
 fn chart(history: &LevelHistory) -> Markup {
     let missed = history
-        .marks
+        .outcomes
         .iter()
         .filter(|outcome| **outcome == LevelOutcome::Missed)
         .count();
-    let label = format!("{}, {missed} missed", history.caption(history.marks.len()));
+    let label = format!(
+        "{}, {missed} missed",
+        history.caption(history.outcomes.len())
+    );
 
     html! {
         svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label=(label) {
-            @for outcome in LevelOutcome::ALL { (bars(&history.marks, outcome)) }
+            @for outcome in LevelOutcome::ALL { (bars(&history.outcomes, outcome)) }
         }
     }
 }

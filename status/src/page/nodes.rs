@@ -69,7 +69,7 @@ fn bakers(bakers: &[BakerRow]) -> Markup {
 
 fn baker(baker: &BakerRow, x: f64) -> Markup {
     let key = baker.authorized_key.to_string();
-    let (class, state) = match baker.pace {
+    let (class, state) = match baker.progress {
         BakerProgress::Idle => ("idle", "idle".to_owned()),
         BakerProgress::Active => ("", "active".to_owned()),
         BakerProgress::Behind(levels) => {

@@ -125,7 +125,7 @@ fn keys(out: &mut Layout, overview: &Overview) {
         key(out, row);
     }
 
-    if overview.keys.iter().any(|key| key.strip.is_some()) {
+    if overview.keys.iter().any(|key| key.history.is_some()) {
         let legend =
             LevelOutcome::ALL.map(|outcome| format!("{} {}", glyph(outcome).0, outcome.label()));
         out.paragraph(INDENT, &legend.join("  "), DIM);
@@ -154,7 +154,7 @@ fn key(out: &mut Layout, key: &KeyRow) {
         out.paragraph(INDENT, sentence, PLAIN);
     }
 
-    if let Some(levels) = &key.strip {
+    if let Some(levels) = &key.history {
         level_history(out, levels);
     }
 }
@@ -162,8 +162,8 @@ fn key(out: &mut Layout, key: &KeyRow) {
 fn level_history(out: &mut Layout, history: &LevelHistory) {
     let room = out.width().saturating_sub(INDENT.len()).min(OUTCOMES_MAX);
     let (_, outcomes) = history
-        .marks
-        .split_at(history.marks.len().saturating_sub(room));
+        .outcomes
+        .split_at(history.outcomes.len().saturating_sub(room));
 
     let mut spans = vec![Span::plain(INDENT)];
     for run in outcomes.chunk_by(PartialEq::eq) {

@@ -87,17 +87,17 @@ pub(crate) fn healthy(size: u8) -> Facts {
             ("octez_node", "mainnet"),
         ];
         let diagnostics = NodeDiagnostics {
-            checks: [([10, 0, 0, 10].into(), 500)].into(),
+            health_checks: [([10, 0, 0, 10].into(), 500)].into(),
             settings: settings
                 .map(|(name, mark)| (name.to_owned(), mark.to_owned()))
                 .into(),
-            speed: SigningLatency {
+            signing_latency: SigningLatency {
                 signed: 400,
                 total_us: 8_400_000,
                 slowest_us: 140_000,
             },
             fsync_us: Some(400 * u64::from(number)),
-            trips_ms: (1..=5)
+            round_trips_ms: (1..=5)
                 .map(|other| (NodeId(other), 9 * other * u64::from(number)))
                 .collect(),
             ..NodeDiagnostics::default()
@@ -120,7 +120,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             hello_ms: (number != 2).then_some(120),
             untrusted_because: None,
             error: None,
-            silence: None,
+            unreachable_reason: None,
             can_sign: [(hash(0), true)].into(),
             drill_age_s: None,
             device_keys: [].into(),
@@ -152,7 +152,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
         minute_ms: 60_000,
         page_url: Some("http://10.0.0.2:7201/".to_owned()),
         log_format: Some(2),
-        connect: Some("quorate connect 10.0.0.1".to_owned()),
+        connect_command: Some("quorate connect 10.0.0.1".to_owned()),
         ..Facts::default()
     }
 }
@@ -219,7 +219,7 @@ pub(crate) fn refuse<'a>(
     count: u32,
     text: &str,
 ) -> &'a mut RejectionStats {
-    let rejections = &mut facts.nodes[0].facts.diagnostics.unsigned;
+    let rejections = &mut facts.nodes[0].facts.diagnostics.rejections;
     rejections.push(RejectionStats {
         last: RejectedRequest {
             reason,
@@ -230,7 +230,7 @@ pub(crate) fn refuse<'a>(
             count: count.into(),
             age_s: 3,
         },
-        asked: hash(0),
+        requested_key: hash(0),
         generation: Some(1),
         kind: Some(Kind::Attestation),
         in_a_row: count.into(),

@@ -79,8 +79,8 @@ fn control_characters_from_outside_are_escaped() {
     silent(&mut facts, 360);
     refuse(&mut facts, Reason::KindNotAllowed, 60, hostile);
     dead(&mut facts, 3).name = hostile.to_owned();
-    facts.nodes[1].facts.diagnostics.checks.clear();
-    facts.connect = Some(hostile.to_owned());
+    facts.nodes[1].facts.diagnostics.health_checks.clear();
+    facts.connect_command = Some(hostile.to_owned());
     facts.page_url = Some(hostile.to_owned());
     facts.member = hostile.to_owned();
 
@@ -235,12 +235,12 @@ fn a_baker_host_is_named_together_with_its_address() {
     let address = *facts.nodes[0]
         .facts
         .diagnostics
-        .checks
+        .health_checks
         .keys()
         .next()
         .unwrap();
     facts.nodes[0].facts.diagnostics.host_names = [(address, "oven".parse().unwrap())].into();
-    facts.nodes[1].facts.diagnostics.checks.clear();
+    facts.nodes[1].facts.diagnostics.health_checks.clear();
 
     let text = plain_text(&Status::new(facts), 200, false);
     for context in ["The load balancer on", "Baker host:"] {

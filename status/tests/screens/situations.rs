@@ -139,7 +139,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         });
     }),
     ("reinstalled node", |facts| {
-        dead(facts, 3).silence = Some(UnreachableReason::OtherNode)
+        dead(facts, 3).unreachable_reason = Some(UnreachableReason::OtherNode)
     }),
     ("new node that never came", |facts| {
         let node = dead(facts, 3);
@@ -155,11 +155,11 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.leader = None;
     }),
     ("one node of another version", |facts| {
-        dead(facts, 3).silence = Some(UnreachableReason::OtherVersion)
+        dead(facts, 3).unreachable_reason = Some(UnreachableReason::OtherVersion)
     }),
     ("two nodes of another version", |facts| {
         for id in [1, 3] {
-            dead(facts, id).silence = Some(UnreachableReason::OtherVersion);
+            dead(facts, id).unreachable_reason = Some(UnreachableReason::OtherVersion);
         }
     }),
     ("restored node", |facts| {
@@ -168,7 +168,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("new address", |facts| {
         let node = &mut degraded(facts, 3).facts;
         node.diagnostics.faults = vec![Fault::AddressGone];
-        node.diagnostics.checks.clear();
+        node.diagnostics.health_checks.clear();
         node.stuck = Some(StuckReason::Behind);
         facts.nodes[0].facts.unreachable.insert(NodeId(3));
     }),
@@ -309,7 +309,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("quorum has just returned", |facts| {
         past_outage(the_key(facts), 6, 4);
         refuse(facts, Reason::Timeout, 1, "timed out").last.age_s = 54;
-        facts.nodes[0].facts.diagnostics.unsigned[0].levels = [level(HEAD - 9)].into();
+        facts.nodes[0].facts.diagnostics.rejections[0].levels = [level(HEAD - 9)].into();
     }),
     ("deactivated", |facts| {
         silent(facts, 9000);
@@ -368,22 +368,22 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.nodes[0]
             .facts
             .diagnostics
-            .checks
+            .health_checks
             .insert([10, 0, 0, 77].into(), 50);
     }),
     ("whole keys beside shares", |facts| {
         facts.shared_keys = [hash(1)].into();
         for node in &mut facts.nodes {
-            node.facts.diagnostics.whole_keys = vec![hash(0), hash(2)];
+            node.facts.diagnostics.full_keys = vec![hash(0), hash(2)];
         }
-        facts.nodes[1].facts.diagnostics.whole_keys.push(hash(1));
+        facts.nodes[1].facts.diagnostics.full_keys.push(hash(1));
     }),
     ("retired share and old request key", |facts| {
         let baker = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
             .parse()
             .unwrap();
-        facts.nodes[0].facts.diagnostics.extra_bakers = vec![(hash(0), baker)];
-        facts.nodes[2].facts.diagnostics.retired = vec![hash(0)];
+        facts.nodes[0].facts.diagnostics.extra_authorized_keys = vec![(hash(0), baker)];
+        facts.nodes[2].facts.diagnostics.keys_with_retired_shares = vec![hash(0)];
     }),
     ("conflict of a shared key", |facts| {
         facts.shared_keys = [hash(0)].into();
@@ -399,7 +399,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("balancer knows one node", |facts| {
         for node in &mut facts.nodes[1..] {
-            node.facts.diagnostics.checks.clear();
+            node.facts.diagnostics.health_checks.clear();
         }
     }),
     ("certificate ends today", |facts| certificate(facts, 20)),
@@ -411,12 +411,12 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.nodes[2].facts.disk = DiskHealth::AlmostFull;
     }),
     ("far node", |facts| {
-        facts.nodes[0].facts.diagnostics.far = [NodeId(3)].into();
-        facts.nodes[2].facts.diagnostics.far = [NodeId(1)].into();
+        facts.nodes[0].facts.diagnostics.high_latency_peers = [NodeId(3)].into();
+        facts.nodes[2].facts.diagnostics.high_latency_peers = [NodeId(1)].into();
         facts.nodes[0]
             .facts
             .diagnostics
-            .trips_ms
+            .round_trips_ms
             .insert(NodeId(3), 450);
     }),
     ("battery and clock", |facts| {
@@ -431,11 +431,11 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         for node in &mut facts.nodes {
             node.facts.diagnostics.faults.push(fault.clone());
         }
-        facts.not_watched = Some("the octez-node is not synced".to_owned());
+        facts.unmonitored_reason = Some("the octez-node is not synced".to_owned());
     }),
     ("no octez-node", |facts| {
         set_all(facts, "octez_node", "");
-        facts.not_watched = Some("the leader has none".to_owned())
+        facts.unmonitored_reason = Some("the leader has none".to_owned())
     }),
     ("settings differ", |facts| {
         facts.nodes[2].facts.diagnostics.settings.extend([

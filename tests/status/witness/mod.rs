@@ -326,7 +326,7 @@ async fn a_cluster_warns_when_it_cannot_detect_other_signers_r24() {
             let block_time = std::time::Duration::from_millis(90);
             tokio::time::sleep(block_time).await;
 
-            let reason = bakery.status(1, |_| true).await.facts.not_watched;
+            let reason = bakery.status(1, |_| true).await.facts.unmonitored_reason;
             let warns = reason
                 .as_ref()
                 .is_some_and(|reason| reason.contains("with a mempool"));

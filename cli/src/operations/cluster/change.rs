@@ -265,7 +265,7 @@ impl PendingChange {
 
 fn diagnose_unreachable(status: &Status, node: &NodeReport) -> String {
     let description = describe(node);
-    if node.silence == Some(UnreachableReason::Stranger) {
+    if node.unreachable_reason == Some(UnreachableReason::Stranger) {
         return format!(
             "{description} does not know this cluster. {}",
             unknown_members_fix(status, node)
