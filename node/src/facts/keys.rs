@@ -154,7 +154,7 @@ pub(crate) fn granted_watermarks<'a>(
 ) -> impl Iterator<Item = (ChainId, Kind, Level, u64)> {
     key.watermarks
         .iter()
-        .filter(|(_, watermark)| watermark.granted().0.is_some())
+        .filter(|(_, watermark)| watermark.granted_digest().is_some())
         .map(move |(&(chain, kind), watermark)| {
             // Snapshots don't store grant times, so fall back on the watermark's own timestamp.
             let at_s = state

@@ -59,6 +59,7 @@ use crate::peers::tls_transport::TlsTransport;
 use crate::run::audit::{AuditFile, reopen_audit};
 use crate::run::power::PowerGauges;
 use crate::sign::chain_head::ChainHead;
+use crate::witness::OctezMempool;
 pub use capabilities::watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
@@ -353,7 +354,10 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
             head.clone()
                 .watch(node.clone(), times.clone(), metrics, faults),
         );
-        let mempool = (node.clone(), head.clone());
+        let mempool = OctezMempool {
+            node: node.clone(),
+            cached_head: head.clone(),
+        };
         tasks.spawn(
             witness
                 .clone()

@@ -198,7 +198,7 @@ impl<'a> Counter<'a> {
         let period = tally.period;
         let now_s = self.cluster.now().as_secs();
         let missed = tracker.check(node, tally, key, now_s).await;
-        self.witness.0.missed.count(key.hash, missed);
+        self.witness.shared.missed.count(key.hash, missed);
 
         if poll.is_some() {
             tracker.finish_minute(tally);
@@ -227,7 +227,14 @@ impl<'a> Counter<'a> {
             blocks: state.granted_levels(hash, chain, Kind::Block),
         };
 
-        let known = self.witness.0.records.lock().tallies.get(&hash).cloned();
+        let known = self
+            .witness
+            .shared
+            .records
+            .lock()
+            .tallies
+            .get(&hash)
+            .cloned();
         // A tally for a different chain starts over, but keeps the version so that it supersedes
         // the peers' copies.
         let version = match known {
@@ -238,11 +245,10 @@ impl<'a> Counter<'a> {
 
         // Tallies live in memory, so a key that signed before this process started has lost counts.
         // `chains_at_s`, the last change to the key's chains, stands in for when it began signing.
-        // `granted().0` is the digest of the granted message, which a merely closed level lacks.
         let has_signed = key
             .watermarks
             .values()
-            .any(|watermark| watermark.granted().0.is_some());
+            .any(|watermark| watermark.granted_digest().is_some());
         let is_partial = has_signed && key.chains_at_s < self.started_s;
         let tally = Tally {
             version,
@@ -255,7 +261,7 @@ impl<'a> Counter<'a> {
         tally.version = tally.version.saturating_add(1);
 
         // A newer copy may have arrived from a peer while we were waiting for octez-node.
-        let tallies = &mut self.witness.0.records.lock().tallies;
+        let tallies = &mut self.witness.shared.records.lock().tallies;
         if tallies
             .get(&hash)
             .is_none_or(|current| current.version <= tally.version)
@@ -270,7 +276,7 @@ impl<'a> Counter<'a> {
 fn highest_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
     key.watermarks
         .get(&(chain, Kind::Attestation))
-        .filter(|watermark| watermark.granted().0.is_some())
+        .filter(|watermark| watermark.granted_digest().is_some())
         .map(|watermark| watermark.level_round)
         .or_else(|| key.highest_watermark(chain))
         .map(|highest| highest.level)

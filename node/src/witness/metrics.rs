@@ -54,7 +54,7 @@ impl Collector for WitnessMetrics {
         let levels = ByKey::<Gauge>::default();
         let denounced = ByKey::<Gauge>::default();
         for (hash, key) in &replica.state().keys {
-            witness.0.missed.count(*hash, 0);
+            witness.shared.missed.count(*hash, 0);
 
             let proof = records.other_signer_proof(*hash, key);
             let level = proof.map_or(0, |proof| proof.level.get());
@@ -75,7 +75,7 @@ impl Collector for WitnessMetrics {
         encode("denunciations", help, &denounced)?;
 
         let help = "Attestations that the chain counts as missed; only the leader counts";
-        encode("missed_attestations", help, &witness.0.missed.0)?;
+        encode("missed_attestations", help, &witness.shared.missed.0)?;
 
         let help = "1 if this node is the leader and cannot detect other signers";
         let unmonitored = ConstGauge::new(i64::from(witness.unmonitored_reason().is_some()));

@@ -41,6 +41,14 @@ use crate::octez_node::OctezNode;
 /// How many blocks to search for new misses. This covers a minute on Mainnet.
 const SEARCH_DEPTH: usize = 12;
 
+/// How many witness intervals a key must be quiet before an extra check. This is just under two, so
+/// that timer jitter can't postpone the check by a whole tick.
+const QUIET_INTERVALS: f64 = 1.9;
+
+/// A head that is unchanged for this many witness intervals has stalled. By default, that is
+/// 17.5 s, or about three levels.
+const STALL_INTERVALS: f64 = 3.5;
+
 /// The leader's polling state for one key.
 pub(super) struct MissTracker {
     highest_level: Option<Level>,
@@ -51,9 +59,14 @@ pub(super) struct MissTracker {
     /// Whether new misses could belong to the key's observation period.
     may_be_observation_period: bool,
     missed_this_minute: u32,
-    /// The last head that `detect_stall` saw, and when it first saw that level.
-    head: Option<(Level, Instant)>,
+    last_head: Option<SeenHead>,
     head_read_at: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct SeenHead {
+    level: Level,
+    first_seen_at: Instant,
 }
 
 impl MissTracker {
@@ -64,7 +77,7 @@ impl MissTracker {
             has_failed: false,
             may_be_observation_period: false,
             missed_this_minute: 0,
-            head: None,
+            last_head: None,
             head_read_at: Instant::now(),
         }
     }
@@ -86,8 +99,7 @@ impl MissTracker {
 
     /// Returns whether the key has been quiet long enough for a check between the regular polls.
     pub(super) fn is_due(&self, witness_interval: Duration) -> bool {
-        // Just under two intervals, so that timer jitter can't postpone the check by a whole tick.
-        !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(1.9)
+        !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(QUIET_INTERVALS)
     }
 
     /// Records whether the head has stopped advancing. A stalled octez-node still claims to be
@@ -99,11 +111,11 @@ impl MissTracker {
         polled_head: Option<Level>,
         witness_interval: Duration,
     ) {
-        // A head that is unchanged for about three levels has stalled. The same time spaces out our
-        // requests: at 17.5 s, only alternate checks of a quiet key read the head. Doing so in all
-        // of them would cost over 2 MB a day.
-        let patience = witness_interval.mul_f64(3.5);
-        let should_read = tally.missed.is_some() && self.head_read_at.elapsed() >= patience;
+        let stall_timeout = witness_interval.mul_f64(STALL_INTERVALS);
+
+        // The timeout also spaces out our requests, so that only alternate checks of a quiet key
+        // read the head. Doing so in all of them would cost over 2 MB a day.
+        let should_read = tally.missed.is_some() && self.head_read_at.elapsed() >= stall_timeout;
         let head = if polled_head.is_none() && should_read {
             node.cycle_position()
                 .await
@@ -117,17 +129,18 @@ impl MissTracker {
         };
 
         self.head_read_at = Instant::now();
-        match self.head {
-            Some((previous, seen_at)) if previous == head => {
-                tally.is_stalled |= seen_at.elapsed() >= patience;
+        // A new leader keeps its predecessor's verdict until it has two heads to compare.
+        if let Some(previous) = self.last_head {
+            if previous.level == head {
+                tally.is_stalled |= previous.first_seen_at.elapsed() >= stall_timeout;
+                return;
             }
-            Some(_) => {
-                tally.is_stalled = false;
-                self.head = Some((head, self.head_read_at));
-            }
-            // A new leader keeps its predecessor's verdict until it has two heads to compare.
-            None => self.head = Some((head, self.head_read_at)),
+            tally.is_stalled = false;
         }
+        self.last_head = Some(SeenHead {
+            level: head,
+            first_seen_at: self.head_read_at,
+        });
     }
 
     /// Updates the tally's misses, and returns the number of new ones that weren't intended.
@@ -140,13 +153,7 @@ impl MissTracker {
     ) -> u32 {
         self.quiet_since = Instant::now();
 
-        // The chain counts misses per delegate, so they only apply to its active consensus key.
-        let is_active = key.is_expected_to_bake
-            && tally
-                .registration
-                .as_ref()
-                .is_none_or(|delegate| delegate.signs_with(key.hash));
-        let Some(delegate) = tally.delegate_address.filter(|_| is_active) else {
+        let Some(delegate) = active_delegate(tally, key) else {
             tally.missed = None;
             tally.recent_misses = RecentMisses::default();
             return 0;
@@ -168,6 +175,20 @@ impl MissTracker {
     pub(super) fn finish_minute(&mut self, tally: &mut Tally) {
         tally.update_miss_streak(std::mem::take(&mut self.missed_this_minute));
     }
+}
+
+/// Returns the delegate for which this key is the active consensus key. The chain counts misses per
+/// delegate, so they say nothing about its other keys.
+fn active_delegate(tally: &Tally, key: &KeyActivity) -> Option<PublicKeyHash> {
+    if !key.is_expected_to_bake {
+        return None;
+    }
+    if let Some(registration) = &tally.registration
+        && !registration.signs_with(key.hash)
+    {
+        return None;
+    }
+    tally.delegate_address
 }
 
 /// Returns the number of new misses, or `None` if octez-node gave no usable response.
@@ -203,7 +224,8 @@ async fn refresh_misses(
         return Some(0);
     }
 
-    let mut levels = locate_misses(node, delegate, head, count.saturating_sub(new_misses)).await;
+    let previous_count = count.saturating_sub(new_misses);
+    let mut levels = locate_misses(node, delegate, head, previous_count).await;
     // A partial search counts as exact, because it finds the newest misses first, and the status
     // compares the newest miss with the key's last attestation. Older misses remain in the count,
     // but their levels go unlisted.
@@ -214,7 +236,7 @@ async fn refresh_misses(
     }
 
     // Drop the observation period only now, so that its misses don't look like a failed search.
-    levels.retain(|level| Some(*level) >= key.first_level);
+    levels.retain(|level| key.first_level.is_none_or(|first| *level >= first));
     tally.recent_misses.record(levels, is_exact);
     Some(new_misses)
 }
@@ -239,7 +261,7 @@ async fn locate_misses(
         };
 
         // `next_count` is the count at `level + 1`, the block that records a miss at `level`.
-        if next_count > Some(count) {
+        if next_count.is_some_and(|next_count| next_count > count) {
             missed.push(level);
         }
         if count <= known {

@@ -25,13 +25,16 @@ use rules::state::State;
 
 use crate::hello::WitnessRecords;
 pub use watching::Mempool;
+pub(crate) use watching::OctezMempool;
 
 /// A shared handle to the chain monitor's state.
 #[derive(Clone, Debug, Default)]
-pub struct Witness(Arc<Inner>);
+pub struct Witness {
+    shared: Arc<Shared>,
+}
 
 #[derive(Debug, Default)]
-struct Inner {
+struct Shared {
     records: Mutex<WitnessRecords>,
     /// Why this node can't detect other signers, if it is the leader.
     unmonitored_reason: Mutex<Option<String>>,
@@ -41,12 +44,12 @@ struct Inner {
 impl Witness {
     /// Returns a copy of the records.
     pub(crate) fn records(&self) -> WitnessRecords {
-        self.0.records.lock().clone()
+        self.shared.records.lock().clone()
     }
 
     /// Adopts any newer records, and drops proofs for keys that an operator has since changed.
     pub(crate) fn merge(&self, other: WitnessRecords, state: &State) {
-        let mut own = self.0.records.lock();
+        let mut own = self.shared.records.lock();
         for (key, proof) in other.findings {
             let known = own.findings.get(&key);
             if known.is_none_or(|known| known.generation < proof.generation) {
@@ -70,6 +73,6 @@ impl Witness {
 
     /// Returns why this node can't detect other signers, if it is the leader.
     pub(crate) fn unmonitored_reason(&self) -> Option<String> {
-        self.0.unmonitored_reason.lock().clone()
+        self.shared.unmonitored_reason.lock().clone()
     }
 }

@@ -51,6 +51,22 @@ pub(super) struct CycleCache {
     minutes_to_refresh: u32,
 }
 
+impl CycleCache {
+    /// Counts the timers down by a minute, and forgets everything if a new cycle has begun.
+    fn start_minute(&mut self, cycle: u32) {
+        if self.cycle != cycle {
+            *self = Self {
+                cycle,
+                ..Self::default()
+            };
+        }
+
+        self.minutes_to_delegate_search = self.minutes_to_delegate_search.saturating_sub(1);
+        self.minutes_to_rights_retry = self.minutes_to_rights_retry.saturating_sub(1);
+        self.minutes_to_refresh = self.minutes_to_refresh.saturating_sub(1);
+    }
+}
+
 /// The context that all keys share during one poll.
 pub(super) struct Poll<'a> {
     pub(super) node: &'a OctezNode,
@@ -85,15 +101,7 @@ impl Poll<'_> {
             return true;
         }
 
-        if cache.cycle != cycle {
-            *cache = CycleCache {
-                cycle,
-                ..CycleCache::default()
-            };
-        }
-        cache.minutes_to_delegate_search = cache.minutes_to_delegate_search.saturating_sub(1);
-        cache.minutes_to_rights_retry = cache.minutes_to_rights_retry.saturating_sub(1);
-        cache.minutes_to_refresh = cache.minutes_to_refresh.saturating_sub(1);
+        cache.start_minute(cycle);
 
         // The delegate is looked up anew in each cycle, when consensus keys can change. The tally
         // keeps the previous answer until that succeeds.

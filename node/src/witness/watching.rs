@@ -61,24 +61,33 @@ pub trait Mempool: Sync {
     ) -> impl Future<Output = Result<Vec<MempoolPreattestation>, String>> + Send;
 }
 
-impl Mempool for (OctezNode, ChainHead) {
+/// The mempool of the configured octez-node.
+pub(crate) struct OctezMempool {
+    pub(crate) node: OctezNode,
+    pub(crate) cached_head: ChainHead,
+}
+
+impl Mempool for OctezMempool {
     fn chain(&self) -> ChainId {
-        self.0.chain()
+        self.node.chain()
     }
 
     fn level(&self) -> Option<Level> {
-        self.1.level()
+        self.cached_head.level()
     }
 
     async fn head(&self) -> Result<(Level, Duration), String> {
-        self.0.head_and_age().await.map_err(|error| error.message)
+        self.node
+            .head_and_age()
+            .await
+            .map_err(|error| error.message)
     }
 
     async fn preattestations(
         &self,
         key: PublicKeyHash,
     ) -> Result<Vec<MempoolPreattestation>, String> {
-        self.0
+        self.node
             .mempool_preattestations(key)
             .await
             .map_err(|error| error.message)
@@ -94,7 +103,7 @@ impl Witness {
             ticks.tick().await;
             let is_leader = cluster.view().borrow().is_leader;
             let Some(replica) = cluster.replica().filter(|_| is_leader) else {
-                *self.0.unmonitored_reason.lock() = None;
+                *self.shared.unmonitored_reason.lock() = None;
                 continue;
             };
 
@@ -150,7 +159,8 @@ impl Witness {
             reason.get_or_insert_with(|| "the octez-node is not synced".to_owned());
         }
 
-        let previous = std::mem::replace(&mut *self.0.unmonitored_reason.lock(), reason.clone());
+        let previous =
+            std::mem::replace(&mut *self.shared.unmonitored_reason.lock(), reason.clone());
         if previous.is_none()
             && let Some(reason) = reason
         {
@@ -217,17 +227,21 @@ impl Witness {
         );
 
         // Record the proof first, because the command can commit even if we never get a reply.
-        self.0.records.lock().findings.insert(hash, proof);
-        let disable = OperatorCommand::Disable {
-            key: hash,
-            generation,
-        };
-        let committed = cluster.propose(disable, after(times.operator_deadline));
-        match committed.await.map(|committed| committed.outcome) {
-            Ok(ApplyOutcome::Applied { .. }) => {}
-            outcome => tracing::error!(key = %hash, ?outcome, "the key may not be disabled yet"),
-        }
+        self.shared.records.lock().findings.insert(hash, proof);
+        disable_key(hash, generation, cluster, times).await;
         Some(())
+    }
+}
+
+async fn disable_key(hash: PublicKeyHash, generation: u64, cluster: &Cluster, times: &Times) {
+    let disable = OperatorCommand::Disable {
+        key: hash,
+        generation,
+    };
+    let committed = cluster.propose(disable, after(times.operator_deadline));
+    match committed.await.map(|committed| committed.outcome) {
+        Ok(ApplyOutcome::Applied { .. }) => {}
+        outcome => tracing::error!(key = %hash, ?outcome, "the key may not be disabled yet"),
     }
 }
 
@@ -338,21 +352,11 @@ impl KeyWatch {
             return None;
         }
 
-        let watermark = rule::watermark(&key, mempool.chain());
-        let current = watermark.map(|watermark| watermark.level_round);
-        // `granted().0` is the granted message's digest, which a merely closed level lacks.
-        let is_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
-        let is_signing = is_granted && current != self.watermark;
-        self.watermark = current;
+        let is_signing = self.record_interval(&key, mempool.chain());
 
-        self.intervals_since_slow_poll = self.intervals_since_slow_poll.saturating_add(1);
-        self.quiet_intervals = if is_signing {
-            0
-        } else {
-            self.quiet_intervals.saturating_add(1)
-        };
         // Polling a key that is signing mainly tests the mempool: it should show our own message.
-        if is_signing || self.quiet_intervals > UNUSED_INTERVALS {
+        let is_unused = self.quiet_intervals > UNUSED_INTERVALS;
+        if is_signing || is_unused {
             if self.intervals_since_slow_poll < WITNESS_POLLS_PER_MINUTE {
                 return None;
             }
@@ -374,6 +378,24 @@ impl KeyWatch {
             self.unseen_polls = 0;
         }
         Some(pending)
+    }
+
+    /// Counts one interval, and returns whether a preattestation was granted during it.
+    fn record_interval(&mut self, key: &EnrolledKey, chain: ChainId) -> bool {
+        let watermark = rule::watermark(key, chain);
+        let current = watermark.map(|watermark| watermark.level_round);
+        // Closing levels also raises the watermark, but signs nothing.
+        let is_granted = watermark.is_some_and(|watermark| watermark.granted_digest().is_some());
+        let is_signing = is_granted && current != self.watermark;
+        self.watermark = current;
+
+        self.intervals_since_slow_poll = self.intervals_since_slow_poll.saturating_add(1);
+        self.quiet_intervals = if is_signing {
+            0
+        } else {
+            self.quiet_intervals.saturating_add(1)
+        };
+        is_signing
     }
 
     fn find_proof(

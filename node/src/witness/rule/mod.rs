@@ -38,7 +38,7 @@ pub(super) fn watermark(key: &EnrolledKey, chain: ChainId) -> Option<&HighWaterm
 /// Returns whether this is the last preattestation that the cluster has granted.
 pub(super) fn is_last_granted(key: &EnrolledKey, message: &ConsensusMessage) -> bool {
     watermark(key, message.chain())
-        .is_some_and(|watermark| watermark.granted().0 == Some(message.digest()))
+        .is_some_and(|watermark| watermark.granted_digest() == Some(message.digest()))
 }
 
 /// Returns a preattestation that only another signer can have produced.
