@@ -37,9 +37,9 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         if let Some(state) = &state
             && let Some(key) = enrolled
         {
-            for (chain, .., age_s) in granted_watermarks(state, (hash, key), now_s) {
-                if age_s < ACTIVE_WINDOW_S {
-                    active_chains.insert(chain);
+            for grant in granted_watermarks(state, hash, key, now_s) {
+                if grant.age_s < ACTIVE_WINDOW_S {
+                    active_chains.insert(grant.chain);
                 }
             }
         }

@@ -92,6 +92,25 @@ impl DiagnosticsState {
             checks.host_name = Some(name);
         }
     }
+
+    fn forget_idle_clients(&mut self) {
+        self.checks
+            .retain(|_, checks| checks.last_at.elapsed() < CLIENT_EXPIRY);
+    }
+
+    fn health_check_counts(&self) -> BTreeMap<IpAddr, u32> {
+        self.checks
+            .iter()
+            .map(|(client, checks)| (*client, checks.count))
+            .collect()
+    }
+
+    fn host_names(&self) -> BTreeMap<IpAddr, NodeName> {
+        self.checks
+            .iter()
+            .filter_map(|(client, checks)| Some((*client, checks.host_name.clone()?)))
+            .collect()
+    }
 }
 
 impl Observer {
@@ -188,9 +207,7 @@ impl Observer {
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
-        state
-            .checks
-            .retain(|_, checks| checks.last_at.elapsed() < CLIENT_EXPIRY);
+        state.forget_idle_clients();
 
         let measured_peers = view
             .peers
@@ -198,16 +215,8 @@ impl Observer {
             .filter(|(_, peer)| peer.last_rtt().is_some());
         NodeDiagnostics {
             name: self.config.name.clone(),
-            health_checks: state
-                .checks
-                .iter()
-                .map(|(client, checks)| (*client, checks.count))
-                .collect(),
-            host_names: state
-                .checks
-                .iter()
-                .filter_map(|(client, checks)| Some((*client, checks.host_name.clone()?)))
-                .collect(),
+            health_checks: state.health_check_counts(),
+            host_names: state.host_names(),
             settings: self.config.common_settings(),
             is_scraped: state
                 .scraped_at

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateRef;
 use rules::state::{Chains, EnrolledKey};
-use status::KeyFacts;
+use status::{Delegate, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
 use crate::hello::WitnessRecords;
+use crate::hello::tally::{MissedAttestations, Tally};
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
@@ -49,53 +50,19 @@ impl Sources<'_> {
         let tally = self.records.tallies.get(&hash);
 
         // Oldest first, so that the newest signature of each kind wins if there are several chains.
-        let mut signed: Vec<_> = granted_watermarks(self.state, (hash, key), self.now_s).collect();
-        signed.sort_by_key(|(.., age_s)| Reverse(*age_s));
+        let mut grants: Vec<_> = granted_watermarks(self.state, hash, key, self.now_s).collect();
+        grants.sort_by_key(|grant| Reverse(grant.age_s));
 
-        let last_signed_chain = signed.last().map(|(chain, ..)| *chain);
-        let listed_chain = match &key.policy.chains {
-            Chains::Listed(chains) => chains.keys().next().copied(),
-            Chains::Any { .. } => None,
-        };
         // Most facts describe a single chain, preferably the monitored one.
+        let last_signed_chain = grants.last().map(|grant| grant.chain);
         let chain = tally
             .map(|tally| tally.chain)
             .or(last_signed_chain)
-            .or(listed_chain);
-
-        let signed_on_chain: BTreeMap<_, _> = signed
-            .iter()
-            .filter(|(signed_chain, ..)| Some(*signed_chain) == chain)
-            .map(|&(_, kind, level, age_s)| (kind, (level, age_s)))
-            .collect();
-        let signs_elsewhere = signed_on_chain.len() < signed.len();
-        // A key that is merely allowed on the monitored chain isn't expected to attest there.
-        let is_used_on_chain = !signed_on_chain.is_empty()
-            || tally.is_some_and(|tally| tally.delegate_address.is_some());
-
+            .or_else(|| first_listed_chain(key));
         let granted_levels = |kind| match chain {
             Some(chain) => self.state.granted_levels(hash, chain, kind),
             None => Vec::new(),
         };
-        // If no baker has used that chain, show the bakers of the one that was signed for last.
-        let last_level_by_baker = [chain, last_signed_chain]
-            .into_iter()
-            .flatten()
-            .map(|chain| baker_levels(key, chain))
-            .find(|levels| !levels.is_empty())
-            .unwrap_or_default();
-
-        let blocks = tally.map_or(0, |tally| tally.blocks.count);
-        let missed = tally
-            .and_then(|tally| tally.missed)
-            .filter(|missed| self.is_current(missed.at_s));
-        // While octez-node's head is stalled, an unchanged miss count isn't a successful check.
-        let is_stalled = tally.is_some_and(|tally| tally.is_stalled);
-        let delegate = tally.and_then(|tally| {
-            let mut delegate = tally.registration.clone()?;
-            delegate.is_deactivated &= self.is_current(tally.head_at_s);
-            Some(delegate)
-        });
 
         KeyFacts {
             hash,
@@ -106,22 +73,20 @@ impl Sources<'_> {
             chain,
             first_level: chain.and_then(|chain| unreached_first_level(key, chain)),
             head: tally.and_then(|tally| Some((tally.head?, self.age_s(tally.head_at_s)))),
-            last_signed: signed
-                .into_iter()
-                .map(|(_, kind, level, age_s)| (kind, (level, age_s)))
-                .collect(),
-            signed_on_chain: (signs_elsewhere && is_used_on_chain).then_some(signed_on_chain),
+            last_signed: last_signed_by_kind(grants.iter()),
+            signed_on_chain: signed_on_chain(&grants, chain, tally),
             attested_levels: granted_levels(Kind::Attestation),
             baked_levels: granted_levels(Kind::Block),
-            last_level_by_baker,
+            last_level_by_baker: last_level_by_baker(key, chain, last_signed_chain),
             attestations: tally.map_or(0, |tally| tally.attestations.count),
-            blocks,
-            blocks_due: tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks)),
+            blocks: tally.map_or(0, |tally| tally.blocks.count),
+            blocks_due: tally
+                .and_then(|tally| tally.blocks_missed?.checked_add(tally.blocks.count)),
             has_incomplete_counts: tally.is_some_and(|tally| tally.is_partial),
-            missed_attestations: missed.map(|missed| missed.levels),
-            miss_check_age_s: missed
-                .filter(|_| !is_stalled)
-                .map(|missed| self.age_s(missed.at_s)),
+            missed_attestations: tally
+                .and_then(|tally| self.current_misses(tally))
+                .map(|missed| missed.levels),
+            miss_check_age_s: tally.and_then(|tally| self.miss_check_age_s(tally)),
             recent_misses: tally
                 .map(|tally| tally.recent_misses.clone())
                 .unwrap_or_default(),
@@ -132,9 +97,30 @@ impl Sources<'_> {
                 .records
                 .other_signer_proof(hash, key)
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
-            delegate,
+            delegate: tally.and_then(|tally| self.delegate(tally)),
             upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
         }
+    }
+
+    fn current_misses(&self, tally: &Tally) -> Option<MissedAttestations> {
+        tally.missed.filter(|missed| self.is_current(missed.at_s))
+    }
+
+    fn miss_check_age_s(&self, tally: &Tally) -> Option<u64> {
+        // While octez-node's head is stalled, an unchanged miss count isn't a successful check.
+        if tally.is_stalled {
+            return None;
+        }
+
+        let missed = self.current_misses(tally)?;
+        Some(self.age_s(missed.at_s))
+    }
+
+    fn delegate(&self, tally: &Tally) -> Option<Delegate> {
+        let mut delegate = tally.registration.clone()?;
+        // If our data is stale, the operator may have reactivated the delegate since.
+        delegate.is_deactivated &= self.is_current(tally.head_at_s);
+        Some(delegate)
     }
 
     const fn age_s(&self, at_s: u64) -> u64 {
@@ -146,12 +132,20 @@ impl Sources<'_> {
     }
 }
 
-/// Returns the chain, kind, level and age in seconds of each watermark that a grant has raised.
+/// A watermark that a grant has raised, as opposed to one that only closes levels.
+pub(crate) struct GrantedWatermark {
+    pub(crate) chain: ChainId,
+    kind: Kind,
+    level: Level,
+    pub(crate) age_s: u64,
+}
+
 pub(crate) fn granted_watermarks<'a>(
     state: &'a StateRef<'_>,
-    (hash, key): (PublicKeyHash, &'a EnrolledKey),
+    hash: PublicKeyHash,
+    key: &'a EnrolledKey,
     now_s: u64,
-) -> impl Iterator<Item = (ChainId, Kind, Level, u64)> {
+) -> impl Iterator<Item = GrantedWatermark> {
     key.watermarks
         .iter()
         .filter(|(_, watermark)| watermark.granted_digest().is_some())
@@ -160,9 +154,45 @@ pub(crate) fn granted_watermarks<'a>(
             let at_s = state
                 .granted_at_s(hash, chain, kind)
                 .unwrap_or(watermark.raised_at_s);
-            let age_s = now_s.saturating_sub(at_s);
-            (chain, kind, watermark.level_round.level, age_s)
+            GrantedWatermark {
+                chain,
+                kind,
+                level: watermark.level_round.level,
+                age_s: now_s.saturating_sub(at_s),
+            }
         })
+}
+
+/// Returns the level and age in seconds of the last of these grants for each kind of message.
+fn last_signed_by_kind<'a>(
+    grants: impl Iterator<Item = &'a GrantedWatermark>,
+) -> BTreeMap<Kind, (Level, u64)> {
+    grants
+        .map(|grant| (grant.kind, (grant.level, grant.age_s)))
+        .collect()
+}
+
+/// Returns the last signatures on `chain` alone, if the key is used both there and elsewhere.
+fn signed_on_chain(
+    grants: &[GrantedWatermark],
+    chain: Option<ChainId>,
+    tally: Option<&Tally>,
+) -> Option<BTreeMap<Kind, (Level, u64)>> {
+    let signed = last_signed_by_kind(grants.iter().filter(|grant| Some(grant.chain) == chain));
+    let signs_elsewhere = signed.len() < grants.len();
+
+    // A key that is merely allowed on the monitored chain isn't expected to attest there.
+    let has_delegate = tally.is_some_and(|tally| tally.delegate_address.is_some());
+    let is_used_on_chain = has_delegate || !signed.is_empty();
+
+    (signs_elsewhere && is_used_on_chain).then_some(signed)
+}
+
+fn first_listed_chain(key: &EnrolledKey) -> Option<ChainId> {
+    match &key.policy.chains {
+        Chains::Listed(chains) => chains.keys().next().copied(),
+        Chains::Any { .. } => None,
+    }
 }
 
 /// Returns the lowest level that the key may sign, unless a watermark has already reached it.
@@ -171,6 +201,21 @@ fn unreached_first_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
         key.highest_watermark(chain)
             .is_none_or(|highest| highest.level < *first)
     })
+}
+
+/// Returns the bakers' levels on the `preferred` chain, or on `fallback` if no baker has used it.
+fn last_level_by_baker(
+    key: &EnrolledKey,
+    preferred: Option<ChainId>,
+    fallback: Option<ChainId>,
+) -> BTreeMap<PublicKeyHash, Level> {
+    for chain in [preferred, fallback].into_iter().flatten() {
+        let levels = baker_levels(key, chain);
+        if !levels.is_empty() {
+            return levels;
+        }
+    }
+    BTreeMap::new()
 }
 
 /// Returns the last level signed for each of a key's redundant bakers.

@@ -14,6 +14,7 @@ mod records;
 mod roster;
 mod threshold_keys;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ use rules::NodeId;
 use rules::member::Member;
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
-use status::{Facts, NodeFacts, NodeReport, Role, Status};
+use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status};
+use tezos::PublicKeyHash;
 
 pub(crate) use self::clocks::leader_clock;
 pub(crate) use self::files::{load, store};
@@ -99,13 +101,6 @@ impl Observer {
 
         let identity = self.cluster.data_dir().identity();
         let joining = matches!(identity.cluster(), ClusterState::Joining(_));
-        // Also list joining nodes that aren't in Raft's membership yet.
-        let mut members = view.members.clone();
-        for (id, node) in &view.nodes {
-            if node.status == NodeStatus::Joining {
-                members.insert(*id, node.member.clone());
-            }
-        }
 
         let enrolled = self.enrolled_keys(leader_clock(&view).as_secs());
         let enabled: Vec<_> = enrolled
@@ -114,18 +109,9 @@ impl Observer {
             .map(|key| key.hash)
             .collect();
 
-        // After a key is enabled, each node needs a moment to report whether it can use that key.
-        let mut own = self.cluster.capabilities();
-        let is_reporting = view
-            .responding_capabilities(&own, times)
-            .values()
-            .any(|node| enabled.iter().any(|key| !node.can_sign.contains_key(key)));
+        let own = self.cluster.capabilities();
+        let is_checking_keys = self.is_checking_keys(&view, &own, &enabled);
         let is_connecting = self.is_connecting(&view);
-        // For fault tolerance, an enabled key that we haven't checked yet counts as unusable.
-        own.can_sign = enabled
-            .iter()
-            .map(|key| (*key, own.can_sign.get(key) == Some(&true)))
-            .collect();
 
         let backup = self
             .cluster
@@ -133,21 +119,13 @@ impl Observer {
             .and_then(|replica| replica.state().backup);
         let log_format = self.cluster.replica().map(|replica| replica.state().format);
         let threshold_keys = self.threshold_keys(&view);
-        let nodes: Vec<_> = members
+        let nodes: Vec<_> = members_and_joiners(&view)
             .iter()
             .map(|(id, member)| self.node_report(&view, *id, member))
             .collect();
+        let cannot_fence = is_fencing_impossible(&enrolled, &threshold_keys, &nodes);
+        let old_nodes = self.old_nodes(cannot_fence);
 
-        // Neither a threshold key nor a hardware signer can sign a fencing order. Fencing is
-        // reported as impossible if such a key is enrolled and no other kind is enabled.
-        let cannot_fence = |key| {
-            threshold_keys.contains(key) || nodes.iter().any(|node| node.device_keys.contains(key))
-        };
-        let old_nodes =
-            self.old_nodes(enrolled.keys().any(cannot_fence) && enabled.iter().all(cannot_fence));
-
-        // This node's membership record, whose address may differ from the one now configured.
-        let as_joined = view.own_id.and_then(|own_id| view.members.get(&own_id));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: view.cluster_id.map(|id| id.to_string()),
@@ -158,9 +136,8 @@ impl Observer {
             term: view.term,
             fsync_us: microseconds(view.last_fsync),
             nodes,
-            may_fail: view.fault_tolerance(&own, times),
-            backup_age_s: backup
-                .map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
+            may_fail: self.fault_tolerance(&view, own, &enabled),
+            backup_age_s: backup.map(|backup| seconds_since(backup.at_s)),
             old_nodes,
             // A joining node would mistake its future peers for a competing cluster.
             rivals: if joining {
@@ -169,9 +146,8 @@ impl Observer {
                 self.cluster.rivals()
             },
             removal: self.cluster.removal_report(),
-            address_changed: as_joined
-                .is_some_and(|member| member.address != self.config.peers_address),
-            settling: is_connecting || is_reporting,
+            address_changed: self.has_address_changed(&view),
+            settling: is_connecting || is_checking_keys,
             bootstrap_on: self.members_awaiting_bootstrap(&view),
             unmonitored_reason: self.unmonitored_reason(&view),
             is_connecting,
@@ -185,6 +161,33 @@ impl Observer {
             page_url: Some(self.page_url()),
             log_format,
         }
+    }
+
+    /// Returns whether a node has yet to report if it can use a key that was just enabled.
+    fn is_checking_keys(&self, view: &View, own: &Capabilities, enabled: &[PublicKeyHash]) -> bool {
+        view.responding_capabilities(own, &self.config.times)
+            .values()
+            .any(|node| enabled.iter().any(|key| !node.can_sign.contains_key(key)))
+    }
+
+    /// Returns the fault tolerance, counting any key that this node hasn't checked yet as unusable.
+    fn fault_tolerance(
+        &self,
+        view: &View,
+        mut own: Capabilities,
+        enabled: &[PublicKeyHash],
+    ) -> Option<usize> {
+        own.can_sign = enabled
+            .iter()
+            .map(|key| (*key, own.can_sign.get(key) == Some(&true)))
+            .collect();
+        view.fault_tolerance(&own, &self.config.times)
+    }
+
+    /// Returns whether the configured address differs from the one at which this node joined.
+    fn has_address_changed(&self, view: &View) -> bool {
+        let as_joined = view.own_id.and_then(|own_id| view.members.get(&own_id));
+        as_joined.is_some_and(|member| member.address != self.config.peers_address)
     }
 
     fn page_url(&self) -> String {
@@ -201,41 +204,14 @@ impl Observer {
         let peer = view.peers.get(&id);
         let hello = peer.and_then(|peer| peer.hello.as_ref());
 
-        let is_reachable = is_self
-            || peer.is_some_and(|peer| {
-                peer.liveness(&self.config.times).is_responsive() && !peer.has_exited()
-            });
-        let role = if !is_reachable {
-            Role::Unknown
-        } else if view.leader == Some(id) {
-            Role::Leader
-        } else {
-            Role::Follower
-        };
-
+        let role = self.role_of(view, id);
         let capabilities = if is_self {
             self.cluster.capabilities()
         } else {
             peer.and_then(Capabilities::from_peer).unwrap_or_default()
         };
         let call_error = peer.and_then(|peer| peer.call_error.clone());
-        let facts = NodeFacts {
-            diagnostics: self.diagnostics_of(view, id).unwrap_or_default(),
-            distrust_reason: peer
-                .and_then(PeerState::distrusts_us_because)
-                .map(str::to_owned),
-            stuck: view.stuck.get(&id).copied(),
-            unreachable: view
-                .members
-                .keys()
-                .copied()
-                .filter(|to| !view.reaches(id, *to))
-                .collect(),
-            disk: capabilities.disk,
-            clock_skew_s: clocks::skewed(view, &self.config.times)
-                .get(&id)
-                .map(Duration::as_secs),
-        };
+        let facts = self.node_facts(view, id, &capabilities);
 
         NodeReport {
             id,
@@ -273,11 +249,7 @@ impl Observer {
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
             votes_only: capabilities.is_voting_only,
-            drill_age_s: facts
-                .diagnostics
-                .drill
-                .passed_at_s
-                .map(|at_s| system_clock()().as_secs().saturating_sub(at_s)),
+            drill_age_s: facts.diagnostics.drill.passed_at_s.map(seconds_since),
             drill_failed: facts.diagnostics.drill.failed,
             draining: capabilities.draining,
             power: capabilities.power,
@@ -287,6 +259,42 @@ impl Observer {
                 hello.map(|hello| hello.formats.clone()).unwrap_or_default()
             },
             facts,
+        }
+    }
+
+    fn role_of(&self, view: &View, id: NodeId) -> Role {
+        let is_running = |peer: &PeerState| {
+            peer.liveness(&self.config.times).is_responsive() && !peer.has_exited()
+        };
+        let is_reachable = view.own_id == Some(id) || view.peers.get(&id).is_some_and(is_running);
+
+        if !is_reachable {
+            Role::Unknown
+        } else if view.leader == Some(id) {
+            Role::Leader
+        } else {
+            Role::Follower
+        }
+    }
+
+    fn node_facts(&self, view: &View, id: NodeId, capabilities: &Capabilities) -> NodeFacts {
+        let peer = view.peers.get(&id);
+        NodeFacts {
+            diagnostics: self.diagnostics_of(view, id).unwrap_or_default(),
+            distrust_reason: peer
+                .and_then(PeerState::distrusts_us_because)
+                .map(str::to_owned),
+            stuck: view.stuck.get(&id).copied(),
+            unreachable: view
+                .members
+                .keys()
+                .copied()
+                .filter(|to| !view.reaches(id, *to))
+                .collect(),
+            disk: capabilities.disk,
+            clock_skew_s: clocks::skewed(view, &self.config.times)
+                .get(&id)
+                .map(Duration::as_secs),
         }
     }
 
@@ -314,7 +322,12 @@ impl Observer {
         // If a peer's process is known to have exited, waiting won't improve the status.
         let is_new = self.metrics.uptime() < times.hello_interval.saturating_mul(20)
             && !view.peers.values().any(PeerState::has_exited);
-        view.cluster_id.is_some() && is_new && !(knows_all && view.voters.iter().all(is_accepted))
+        if view.cluster_id.is_none() || !is_new {
+            return false;
+        }
+
+        let is_fully_connected = knows_all && view.voters.iter().all(is_accepted);
+        !is_fully_connected
     }
 
     /// Returns the addresses of the members that a new cluster waits for.
@@ -340,6 +353,39 @@ impl Observer {
             .map(|(id, member)| self.address_of(*id, member))
             .collect()
     }
+}
+
+/// Returns Raft's members, plus the joining nodes that aren't among them yet.
+fn members_and_joiners(view: &View) -> BTreeMap<NodeId, Member> {
+    let mut members = view.members.clone();
+    for (id, node) in &view.nodes {
+        if node.status == NodeStatus::Joining {
+            members.insert(*id, node.member.clone());
+        }
+    }
+    members
+}
+
+/// Neither a threshold key nor a hardware signer can sign a fencing order. Fencing is reported as
+/// impossible if such a key is enrolled and no other kind is enabled.
+fn is_fencing_impossible(
+    enrolled: &BTreeMap<PublicKeyHash, KeyFacts>,
+    threshold_keys: &BTreeSet<PublicKeyHash>,
+    nodes: &[NodeReport],
+) -> bool {
+    let cannot_sign_order = |key: &KeyFacts| {
+        threshold_keys.contains(&key.hash)
+            || nodes
+                .iter()
+                .any(|node| node.device_keys.contains(&key.hash))
+    };
+
+    let mut enabled = enrolled.values().filter(|key| key.enabled);
+    enrolled.values().any(cannot_sign_order) && enabled.all(cannot_sign_order)
+}
+
+fn seconds_since(unix_time_s: u64) -> u64 {
+    system_clock()().as_secs().saturating_sub(unix_time_s)
 }
 
 pub(crate) fn milliseconds(time: Duration) -> u64 {

@@ -82,6 +82,11 @@ impl RecentActivity {
         kind: &'static str,
         took: Duration,
     ) {
+        self.record_latency(took);
+        self.end_rejection_streaks(key, kind);
+    }
+
+    fn record_latency(&mut self, took: Duration) {
         if self
             .minutes
             .back()
@@ -100,7 +105,9 @@ impl RecentActivity {
                 slowest_us: latency_us,
             });
         }
+    }
 
+    fn end_rejection_streaks(&mut self, key: PublicKeyHash, kind: &'static str) {
         // `AboveHead` and `Other` are the first and last reasons in sort order.
         let first = RejectionGroup {
             key: Some(key),

@@ -130,7 +130,8 @@ impl serde::Serialize for OctezNode {
 impl OctezNode {
     /// Returns the chain and its current level.
     pub async fn head(&self) -> Result<(ChainId, Level), OctezError> {
-        Ok((self.chain, self.head_and_age().await?.0))
+        let (level, _age) = self.head_and_age().await?;
+        Ok((self.chain, level))
     }
 
     /// Returns the chain that the node is expected to follow.

@@ -76,6 +76,7 @@ impl Collector for ClusterMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let facts = self.monitor.facts();
         encode_raft(&mut encoder, &facts.view, &self.monitor.health())?;
+        encode_peers(&mut encoder, &facts.view)?;
         encode_clocks(&mut encoder, &facts.view)?;
         encode_health(&mut encoder, &facts, &self.monitor.health())?;
 
@@ -141,6 +142,10 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
         )?;
     }
 
+    Ok(())
+}
+
+fn encode_peers(encoder: &mut DescriptorEncoder<'_>, view: &View) -> fmt::Result {
     let help = "Time since the last status message from this peer, -1 if there was none";
     let age = |peer: &PeerState| peer.age().map_or(-1.0, |age| age.as_secs_f64());
     family(

@@ -37,8 +37,13 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Monitor {
     source: HealthFactsSource,
-    /// The latest health, and when it was evaluated.
-    latest: watch::Receiver<(Health, Instant)>,
+    latest: watch::Receiver<Evaluation>,
+}
+
+#[derive(Debug)]
+struct Evaluation {
+    health: Health,
+    at: Instant,
 }
 
 impl Monitor {
@@ -48,7 +53,10 @@ impl Monitor {
         let facts = Arc::clone(&source);
         let mut evaluate = move || {
             let now = Instant::now();
-            (evaluator.evaluate(&facts(), now), now)
+            Evaluation {
+                health: evaluator.evaluate(&facts(), now),
+                at: now,
+            }
         };
 
         let (sender, latest) = watch::channel(evaluate());
@@ -71,14 +79,14 @@ impl Monitor {
 
     /// Returns the result of the most recent evaluation.
     pub fn health(&self) -> Health {
-        self.latest.borrow().0.clone()
+        self.latest.borrow().health.clone()
     }
 
     /// Returns whether the runtime still runs tasks. Peers, disk and keys do not matter here,
     /// because a restart repairs none of them.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        self.latest.borrow().1.elapsed() < STUCK_AFTER
+        self.latest.borrow().at.elapsed() < STUCK_AFTER
     }
 }
 
