@@ -6,9 +6,6 @@
 //! level that it can sign, and `Unconfirmed` if it is quiet and we can't tell whether it had
 //! rights.
 //!
-//! A problem's `cost` is its severity. Lower values are more serious, so `<= Severity::Later`
-//! selects warnings and anything worse.
-//!
 //! **Invariant:** the headline says that Quorate is signing only if a key has signed recently or
 //! has had no rights since its last signature, and no key is known to be missing attestations.
 
@@ -159,7 +156,7 @@ impl Headline {
                 "an urgent problem needs your attention",
                 &problem.what,
             );
-        } else if problem.cost <= Severity::Later && self.outlook == Outlook::Good {
+        } else if problem.is_warning_or_worse() && self.outlook == Outlook::Good {
             self.outlook = Outlook::Warning;
             self.title = format!("{SIGNING}, but needs your attention");
         }
@@ -280,7 +277,7 @@ impl Evidence<'_> {
         if self.facts.has_lost_fault_tolerance() && !self.facts.settling {
             return signing_but("has no fault tolerance", &reason);
         }
-        if first_problem.is_some_and(|problem| problem.cost <= Severity::Later) {
+        if first_problem.is_some_and(Problem::is_warning_or_worse) {
             return signing_but("needs your attention", &reason);
         }
         if let Some(reason) = self.describe_lagging_key() {

@@ -72,6 +72,10 @@ impl Problem {
         self.cost <= Severity::Now
     }
 
+    pub(crate) fn is_warning_or_worse(&self) -> bool {
+        self.cost <= Severity::Later
+    }
+
     /// Returns the severity by which to rank and label this problem on a screen.
     pub fn display_severity(&self) -> Severity {
         // No alert fires during the first minutes, but whoever is looking should act now.

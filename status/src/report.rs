@@ -1,9 +1,6 @@
 //! The facts combined with their diagnosis.
 //!
 //! `--json` prints these types, so fields can be added but never renamed or removed.
-//!
-//! A problem's `cost` is its severity. Lower values are more serious, so `<= Severity::Later`
-//! selects warnings and anything worse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -71,7 +68,7 @@ impl Status {
         Self {
             warnings: problems
                 .iter()
-                .filter(|problem| problem.cost <= Severity::Later)
+                .filter(|problem| problem.is_warning_or_worse())
                 .map(Problem::to_string)
                 .collect(),
             signing: Headline::diagnose(&facts, &problems),

@@ -11,7 +11,7 @@ use rules::state::NodeStatus;
 use crate::overview::NodeRow;
 use crate::phrasing::{capitalize, duration};
 use crate::text::layout::{Span, align};
-use crate::{Code, NodeReport, Severity, Status, numbered_list};
+use crate::{Code, NodeReport, Status, numbered_list};
 
 impl Status {
     /// Describes the cluster. The last line is always its fault tolerance.
@@ -62,8 +62,8 @@ impl Status {
     fn node_screen(&self) -> String {
         let mut lines = self.own_lines();
         for problem in self.problems() {
-            // Show warnings and anything worse. The lines above already cover `NoCluster`.
-            if problem.cost <= Severity::Later && problem.code != Code::NoCluster {
+            // The lines above already cover `NoCluster`.
+            if problem.is_warning_or_worse() && problem.code != Code::NoCluster {
                 lines.push(format!("warning: {problem}"));
             }
         }

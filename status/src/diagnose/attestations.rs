@@ -94,33 +94,25 @@ impl Activity {
 /// Reports a key that has stopped attesting, or else one that keeps missing some attestations.
 /// `miss_streak` counts the misses since the key last had a clean run.
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    let gap_s = attestation_gap_s(key);
-    let is_prolonged = gap_s >= facts.minutes_to_seconds(ALERT_MINUTES);
-    let sees_chain = key.missed_attestations.is_some();
-
-    // Without the chain, a long pause has to be treated as an outage.
-    let is_presumed_stopped = !sees_chain && !key.monitored_signatures().is_empty() && is_prolonged;
-    // For a key that attests most levels, one minute is already long enough for a warning.
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
         Activity::Stopped => true,
-        // An observation period is shorter than this, so the first level is probably wrong.
+        // An observation period is shorter than a prolonged gap, so the first level is probably
+        // wrong.
         Activity::Observing => {
-            is_presumed_stopped || (is_prolonged && count_rose_since_attesting(facts, key))
+            is_presumed_stopped(facts, key)
+                || (is_gap_prolonged(facts, key) && count_rose_since_attesting(facts, key))
         }
         Activity::Degraded
         | Activity::Signing
         | Activity::BetweenRights
         | Activity::Unconfirmed => {
-            is_presumed_stopped
-                || (!sees_chain
-                    && key.attests_most_levels()
-                    && gap_s >= facts.minutes_to_seconds(1))
+            is_presumed_stopped(facts, key) || is_busy_key_presumed_stopped(facts, key)
         }
     };
 
-    let misses = if sees_chain { key.miss_streak } else { 0 };
-    let should_alert = misses >= ALERT_MISSES || (has_stopped && is_prolonged);
+    let misses = if sees_chain(key) { key.miss_streak } else { 0 };
+    let should_alert = misses >= ALERT_MISSES || (has_stopped && is_gap_prolonged(facts, key));
     let severity = if should_alert {
         Severity::Now
     } else {
@@ -136,6 +128,27 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 
     let diagnosis = format!("{} has recently missed {misses} attestations", key.hash);
     Some(Problem::new(Code::Missed, severity, diagnosis).with_fix(advice_for_misses(facts, key)))
+}
+
+/// Returns whether octez-node has recently reported the count of misses.
+const fn sees_chain(key: &KeyFacts) -> bool {
+    key.missed_attestations.is_some()
+}
+
+fn is_gap_prolonged(facts: &Facts, key: &KeyFacts) -> bool {
+    attestation_gap_s(key) >= facts.minutes_to_seconds(ALERT_MINUTES)
+}
+
+/// Without the chain, a long pause has to be treated as an outage.
+fn is_presumed_stopped(facts: &Facts, key: &KeyFacts) -> bool {
+    let has_signed = !key.monitored_signatures().is_empty();
+    !sees_chain(key) && has_signed && is_gap_prolonged(facts, key)
+}
+
+/// For a key that attests most levels, one minute is already long enough for a warning.
+fn is_busy_key_presumed_stopped(facts: &Facts, key: &KeyFacts) -> bool {
+    let has_paused = attestation_gap_s(key) >= facts.minutes_to_seconds(1);
+    !sees_chain(key) && key.attests_most_levels() && has_paused
 }
 
 fn advice_for_misses(facts: &Facts, key: &KeyFacts) -> &'static str {
@@ -226,7 +239,7 @@ fn confirmed_attestations_since(key: &KeyFacts, last_miss: Level) -> usize {
 
 /// Says how long a key has gone without attesting, and what the chain shows.
 pub(crate) fn describe_attestation_gap(key: &KeyFacts) -> String {
-    let evidence = if key.missed_attestations.is_some() {
+    let evidence = if sees_chain(key) {
         "the chain shows that it had rights"
     } else {
         "Quorate cannot check its rights on the chain"
@@ -309,14 +322,14 @@ fn count_rose_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
     // A miss that is counted right after the last attestation could be that attestation itself.
     // The margin is 15 seconds, written as part of a minute because tests shorten minutes.
     let margin_s = facts.minutes_to_seconds(1).div_ceil(4);
-    key.missed_attestations.is_some()
+    sees_chain(key)
         && key
             .last_miss_age_s
             .is_some_and(|miss_age_s| miss_age_s.saturating_add(margin_s) < attestation_gap_s(key))
 }
 
 fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
-    let has_recent_misses = key.missed_attestations.is_some() && key.miss_streak > 0;
+    let has_recent_misses = sees_chain(key) && key.miss_streak > 0;
     let was_last_missed = key
         .recent_misses
         .newest()

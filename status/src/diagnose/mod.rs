@@ -22,6 +22,8 @@ mod shares;
 
 use std::collections::BTreeSet;
 
+use tezos::PublicKeyHash;
+
 pub(crate) use self::activation::activation_notice;
 pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
@@ -31,9 +33,7 @@ use crate::{Code, Facts, OldNode, Problem, Severity, Verdict};
 /// Returns all problems, most serious first.
 ///
 /// Other signers come first, because a slashing risk matters in any state of the cluster, and the
-/// usual advice for the keys that they have `explained` would be to enable them again. Keys and
-/// bakers are judged only while there is a leader, because without one they would all appear to
-/// have stopped.
+/// usual advice for the keys that they have `explained` would be to enable them again.
 pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     // A node has no ID until it is in a cluster.
     if facts.me.is_none() {
@@ -73,16 +73,9 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     }
     problems.extend(facts.old_nodes.iter().map(OldNode::problem));
 
-    if let Some(problem) = lifecycle::diagnose(facts) {
-        problems.push(problem);
-    } else {
-        problems.extend(nodes::diagnose(facts));
-        if facts.has_leader() {
-            problems.extend(keys::diagnose(facts, &explained));
-            problems.extend(bakers::diagnose(facts));
-        }
-        problems.extend(settings::diagnose(facts));
-        problems.extend(shares::diagnose(facts));
+    match lifecycle::diagnose(facts) {
+        Some(problem) => problems.push(problem),
+        None => problems.extend(diagnose_running_cluster(facts, &explained)),
     }
 
     // Until the cluster can sign, minor problems would only distract from the next step.
@@ -94,5 +87,20 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.what.clone()));
     problems.sort_by_key(|problem| (problem.cost, problem.code));
+    problems
+}
+
+/// Diagnoses the cluster from a node that isn't joining, starting, stopping or removed.
+fn diagnose_running_cluster(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
+    let mut problems = nodes::diagnose(facts);
+
+    // Without a leader, all keys and bakers would appear to have stopped.
+    if facts.has_leader() {
+        problems.extend(keys::diagnose(facts, explained));
+        problems.extend(bakers::diagnose(facts));
+    }
+
+    problems.extend(settings::diagnose(facts));
+    problems.extend(shares::diagnose(facts));
     problems
 }

@@ -254,21 +254,23 @@ fn not_replicating(facts: &Facts, node: &NodeReport, severity: Severity) -> Opti
         return None;
     }
 
+    Some(fallen_behind(facts, node, severity))
+}
+
+fn fallen_behind(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem {
+    let name = &node.name;
     let is_outdated = facts
         .reachable_voters()
         .any(|other| other.formats.iter().max() > node.formats.iter().max());
     if is_outdated {
         let state = "is behind, and runs an older version that may be unable to read the log";
         let fix = format!("{KEEP_RUNNING} Upgrade {name} to the version that they run.");
-        return Some(node_problem(node, Code::NodeBehind, severity, state).with_fix(fix));
+        return node_problem(node, Code::NodeBehind, severity, state).with_fix(fix);
     }
 
     let state = "is reachable, but has fallen behind the leader";
     let fix = format!("{KEEP_RUNNING} If it does not catch up, read the log on {name}");
-    Some(
-        node_problem(node, Code::NodeBehind, severity, state)
-            .with_command(fix, "journalctl -u quorate"),
-    )
+    node_problem(node, Code::NodeBehind, severity, state).with_command(fix, "journalctl -u quorate")
 }
 
 fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
@@ -339,24 +341,30 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
              on {name}:"
         )),
         None => {
-            let mut fix = String::new();
-            if let Some(error) = &node.error {
-                let cause = error.split(" (os error").next().unwrap_or(error);
-                fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
-            }
-            if may_be_downgraded(facts, node) {
-                fix.push_str(
-                    "If you downgraded it, reinstall the newer version instead of replacing it.\n",
-                );
-            }
-            fix.push_str(
-                "Start its machine, and run `quorate check` there. If it is permanently lost, \
-                 replace it by running this on a healthy node",
-            );
+            let fix = no_response_fix(facts, node);
             node_problem(node, Code::NodeSilent, severity, "is unreachable")
                 .with_command(fix, invite)
         }
     }
+}
+
+/// Returns the advice for a node whose address gives no response. The invite command follows it.
+fn no_response_fix(facts: &Facts, node: &NodeReport) -> String {
+    let mut fix = String::new();
+    if let Some(error) = &node.error {
+        let cause = error.split(" (os error").next().unwrap_or(error);
+        fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
+    }
+    if may_be_downgraded(facts, node) {
+        fix.push_str(
+            "If you downgraded it, reinstall the newer version instead of replacing it.\n",
+        );
+    }
+    fix.push_str(
+        "Start its machine, and run `quorate check` there. If it is permanently lost, \
+         replace it by running this on a healthy node",
+    );
+    fix
 }
 
 /// Returns whether the node's machine is up, and version 0.7.0 would be unable to start there.

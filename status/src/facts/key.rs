@@ -129,17 +129,18 @@ impl KeyFacts {
         let gaps: Vec<u32> = newest_first
             .clone()
             .zip(newest_first.skip(1))
-            .filter(|&(&later, &earlier)| {
-                !self
-                    .recent_misses
-                    .levels()
-                    .any(|missed| earlier < missed && missed < later)
-            })
+            .filter(|&(&later, &earlier)| !self.has_missed_between(earlier, later))
             .map(|(later, earlier)| later.get().abs_diff(earlier.get()))
             .filter(|gap| *gap <= GAP_LEVELS_MAX)
             .take(GAPS)
             .collect();
         gaps.len() == GAPS && gaps.iter().sum::<u32>() < SPAN_LEVELS
+    }
+
+    fn has_missed_between(&self, earlier: Level, later: Level) -> bool {
+        self.recent_misses
+            .levels()
+            .any(|missed| earlier < missed && missed < later)
     }
 
     /// An attestation after octez-node's last response shows that the key has since become active.

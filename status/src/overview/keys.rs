@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{Level, PublicKeyHash};
 
 use crate::phrasing::duration;
-use crate::{BLOCK_TIME_S, KeyCycleStats, KeyFacts, Reason, Severity, Status};
+use crate::{BLOCK_TIME_S, KeyCycleStats, KeyFacts, Reason, Status};
 
 const HISTORY_LEVELS: u32 = 100;
 /// The page reloads every five seconds, so it has to stay small even with 1,000 keys.
@@ -29,11 +29,10 @@ pub(crate) struct KeyRow {
 
 /// Returns the keys that fit on the page, starting with those that need attention.
 pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
-    // Lower severities are more serious, so this keeps warnings and anything worse.
     let troubled: BTreeSet<_> = status
         .problems()
         .iter()
-        .filter(|problem| problem.cost <= Severity::Later)
+        .filter(|problem| problem.is_warning_or_worse())
         .filter_map(|problem| problem.key)
         .collect();
     let needs_attention =

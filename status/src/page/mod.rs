@@ -12,7 +12,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use self::markup::with_code;
 use crate::overview::severity;
 use crate::phrasing::capitalize;
-use crate::{Outlook, Overview, Problem, Severity, Status};
+use crate::{Outlook, Overview, Problem, Status};
 
 /// Returns the status page as HTML.
 pub fn page(status: &Status) -> String {
@@ -57,11 +57,10 @@ fn header(overview: &Overview) -> Markup {
 }
 
 fn sections(overview: &Overview) -> Markup {
-    // Lower severities are more serious, so this separates warnings and worse from mere notes.
     let (serious, notes): (Vec<_>, Vec<_>) = overview
         .problems
         .iter()
-        .partition(|problem| problem.cost <= Severity::Later);
+        .partition(|problem| problem.is_warning_or_worse());
     // Keys normally come first, unless they would bury the nodes or a node needs attention.
     let nodes_first = overview.keys.len() > 4
         || overview
