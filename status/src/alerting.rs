@@ -42,7 +42,7 @@ impl AlertState {
 
         let mut reason = status.not_baking.clone();
         for problem in status.problems() {
-            if problem.cost != Severity::Soon {
+            if problem.severity != Severity::Soon {
                 continue;
             }
 

@@ -96,14 +96,14 @@ impl Headline {
         match problems.first() {
             Some(problem) if problem.stops_baking() && has_recovered => Self {
                 last_signature_s: evidence.signature_within_minutes(1),
-                ..warning(RESUMED, &problem.what)
+                ..warning(RESUMED, &problem.diagnosis)
             },
             Some(problem) if problem.stops_baking() => Self {
                 last_signature_s: evidence.signature_within_minutes(1),
                 ..evidence.urgent(problem)
             },
             first if facts.is_stale() => {
-                let reason = first.map_or("check another node", |problem| &problem.what);
+                let reason = first.map_or("check another node", |problem| &problem.diagnosis);
                 warning(
                     "this node is behind, so it cannot tell whether the cluster is signing",
                     reason,
@@ -144,17 +144,17 @@ impl Headline {
     /// Accounts for a problem that the node didn't know about, such as one on the baker host.
     /// The outlook can only get worse.
     pub fn include(&mut self, problem: &Problem) {
-        if self.reason == problem.what {
+        if self.reason == problem.diagnosis {
             return;
         }
 
-        if problem.cost == Severity::Stake {
-            *self = Self::new(Outlook::Bad, AT_RISK, &problem.what);
+        if problem.severity == Severity::Stake {
+            *self = Self::new(Outlook::Bad, AT_RISK, &problem.diagnosis);
         } else if problem.stops_baking() && self.outlook != Outlook::Bad {
             *self = Self::new(
                 Outlook::Bad,
                 "an urgent problem needs your attention",
-                &problem.what,
+                &problem.diagnosis,
             );
         } else if problem.is_warning_or_worse() && self.outlook == Outlook::Good {
             self.outlook = Outlook::Warning;
@@ -165,7 +165,7 @@ impl Headline {
     /// Returns the reason as a sentence, unless it would just repeat the first problem.
     pub fn explanation(&self, first_problem: Option<&Problem>) -> Option<String> {
         let reason = &self.reason;
-        if reason.is_empty() || first_problem.is_some_and(|first| first.what == *reason) {
+        if reason.is_empty() || first_problem.is_some_and(|first| first.diagnosis == *reason) {
             return None;
         }
 
@@ -203,9 +203,9 @@ impl Evidence<'_> {
         let silence = self.silence_after_misses();
         let title = match problem.code {
             Code::NoCluster | Code::Starting => {
-                return warning("this node is not signing yet", &problem.what);
+                return warning("this node is not signing yet", &problem.diagnosis);
             }
-            Code::Stopping => return warning("this node is shutting down", &problem.what),
+            Code::Stopping => return warning("this node is shutting down", &problem.diagnosis),
             Code::OtherSigner => "another signer is using your key",
             Code::Rival => "another cluster has your key",
             Code::Denounced | Code::OldNode => AT_RISK,
@@ -217,7 +217,7 @@ impl Evidence<'_> {
             _ if is_partly_working => LOSING,
             _ => "Quorate is not signing",
         };
-        Headline::new(Outlook::Bad, title, &problem.what)
+        Headline::new(Outlook::Bad, title, &problem.diagnosis)
     }
 
     /// Chooses the headline when no problem is urgent. The worst news takes precedence.

@@ -9,16 +9,19 @@ use crate::{Code, Severity};
 
 /// Something that is wrong, and how to fix it.
 ///
-/// The field names are part of the released JSON output, so `cost`, `what` and `next` can't change.
+/// The serialized names are part of the released JSON output, so they can't change.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Problem {
     pub code: Code,
-    /// The severity. Lower values are more serious, and `Now` means that rewards are being lost.
-    pub cost: Severity,
+    /// Lower values are more serious, and `Now` means that rewards are being lost.
+    #[serde(rename = "cost")]
+    pub severity: Severity,
     /// The diagnosis, without a final period. It uses node names, so it reads the same everywhere.
-    pub what: String,
-    /// The fix. If there are commands, this ends by saying where to run them.
-    pub next: String,
+    #[serde(rename = "what")]
+    pub diagnosis: String,
+    /// If there are commands, this ends by saying where to run them.
+    #[serde(rename = "next")]
+    pub fix: String,
     /// The commands to run, in order.
     pub commands: Vec<String>,
     /// The affected key, if the problem concerns a single key.
@@ -30,9 +33,9 @@ impl Problem {
     pub fn new(code: Code, severity: Severity, diagnosis: impl Into<String>) -> Self {
         Self {
             code,
-            cost: severity,
-            what: diagnosis.into(),
-            next: String::new(),
+            severity,
+            diagnosis: diagnosis.into(),
+            fix: String::new(),
             commands: Vec::new(),
             key: None,
         }
@@ -42,7 +45,7 @@ impl Problem {
     #[must_use]
     pub fn with_fix(self, fix: impl Into<String>) -> Self {
         Self {
-            next: fix.into(),
+            fix: fix.into(),
             ..self
         }
     }
@@ -69,29 +72,29 @@ impl Problem {
 
     /// Returns whether `/baking` fails and the monitoring pings stop.
     pub fn stops_baking(&self) -> bool {
-        self.cost <= Severity::Now
+        self.severity <= Severity::Now
     }
 
     pub(crate) fn is_warning_or_worse(&self) -> bool {
-        self.cost <= Severity::Later
+        self.severity <= Severity::Later
     }
 
     /// Returns the severity by which to rank and label this problem on a screen.
     pub fn display_severity(&self) -> Severity {
         // No alert fires during the first minutes, but whoever is looking should act now.
-        if self.code == Code::BakerSilent && self.cost == Severity::Later {
+        if self.code == Code::BakerSilent && self.severity == Severity::Later {
             return Severity::Now;
         }
-        self.cost
+        self.severity
     }
 }
 
 /// Formats the problem compactly, for JSON and the log.
 impl fmt::Display for Problem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.what)?;
-        if !self.next.is_empty() {
-            write!(out, ". {}", self.next)?;
+        out.write_str(&self.diagnosis)?;
+        if !self.fix.is_empty() {
+            write!(out, ". {}", self.fix)?;
         }
         if !self.commands.is_empty() {
             write!(out, " `{}`", self.commands.join(" && "))?;
@@ -104,7 +107,7 @@ impl fmt::Display for Problem {
 pub fn numbered_list(problems: &[Problem]) -> String {
     let mut list = String::new();
     for (number, problem) in (1..=problems.len()).zip(problems) {
-        let mut item = format!("{}.\n{}", problem.what, problem.next);
+        let mut item = format!("{}.\n{}", problem.diagnosis, problem.fix);
         for command in &problem.commands {
             item.push_str(&format!("\n  {command}"));
         }

@@ -117,7 +117,7 @@ impl Status {
         if voters == 0 {
             return "No quorum: this node has not reached its cluster yet.".to_owned();
         }
-        let Some(may_fail) = self.may_fail else {
+        let Some(may_fail) = self.fault_tolerance else {
             let reachable = self.reachable_voters().count();
             let name = self.own_name();
             return format!("No quorum: {name} can reach only {reachable} of {voters} nodes.");
@@ -177,14 +177,14 @@ impl Deref for Status {
 
 fn collapse_similar(sorted: &[Problem]) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for similar in sorted.chunk_by(|a, b| a.cost == b.cost && a.code == b.code) {
+    for similar in sorted.chunk_by(|a, b| a.severity == b.severity && a.code == b.code) {
         problems.extend(similar.iter().take(SIMILAR_PROBLEMS_MAX).cloned());
 
         let omitted = similar.len().saturating_sub(SIMILAR_PROBLEMS_MAX);
         if omitted > 0
             && let Some(last) = problems.last_mut()
         {
-            last.what = format!("{} (and {omitted} more like it)", last.what);
+            last.diagnosis = format!("{} (and {omitted} more like it)", last.diagnosis);
         }
     }
     problems

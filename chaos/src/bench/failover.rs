@@ -166,7 +166,7 @@ async fn wait_for_fault_tolerance(cluster: &Cluster) -> Result<(), Error> {
     for id in nodes.collect::<Vec<_>>() {
         let tolerates_failure = || async {
             let status = cluster.status(id).await;
-            match status.map_err(|error| error.to_string())?.may_fail {
+            match status.map_err(|error| error.to_string())?.fault_tolerance {
                 Some(1) => Ok(()),
                 other => Err(format!("the fault tolerance is {other:?}")),
             }

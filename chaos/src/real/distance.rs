@@ -184,7 +184,7 @@ impl Benchmark {
         for id in NODES {
             let is_healthy = || async {
                 let status = world.status(id).await.map_err(|error| error.to_string())?;
-                if status.may_fail != Some(1) {
+                if status.fault_tolerance != Some(1) {
                     return Err(status.warnings.join("; "));
                 }
                 Ok(())

@@ -1,6 +1,6 @@
 //! Deletes a node and its secrets, after checking that no cluster needs it.
 //!
-//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. `status.removal`
+//! The fault tolerance is `None` without a quorum. `status.removal`
 //! is another node's claim that the cluster has carried on without this one.
 //!
 //! The order of the steps matters. The node stops before its final backup, so that the backup
@@ -128,7 +128,7 @@ async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> R
         }
         return ask_if_unneeded("is stopped");
     };
-    if status.may_fail.is_some() || enabled_key(machine).await?.is_none() {
+    if status.fault_tolerance.is_some() || enabled_key(machine).await?.is_none() {
         return check_not_signing(machine, &status).await;
     }
 
@@ -170,7 +170,7 @@ async fn enabled_key(machine: &Machine) -> Result<Option<PublicKeyHash>> {
 
 /// Refuses if this node is part of a quorum that has an enabled key.
 async fn check_not_signing(machine: &Machine, status: &Status) -> Result<()> {
-    if status.may_fail.is_none() {
+    if status.fault_tolerance.is_none() {
         return Ok(());
     }
     let Some(key) = enabled_key(machine).await? else {

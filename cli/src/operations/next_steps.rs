@@ -1,7 +1,7 @@
 //! How guided commands end: with the cluster's own list of problems, and the operator's next step.
 //!
-//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. A problem's
-//! `cost` is its severity, and more serious ones compare as smaller.
+//! The fault tolerance is `None` without a quorum. More serious
+//! severities compare as smaller.
 //!
 //! **Invariant:** no command judges the cluster's health itself, so none can contradict
 //! `quorate status`.
@@ -37,7 +37,7 @@ pub(crate) async fn show_ready(machine: &Machine) -> Result<()> {
     let needs_attention = status
         .problems()
         .iter()
-        .any(|problem| problem.cost <= Severity::Soon);
+        .any(|problem| problem.severity <= Severity::Soon);
 
     let count = status.nodes.len();
     let headline = if needs_attention {
@@ -94,7 +94,7 @@ pub(crate) async fn show_health(machine: &Machine) -> Result<()> {
 
 /// Lists the cluster's problems and its fault tolerance. Fails if there is no quorum.
 pub(crate) fn show_status(machine: &Machine, status: &Status) -> Result<()> {
-    if status.may_fail.is_none() {
+    if status.fault_tolerance.is_none() {
         return Err(no_quorum(status));
     }
 
@@ -104,7 +104,7 @@ pub(crate) fn show_status(machine: &Machine, status: &Status) -> Result<()> {
 }
 
 pub(crate) fn fault_tolerance(status: &Status) -> Text {
-    let style = match status.may_fail {
+    let style = match status.fault_tolerance {
         None => Style::Error,
         Some(0) => Style::Warning,
         Some(_) => Style::Plain,
@@ -155,8 +155,9 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<()> {
 
 async fn settled_status(machine: &Machine) -> Result<Status> {
     let _progress = Progress::start("Checking the cluster");
-    let is_fully_redundant =
-        |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
+    let is_fully_redundant = |status: &Status| {
+        !status.settling && status.fault_tolerance == Some(status.nodes.len() / 2)
+    };
     machine
         .wait_for_status(SETTLE_TIMEOUT, is_fully_redundant)
         .await

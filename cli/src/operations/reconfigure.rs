@@ -89,7 +89,7 @@ pub(crate) async fn update_address(
 
 /// Asks before restarting a node whose peers may be unable to sign without it.
 pub(crate) fn confirm_restart(status: &Status, prompt: Prompt) -> Result<()> {
-    let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
+    let is_needed = status.fault_tolerance == Some(0) && status.nodes.len() > 1;
     if !is_needed {
         return Ok(());
     }

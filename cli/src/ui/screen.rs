@@ -84,8 +84,8 @@ impl Screen {
             let (outlook, label) = severity(problem);
             let style = outlook.map_or(Style::Plain, style_of);
 
-            let mut text = Text::new(style, format!("[{label}] {}.", problem.what));
-            for paragraph in problem.next.lines() {
+            let mut text = Text::new(style, format!("[{label}] {}.", problem.diagnosis));
+            for paragraph in problem.fix.lines() {
                 text = text.then(Style::Plain, format!("\n{paragraph}"));
             }
             for command in &problem.commands {

@@ -136,7 +136,7 @@ impl Observer {
             term: view.term,
             fsync_us: microseconds(view.last_fsync),
             nodes,
-            may_fail: self.fault_tolerance(&view, own, &enabled),
+            fault_tolerance: self.fault_tolerance(&view, own, &enabled),
             backup_age_s: backup.map(|backup| seconds_since(backup.at_s)),
             old_nodes,
             // A joining node would mistake its future peers for a competing cluster.

@@ -1,6 +1,6 @@
 //! Finds the root cause for each key that is losing rewards or isn't ready to sign.
 //!
-//! A problem's `cost` is its severity. The most serious sorts first, so the minimum is the worst.
+//! The most serious severity sorts first, so the minimum is the worst.
 
 use rules::state::KeyRole;
 use tezos::PublicKeyHash;
@@ -76,7 +76,7 @@ fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let refusal = facts
         .rejections_for(key.hash)
         .filter_map(|requests| refusals::diagnose(facts, requests))
-        .min_by_key(|problem| (problem.cost, problem.code));
+        .min_by_key(|problem| (problem.severity, problem.code));
 
     if !key.enabled {
         let is_requested = refusal.is_some_and(|problem| problem.stops_baking());
@@ -105,7 +105,7 @@ fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     refusal
         .into_iter()
         .chain(attestations::diagnose(facts, key))
-        .min_by_key(|problem| problem.cost)
+        .min_by_key(|problem| problem.severity)
 }
 
 fn no_enabled_key(facts: &Facts) -> Problem {

@@ -1,6 +1,6 @@
 //! Turns facts into a list of problems.
 //!
-//! A problem's `cost` is its severity. Lower values are more serious: `Stake` (a slashing risk),
+//! Lower severities are more serious: `Stake` (a slashing risk),
 //! then `Now`, `Soon`, `Later`, `Little` and `Nothing`.
 //!
 //! **Invariant:** each node and each key is reported with one root cause. Its consequences are left
@@ -58,7 +58,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     if other_signers::is_superseded(facts) {
         // Any other advice would help to revive a cluster that must stay off.
         problems.extend(rivals.map(|rival| other_signers::rival_problem(rival, Severity::Stake)));
-        problems.sort_by_key(|problem| (problem.cost, problem.code));
+        problems.sort_by_key(|problem| (problem.severity, problem.code));
         return problems;
     }
 
@@ -80,13 +80,13 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
 
     // Until the cluster can sign, minor problems would only distract from the next step.
     if !facts.has_leader() || problems.iter().any(|problem| problem.code == Code::NoKey) {
-        problems.retain(|problem| problem.cost < Severity::Little);
+        problems.retain(|problem| problem.severity < Severity::Little);
     }
 
     // Several keys of one delegate can produce the same diagnosis.
     let mut seen = BTreeSet::new();
-    problems.retain(|problem| seen.insert(problem.what.clone()));
-    problems.sort_by_key(|problem| (problem.cost, problem.code));
+    problems.retain(|problem| seen.insert(problem.diagnosis.clone()));
+    problems.sort_by_key(|problem| (problem.severity, problem.code));
     problems
 }
 

@@ -1,9 +1,8 @@
 //! Diagnoses a lost quorum, and nodes that don't count toward fault tolerance.
 //!
-//! In the facts, `may_fail` is the fault tolerance, or `None` without a quorum, and `settling`
-//! means that nodes are still connecting or checking a new key. A node's `silence` says why it is
-//! unreachable although something is listening at its address. A `draining` node is shutting down,
-//! and a `votes_only` node has no keystore.
+//! The fault tolerance is `None` without a quorum. In the facts, `settling` means that nodes are
+//! still connecting or checking a new key. A `draining` node is shutting down, and a `votes_only`
+//! node has no keystore.
 
 use rules::command::AUTO_MODE_FORMAT;
 use rules::state::NodeStatus;
@@ -18,7 +17,7 @@ use crate::{
 const KEEP_RUNNING: &str = "Keep the other nodes running.";
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
-    if facts.may_fail.is_none() {
+    if facts.fault_tolerance.is_none() {
         return vec![no_quorum(facts)];
     }
 

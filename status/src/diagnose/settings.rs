@@ -137,7 +137,7 @@ fn chain_not_monitored(facts: &Facts) -> Option<Problem> {
 
 fn mixed_versions(facts: &Facts) -> Option<Problem> {
     // Without fault tolerance, the restart that we suggest would stop signing.
-    if facts.may_fail? == 0 {
+    if facts.fault_tolerance? == 0 {
         return None;
     }
 

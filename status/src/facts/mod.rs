@@ -45,9 +45,10 @@ pub struct Facts {
     pub fsync_us: Option<u64>,
     /// All nodes, ordered by ID.
     pub nodes: Vec<NodeReport>,
-    /// The fault tolerance: how many voters can fail while the rest keep signing with every key.
+    /// How many voters can fail while the rest keep signing with every key.
     /// `None` means that there is no quorum.
-    pub may_fail: Option<usize>,
+    #[serde(rename = "may_fail")]
+    pub fault_tolerance: Option<usize>,
     /// The age of the last watermark backup, if there is one.
     pub backup_age_s: Option<u64>,
     /// Nodes from before a recovery that might still sign.
@@ -156,7 +157,7 @@ impl Facts {
         let is_joining = self
             .local_node()
             .is_some_and(|own| !own.votes && own.status == NodeStatus::Joining);
-        is_joining && self.may_fail.is_none() && self.bootstrap_on.is_empty()
+        is_joining && self.fault_tolerance.is_none() && self.bootstrap_on.is_empty()
     }
 
     /// Returns whether any node keeps this key in a hardware signer.
@@ -215,12 +216,12 @@ impl Facts {
 
     /// Returns whether this node has both a quorum and a leader.
     pub(crate) const fn has_leader(&self) -> bool {
-        self.may_fail.is_some() && self.leader.is_some()
+        self.fault_tolerance.is_some() && self.leader.is_some()
     }
 
     /// Returns whether a multi-node cluster has lost its fault tolerance.
     pub(crate) fn has_lost_fault_tolerance(&self) -> bool {
-        self.may_fail == Some(0) && self.voters().count() > 1
+        self.fault_tolerance == Some(0) && self.voters().count() > 1
     }
 
     /// Returns whether this node has stopped applying entries, which makes its key facts outdated.

@@ -119,7 +119,7 @@ impl Overview {
             } else {
                 "Run `quorate status` on a node to see the fix."
             };
-            problem.next = fix.to_owned();
+            problem.fix = fix.to_owned();
             problem.commands.clear();
         }
 
@@ -138,7 +138,7 @@ impl Overview {
     pub fn is_stake_at_risk(&self) -> bool {
         self.problems
             .iter()
-            .any(|problem| problem.cost == Severity::Stake)
+            .any(|problem| problem.severity == Severity::Stake)
     }
 
     /// Adds a problem that the node can't see, and adjusts the headline.
@@ -193,7 +193,7 @@ fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {
     }
 
     // `None` means that there is no quorum.
-    let outlook = match status.may_fail {
+    let outlook = match status.fault_tolerance {
         None => Outlook::Bad,
         Some(0) => Outlook::Warning,
         Some(_) => Outlook::Good,

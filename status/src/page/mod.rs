@@ -94,8 +94,8 @@ fn card(problem: &Problem) -> Markup {
     html! {
         section class=[classes] {
             small { (capitalize(label)) }
-            h2 data-code=(problem.code.name()) { (with_code(&problem.what)) }
-            @for line in problem.next.lines() { p { (with_code(line)) } }
+            h2 data-code=(problem.code.name()) { (with_code(&problem.diagnosis)) }
+            @for line in problem.fix.lines() { p { (with_code(line)) } }
             @if !problem.commands.is_empty() { pre { (problem.commands.join("\n")) } }
         }
     }

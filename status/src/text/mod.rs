@@ -87,9 +87,9 @@ fn problems(out: &mut Layout, problems: &[Problem]) {
         let indent = " ".repeat(prefix.len());
 
         out.blank_line();
-        let diagnosis = format!("[{label}] {}.", problem.what);
+        let diagnosis = format!("[{label}] {}.", problem.diagnosis);
         out.paragraph(&prefix, &diagnosis, outlook.map_or(PLAIN, color));
-        for paragraph in problem.next.lines() {
+        for paragraph in problem.fix.lines() {
             out.paragraph(&indent, paragraph, PLAIN);
         }
         for command in &problem.commands {

@@ -146,7 +146,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             .zip(["berlin", "paris", "ohio", "tokyo", "lima"])
             .map(node)
             .collect(),
-        may_fail: Some((size / 2).into()),
+        fault_tolerance: Some((size / 2).into()),
         backup_age_s: Some(10_800),
         enrolled: [(hash(0), key(0))].into(),
         minute_ms: 60_000,
@@ -163,8 +163,8 @@ pub(crate) fn the_key(facts: &mut Facts) -> &mut KeyFacts {
 
 /// Reduces the fault tolerance by one, and returns the node that is to blame.
 pub(crate) fn degraded(facts: &mut Facts, id: usize) -> &mut NodeReport {
-    facts.may_fail = facts.may_fail.and_then(|count| count.checked_sub(1));
-    facts.leader = facts.leader.filter(|_| facts.may_fail.is_some());
+    facts.fault_tolerance = facts.fault_tolerance.and_then(|count| count.checked_sub(1));
+    facts.leader = facts.leader.filter(|_| facts.fault_tolerance.is_some());
     &mut facts.nodes[id - 1]
 }
 

@@ -155,7 +155,7 @@ proptest! {
         prop_assert_eq!(&status.signing.title, RESUMED);
         prop_assert_eq!(status.signing.outlook, Outlook::Warning);
         prop_assert_eq!(status.problems()[0].code, Code::Missed);
-        prop_assert_eq!(status.problems()[0].cost == Severity::Now, length >= 15);
+        prop_assert_eq!(status.problems()[0].severity == Severity::Now, length >= 15);
     }
 
     #[test]

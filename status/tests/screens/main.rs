@@ -35,7 +35,7 @@ fn snapshot(name: &str) -> String {
     let problems = status.problems();
     let codes: Vec<_> = problems
         .iter()
-        .map(|problem| format!("{} {:?}", problem.code.name(), problem.cost))
+        .map(|problem| format!("{} {:?}", problem.code.name(), problem.severity))
         .collect();
 
     let text = rendering::plain_text(&status, 80, name == "dead node");
@@ -210,7 +210,7 @@ fn imminent_problems_trigger_an_alert_once_a_day() {
         let expected = match Status::new(facts(name))
             .problems()
             .first()
-            .map(|problem| problem.cost)
+            .map(|problem| problem.severity)
         {
             Some(Severity::Stake | Severity::Now) => vec![(0, 2879)],
             Some(Severity::Soon) => vec![(15, 24), (1455, 1464)],

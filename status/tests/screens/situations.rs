@@ -151,7 +151,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             node.votes = false;
         }
         facts.nodes[1].status = NodeStatus::Joining;
-        facts.may_fail = None;
+        facts.fault_tolerance = None;
         facts.leader = None;
     }),
     ("one node of another version", |facts| {
@@ -188,10 +188,10 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("no leader", |facts| {
         facts.leader = None;
-        facts.may_fail = Some(0);
+        facts.fault_tolerance = Some(0);
         facts.nodes[0].role = status::Role::Follower;
     }),
-    ("share missing", |facts| facts.may_fail = Some(0)),
+    ("share missing", |facts| facts.fault_tolerance = Some(0)),
     ("node without the key", |facts| {
         degraded(facts, 3).can_sign.insert(hash(0), false);
     }),

@@ -152,7 +152,7 @@ impl Scenario {
             return Err(format!("the nodes disagree: {diagnoses:#?}"));
         }
 
-        if first.map(|problem| (problem.code, problem.cost)) != cause {
+        if first.map(|problem| (problem.code, problem.severity)) != cause {
             return Err(format!("node {id} has {problems:#?}"));
         }
         self.check_outputs(id, first)
@@ -165,7 +165,7 @@ impl Scenario {
     async fn check_outputs(&self, id: u64, problem: Option<&Problem>) -> Result<(), String> {
         let world = &self.bakery.world;
         let code = problem.map(|problem| problem.code.name());
-        let severity = problem.map_or(Severity::Nothing, |problem| problem.cost);
+        let severity = problem.map_or(Severity::Nothing, |problem| problem.severity);
         let expected = problem.map(diagnosis);
 
         let page = self.bakery.get(id, "/").await.body;
@@ -258,7 +258,7 @@ impl Scenario {
 }
 
 fn diagnosis(problem: &Problem) -> String {
-    without_counts(&problem.what)
+    without_counts(&problem.diagnosis)
 }
 
 /// Strips digits and plurals (in fact, every "s"), because ages and counts change between requests.
@@ -319,7 +319,7 @@ async fn refusals_are_reported_even_while_other_requests_succeed() {
     let scenario = Scenario::healthy().await;
     scenario.key("edit", &["--kind", "block"]).await;
     let refused = scenario.expect_problem(Code::Refused, Severity::Now).await;
-    assert!(refused.next.contains("quorate key edit"), "{refused}");
+    assert!(refused.fix.contains("quorate key edit"), "{refused}");
 
     // The suggested command must disappear after another edit, because it would undo that edit.
     scenario.set_baker(Baker::Off);
@@ -342,7 +342,7 @@ async fn refusals_are_reported_even_while_other_requests_succeed() {
         .await;
     assert!(
         unknown
-            .next
+            .fix
             .contains("protocol has changed, upgrade Quorate"),
         "{unknown}"
     );
@@ -415,7 +415,7 @@ async fn protocol_and_key_changes_are_reported_in_advance() {
         .expect_problem(Code::NewProtocol, Severity::Soon)
         .await;
     assert!(
-        new.what.contains("PtVersai") && new.what.contains(" days"),
+        new.diagnosis.contains("PtVersai") && new.diagnosis.contains(" days"),
         "{new}"
     );
 
@@ -497,7 +497,7 @@ async fn minor_problems_do_not_alert() {
     let problem = scenario
         .expect_problem(Code::Setting, Severity::Later)
         .await;
-    assert!(problem.what.contains("heartbeat_url"), "{problem}");
+    assert!(problem.diagnosis.contains("heartbeat_url"), "{problem}");
     scenario.bakery.chain.facts().pong = "OK";
     scenario.wait_until_healthy().await;
 
@@ -505,14 +505,14 @@ async fn minor_problems_do_not_alert() {
     let problem = scenario
         .expect_problem(Code::Setting, Severity::Later)
         .await;
-    assert!(problem.what.contains("octez-node"), "{problem}");
+    assert!(problem.diagnosis.contains("octez-node"), "{problem}");
     scenario.bakery.chain.facts().fault = Fault::None;
 
     scenario.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
     let problem = scenario
         .expect_problem(Code::SettingsDiffer, Severity::Later)
         .await;
-    assert!(problem.what.contains("[times]"), "{problem}");
+    assert!(problem.diagnosis.contains("[times]"), "{problem}");
 
     for id in 1..=3 {
         scenario.restart_with(id, |text| {

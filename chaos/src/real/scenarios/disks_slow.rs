@@ -135,14 +135,14 @@ async fn wait_for_fault_tolerance(
     let attempt = || async {
         let status = world.status(observer).await?;
         let is_reported = status.problems().iter().any(|problem| {
-            problem.code == Code::DiskHangs && problem.what.starts_with(&format!("n{node} "))
+            problem.code == Code::DiskHangs && problem.diagnosis.starts_with(&format!("n{node} "))
         });
         let is_live = world.passes_health_check(node, "livez").await?;
         let is_ready = world.passes_health_check(node, "readyz").await?;
         let has_other_leader = status.leader.is_some_and(|leader| leader != NodeId(node));
 
         let is_out_of_service = is_reported && is_live && !is_ready && has_other_leader;
-        if status.may_fail == Some(expected) && (expected > 0 || is_out_of_service) {
+        if status.fault_tolerance == Some(expected) && (expected > 0 || is_out_of_service) {
             return Ok(());
         }
         Err(ScenarioError::step(format!(

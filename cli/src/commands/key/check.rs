@@ -41,7 +41,7 @@ pub(super) fn run(file: &Path, json: bool) -> Result<()> {
     // `Severity` is ordered from the most severe to the least. `Little` doesn't put baking at risk.
     let has_serious_problem = problems
         .iter()
-        .any(|problem| problem.cost < Severity::Little);
+        .any(|problem| problem.severity < Severity::Little);
     if has_serious_problem || !keys.iter().all(KeyAvailability::is_complete) {
         return Err(ExitError::failed(
             "every node can sign, but some shares need attention; fix the errors above, then run \

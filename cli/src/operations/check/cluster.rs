@@ -3,7 +3,7 @@
 //! The node supplies its own problem list. We add what needs root, such as searching for other
 //! signers, or fresher data from the chain than the node has.
 //!
-//! A problem's `cost` is its severity, and more serious ones compare as smaller.
+//! More serious severities compare as smaller.
 
 use node::admin::KeyReports;
 use node::config::Config;
@@ -161,7 +161,7 @@ impl Cluster<'_> {
         needed.retain(|new| {
             !problems
                 .iter()
-                .any(|known| known.key == new.key && known.cost <= Severity::Soon)
+                .any(|known| known.key == new.key && known.severity <= Severity::Soon)
         });
         problems.extend(needed);
 
@@ -244,11 +244,11 @@ impl Cluster<'_> {
                 .program()
                 .is_some_and(|signer| signer.pid.is_some());
             if is_running && self.machine.is_service() {
-                finding.problem.cost = finding.problem.cost.min(Severity::Later);
+                finding.problem.severity = finding.problem.severity.min(Severity::Later);
             }
             Some(finding)
         });
-        findings.min_by_key(|finding| finding.problem.cost)
+        findings.min_by_key(|finding| finding.problem.severity)
     }
 
     /// If this node lacks a key that its peers keep in devices, the signer may be meant for its
@@ -269,8 +269,8 @@ impl Cluster<'_> {
                 .to_owned(),
         };
         let mut fix = format!("If that signer serves this node's device, keep it: {step}.");
-        if !finding.problem.next.is_empty() {
-            fix = format!("{fix} Otherwise:\n{}", finding.problem.next);
+        if !finding.problem.fix.is_empty() {
+            fix = format!("{fix} Otherwise:\n{}", finding.problem.fix);
         }
         finding.with_fix(fix)
     }

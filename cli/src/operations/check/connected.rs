@@ -319,8 +319,8 @@ mod tests {
         );
         let finding = explain(verdict, "your baker", Severity::Now).unwrap();
 
-        assert!(finding.problem.what.contains("no running baker"));
-        assert!(finding.problem.next.contains("start it"));
+        assert!(finding.problem.diagnosis.contains("no running baker"));
+        assert!(finding.problem.fix.contains("start it"));
         assert_eq!(finding.to_json()["code"], "baker_unconfirmed");
         assert!(!finding.fails_check());
     }

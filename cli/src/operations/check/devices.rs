@@ -60,7 +60,7 @@ pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()>
     match exposed(signer).or(bypass) {
         Some(Finding { problem, .. }) => Err(ExitError::failed(format!(
             "{}.\n{}",
-            problem.what, problem.next
+            problem.diagnosis, problem.fix
         ))),
         None => Ok(()),
     }

@@ -1,6 +1,5 @@
 //! One result of `quorate check`: a problem and the code that identifies it.
 //!
-//! In a `Problem`, `what` is the diagnosis, `next` is the fix and `cost` is the severity.
 //! `Severity::Nothing` marks a mere hint.
 
 use std::fmt;
@@ -115,7 +114,7 @@ impl Finding {
     }
 
     pub(crate) fn with_fix(mut self, fix: impl Into<String>) -> Self {
-        self.problem.next = fix.into();
+        self.problem.fix = fix.into();
         self
     }
 
@@ -130,7 +129,7 @@ impl Finding {
     }
 
     pub(super) fn fails_check(&self) -> bool {
-        self.problem.cost != Severity::Nothing && !self.is_advisory
+        self.problem.severity != Severity::Nothing && !self.is_advisory
     }
 
     /// Has the fields of a problem in `status --json`, and `fails`.
@@ -142,10 +141,10 @@ impl Finding {
         };
         json!({
             "code": code,
-            "cost": problem.cost,
+            "cost": problem.severity,
             "fails": self.fails_check(),
-            "what": problem.what,
-            "next": problem.next,
+            "what": problem.diagnosis,
+            "next": problem.fix,
             "commands": problem.commands,
             "key": problem.key,
         })

@@ -206,7 +206,7 @@ mod tests {
         let refusal = Refusal::NoMajority(vec!["n2 is unreachable".to_owned()]);
         let problem = stalled(&Report::default(), &refusal).problem;
 
-        assert!(problem.next.contains("start them"), "{}", problem.next);
+        assert!(problem.fix.contains("start them"), "{}", problem.fix);
         assert!(problem.commands.is_empty());
     }
 }

@@ -233,7 +233,7 @@ mod tests {
         ] {
             let problem = probe(url, false).await.unwrap_err().problem;
             assert_eq!(problem.commands, [command]);
-            assert!(!problem.next.contains("setup"), "{}", problem.next);
+            assert!(!problem.fix.contains("setup"), "{}", problem.fix);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Brings the cluster's own headline and problems into the report on a baker host.
 //!
-//! A problem's `cost` is its severity, and more serious ones compare as smaller.
+//! More serious severities compare as smaller.
 //! `report.is_connecting` is set when these checks run at the end of `quorate connect`.
 
 use status::{Code, Outlook, Problem, Severity};
@@ -67,7 +67,7 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
              read your baker's log and check its octez-node.",
         );
     } else {
-        finding.is_advisory = finding.problem.cost > Severity::Soon;
+        finding.is_advisory = finding.problem.severity > Severity::Soon;
     }
     finding.is_advisory |= strictness == Strictness::Advisory;
     report.add(finding);

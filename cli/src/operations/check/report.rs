@@ -64,7 +64,7 @@ impl Report {
         let is_listed = self
             .findings
             .iter()
-            .any(|listed| listed.problem.what == finding.problem.what);
+            .any(|listed| listed.problem.diagnosis == finding.problem.diagnosis);
         if !is_listed {
             self.insert(finding);
         }
@@ -110,7 +110,7 @@ impl Report {
     fn insert(&mut self, mut finding: Finding) {
         // Findings quote errors and logs, and standard output isn't redacted for us.
         let problem = &mut finding.problem;
-        for text in [&mut problem.what, &mut problem.next]
+        for text in [&mut problem.diagnosis, &mut problem.fix]
             .into_iter()
             .chain(&mut problem.commands)
         {

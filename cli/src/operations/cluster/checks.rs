@@ -1,6 +1,6 @@
 //! Checks that a membership change won't cost the cluster its quorum or cut off a baker.
 //!
-//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum.
+//! The fault tolerance is `None` without a quorum.
 //! `status.load_balancers` maps each host that sends health checks to the running nodes that it
 //! checks.
 
@@ -20,7 +20,7 @@ use crate::ui::{Prompt, output};
 /// the middle of the change.
 pub(crate) fn check_responding(status: &Status, leave: &BTreeSet<NodeId>) -> Result<()> {
     let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
-    if status.may_fail.is_none() && status.me.is_some() {
+    if status.fault_tolerance.is_none() && status.me.is_some() {
         let reachable = voters
             .iter()
             .filter(|node| is_reachable(status, node))

@@ -2,8 +2,8 @@
 //!
 //! A paused node is the hardest failure to detect, because its ports still accept connections.
 //!
-//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum. A problem's
-//! `cost` is its severity, and more serious ones compare as smaller.
+//! The fault tolerance is `None` without a quorum. More serious
+//! severities compare as smaller.
 
 mod pause;
 mod replies;
@@ -95,7 +95,7 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
 
 /// Checks that the cluster can tolerate a failure, and that nothing else is disrupting the baker.
 fn check_safe_to_pause(status: &Status) -> Result<()> {
-    if matches!(status.may_fail, None | Some(0)) {
+    if matches!(status.fault_tolerance, None | Some(0)) {
         return Err(ExitError::failed(
             "cannot run a drill while the cluster has no fault tolerance. Run: quorate status",
         ));
@@ -103,8 +103,8 @@ fn check_safe_to_pause(status: &Status) -> Result<()> {
 
     let mut problems = status.problems();
     problems.retain(|problem| {
-        let affects_failover = problem.code == Code::Balancer && problem.cost == Severity::Soon;
-        problem.cost <= Severity::Now || affects_failover
+        let affects_failover = problem.code == Code::Balancer && problem.severity == Severity::Soon;
+        problem.severity <= Severity::Now || affects_failover
     });
     if !problems.is_empty() {
         return Err(ExitError::failed(format!(
@@ -138,7 +138,7 @@ async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status>
     let is_conclusive = |now: &Status| {
         let has_lost_key =
             resumed_at.elapsed() > KEY_RECOVERY && find_lost_key(before, now).is_some();
-        has_lost_key || (now.may_fail >= before.may_fail && !now.settling)
+        has_lost_key || (now.fault_tolerance >= before.fault_tolerance && !now.settling)
     };
     machine
         .wait_for_status(RECOVERY_TIMEOUT, is_conclusive)
@@ -147,7 +147,7 @@ async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status>
 
 /// A drill passes if signing continued and the cluster has regained its fault tolerance.
 fn conclude(verdict: Result<(), String>, before: &Status, after: &Status) -> Result<()> {
-    let is_degraded = after.may_fail < before.may_fail;
+    let is_degraded = after.fault_tolerance < before.fault_tolerance;
     if is_degraded && let Some((node, key)) = find_lost_key(before, after) {
         let reason = verdict
             .err()

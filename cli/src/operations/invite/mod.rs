@@ -4,7 +4,7 @@
 //! keys. This process only creates the invitation, confirms it and watches it, so an interrupted
 //! command can resume.
 //!
-//! `status.may_fail` is the cluster's fault tolerance, or `None` without a quorum.
+//! The fault tolerance is `None` without a quorum.
 
 pub(crate) mod wait;
 
@@ -221,7 +221,7 @@ fn check_replaceable(status: &Status, ids: &BTreeSet<NodeId>) -> Result<()> {
             "this node is not in a cluster yet. On the first machine, run: quorate setup",
         ));
     };
-    if status.may_fail.is_none() {
+    if status.fault_tolerance.is_none() {
         return Err(no_quorum(status));
     }
 

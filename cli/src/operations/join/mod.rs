@@ -340,9 +340,9 @@ fn is_ready(status: &Status, response: &JoinResponse) -> bool {
     let all_have_keys = nodes
         .iter()
         .all(|node| node.unusable_keys().next().is_none());
-    // Wait for fault tolerance (`may_fail`) only if more than one node can hold keys.
+    // Wait for fault tolerance only if more than one node can hold keys.
     let can_be_redundant = nodes.iter().filter(|node| !node.votes_only).count() > 1;
-    let tolerates_failure = status.may_fail.is_some_and(|count| count > 0);
+    let tolerates_failure = status.fault_tolerance.is_some_and(|count| count > 0);
     all_have_keys && (tolerates_failure || !can_be_redundant)
 }
 

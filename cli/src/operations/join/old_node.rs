@@ -1,7 +1,7 @@
 //! Decides whether `quorate join` can retire the node that is already on this machine.
 //!
-//! Retiring a node sets its data aside permanently, to make room for a new one. `status.may_fail`
-//! is the cluster's fault tolerance, or `None` without a quorum.
+//! Retiring a node sets its data aside permanently, to make room for a new one. The fault tolerance
+//! is `None` without a quorum.
 //!
 //! There are two checks. `check_can_leave` runs first, and only for a running node that isn't the
 //! inviter's peer. `confirm_retiring` runs just before any node is replaced, when the inviter's
@@ -50,7 +50,8 @@ pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
 
 /// Refuses to take the running node away from a different cluster that depends on it.
 pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Result<()> {
-    let has_stopped_signing = status.may_fail.is_none() || status.has_deferred_to_other_signer();
+    let has_stopped_signing =
+        status.fault_tolerance.is_none() || status.has_deferred_to_other_signer();
     if has_stopped_signing {
         return Ok(());
     }
@@ -122,7 +123,7 @@ async fn confirm_leaving_quorum(machine: &Machine, prompt: Prompt) -> Result<()>
     }
 
     let name = status.own_name();
-    match status.may_fail {
+    match status.fault_tolerance {
         None => Ok(()),
         Some(0) => Err(ExitError::failed(format!(
             "cannot retire {name}, because its cluster has no fault tolerance. Nothing was \

@@ -127,8 +127,8 @@ impl Setup {
             }
         }
 
-        // `may_fail`, the fault tolerance, is `None` without a quorum.
-        let has_working_peers = status.nodes.len() > 1 && status.may_fail.is_some();
+        // The fault tolerance is `None` without a quorum.
+        let has_working_peers = status.nodes.len() > 1 && status.fault_tolerance.is_some();
         match &self.add.sources.signer {
             Some(choice @ SignerChoice::VotingOnly) if has_working_peers => {
                 choice.apply(machine, &[], self.add.prompt).await?;

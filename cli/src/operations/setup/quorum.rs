@@ -27,8 +27,8 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
 pub(super) fn lacks_quorum(status: &Status) -> bool {
-    // `may_fail` is how many more nodes can fail: zero with a bare quorum, and `None` without one.
-    status.may_fail.is_none() && status.nodes.len() > 1
+    // The fault tolerance is zero with a bare quorum, and `None` without one.
+    status.fault_tolerance.is_none() && status.nodes.len() > 1
 }
 
 /// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if
