@@ -31,7 +31,7 @@ pub struct Boot {
 
 /// The status message that a node sends to its peers twice a second.
 ///
-/// The encoding is positional, so new information must go into [`Self::more`].
+/// The encoding is positional, so new information must go into [`Self::raw_extensions`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     pub cluster: ClusterId,
@@ -71,7 +71,8 @@ pub struct Hello {
     /// The sender's time since the Unix epoch, for diagnostics only.
     pub clock: Duration,
     /// Tagged extensions. Receivers ignore unknown tags, which keeps different versions compatible.
-    pub more: BTreeMap<u8, Vec<u8>>,
+    #[serde(rename = "more")]
+    pub raw_extensions: BTreeMap<u8, Vec<u8>>,
 }
 
 /// The highest values that a peer has reported. The record survives restarts.

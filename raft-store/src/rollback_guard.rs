@@ -41,24 +41,23 @@ pub struct RollbackGuard {
     /// Whether the guard has a mirror on a second volume, which must then be present at startup.
     pub mirrored: bool,
     /// The sequence number of the last durable write, if known.
-    pub synced: Option<u64>,
+    #[serde(rename = "synced")]
+    pub synced_sequence: Option<u64>,
 }
 
 /// How a database falls short of its rollback guard.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RollbackError {
-    /// The vote is older.
     #[error("its vote is {now}, but the guard has {guard}")]
-    Vote { guard: String, now: String },
-    /// Synced writes are missing.
+    OlderVote { guard: String, now: String },
     #[error("its last write is number {now}, but the guard has number {guard}")]
-    Writes { guard: u64, now: u64 },
+    MissingWrites { guard: u64, now: u64 },
     /// Committed entries are missing.
     #[error("its log ends at {now}, but the guard has {guard}")]
-    Log { guard: String, now: String },
+    ShorterLog { guard: String, now: String },
     /// A committed entry has been replaced by one from a different term.
     #[error("its log has entry {now}, but the guard has {guard}")]
-    Other { guard: String, now: String },
+    ReplacedEntry { guard: String, now: String },
 }
 
 impl RollbackGuard {
@@ -70,7 +69,7 @@ impl RollbackGuard {
             vote: None,
             committed: None,
             mirrored: false,
-            synced: Some(0),
+            synced_sequence: Some(0),
         }
     }
 
@@ -86,7 +85,7 @@ impl RollbackGuard {
         if let Some(guard) = self.vote
             && !vote_is_at_least(database.vote, guard)
         {
-            return Err(RollbackError::Vote {
+            return Err(RollbackError::OlderVote {
                 guard: guard.to_string(),
                 now: display_or_none(database.vote),
             });
@@ -98,22 +97,22 @@ impl RollbackGuard {
             let guard = committed.to_string();
             if !log_contains(database.last, committed) {
                 let now = display_or_none(database.last);
-                return Err(RollbackError::Log { guard, now });
+                return Err(RollbackError::ShorterLog { guard, now });
             }
             if let Some(stored) = stored_committed
                 && stored != committed
             {
                 let now = stored.to_string();
-                return Err(RollbackError::Other { guard, now });
+                return Err(RollbackError::ReplacedEntry { guard, now });
             }
         }
 
         // This also covers entries that were acknowledged, but not yet known to be committed.
         let now = database.sequence.unwrap_or_default();
-        if let Some(guard) = self.synced
+        if let Some(guard) = self.synced_sequence
             && now < guard
         {
-            return Err(RollbackError::Writes { guard, now });
+            return Err(RollbackError::MissingWrites { guard, now });
         }
 
         Ok(())
@@ -121,13 +120,13 @@ impl RollbackGuard {
 
     /// Raises the guard to what is durable now. Returns whether anything has changed.
     pub(crate) fn update(&mut self, durable: &DurableExtent) -> bool {
-        let before = (self.vote, self.committed, self.synced);
+        let before = (self.vote, self.committed, self.synced_sequence);
         // The vote passed `check` at startup and only moves forward. The commit position is synced
         // lazily, so after a restart the database's can be lower than the guard's.
         self.vote = durable.vote;
         self.committed = durable.committed.max(self.committed);
-        self.synced = durable.sequence.max(self.synced);
-        before != (self.vote, self.committed, self.synced)
+        self.synced_sequence = durable.sequence.max(self.synced_sequence);
+        before != (self.vote, self.committed, self.synced_sequence)
     }
 
     /// Durably writes the guard in format 1, as a clean shutdown does.

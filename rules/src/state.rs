@@ -136,7 +136,8 @@ pub struct EnrolledKey {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct BakerRecord {
     /// The latest level and round granted to this baker, for each message kind.
-    pub given: BTreeMap<Kind, LevelRound>,
+    #[serde(rename = "given")]
+    pub received: BTreeMap<Kind, LevelRound>,
     /// This baker's latest preattestation that was held back to wait for another baker.
     pub consent: Option<(LevelRound, Digest)>,
 }

@@ -66,9 +66,11 @@ impl CompromisedNode {
             ],
             "unsigned": [{ "last": last, "asked": self.key, "generation": 1, "kind": "block", "in_a_row": 9, "levels": [] }],
         });
-        hello.more.insert(0, diagnostics.to_string().into_bytes());
         hello
-            .more
+            .raw_extensions
+            .insert(0, diagnostics.to_string().into_bytes());
+        hello
+            .raw_extensions
             .insert(1, json!({ "blind": TEXT }).to_string().into_bytes());
 
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);

@@ -143,7 +143,7 @@ fn downgrade_request(message: &mut PeerMessage, format: u16) -> Result<(), Codec
         .saturating_sub(codec::encode(&numbered)?.len());
     numbered
         .hello
-        .more
+        .raw_extensions
         .entry(PADDING_TAG)
         .or_default()
         .extend(std::iter::repeat_n(0, removed));
@@ -160,5 +160,5 @@ fn downgrade_reply(message: &mut PeerMessage, format: u16) -> Result<(), CodecEr
 
 fn downgrade(hello: &mut Hello, newest_format: u16) {
     hello.formats.retain(|format| *format <= newest_format);
-    hello.more.retain(|tag, _| *tag <= LAST_KNOWN_TAG);
+    hello.raw_extensions.retain(|tag, _| *tag <= LAST_KNOWN_TAG);
 }

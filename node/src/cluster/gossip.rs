@@ -204,7 +204,7 @@ impl Gossip {
             peer_addresses: self.context.peers.addresses(),
             version: Version::current(),
             clock: (self.context.clock)(),
-            more: extensions.encode(),
+            raw_extensions: extensions.encode(),
         };
         NumberedHello {
             sequence: *sequence,

@@ -185,7 +185,7 @@ fn baker_levels(key: &EnrolledKey, chain: ChainId) -> BTreeMap<PublicKeyHash, Le
     key.bakers_on(chain)
         .filter_map(|(baker, history)| {
             let last = history
-                .given
+                .received
                 .values()
                 .map(|given| given.level)
                 .filter(|level| *level <= plausible_max)

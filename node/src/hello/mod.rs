@@ -1,7 +1,7 @@
 //! The extensions of a peer status message (`Hello`): their tags, payloads and encodings.
 //!
-//! The fields of `Hello` are fixed, so everything newer travels in `Hello::more`, where a node
-//! ignores the tags that it doesn't know. To add an extension, give it a `Tag` and a field in
+//! The fields of `Hello` are fixed, so everything newer travels in `Hello::raw_extensions`, where a
+//! node ignores the tags that it doesn't know. To add an extension, give it a `Tag` and a field in
 //! `Extensions`, handle it in `encode` and `decode`, and add its bytes to the golden test.
 //!
 //! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional
@@ -99,8 +99,8 @@ pub(crate) struct Extensions {
 pub(crate) type DecodeErrors = BTreeMap<Tag, String>;
 
 impl Extensions {
-    /// Returns the value for `Hello::more`. An extension that can't be encoded is left out, so the
-    /// hello is still sent.
+    /// Returns the value for `Hello::raw_extensions`. An extension that can't be encoded is left
+    /// out, so the hello is still sent.
     pub(crate) fn encode(&self) -> BTreeMap<u8, Vec<u8>> {
         let mut encoded = BTreeMap::new();
         let mut put = |tag: Tag, bytes: Option<Vec<u8>>| {
@@ -154,7 +154,8 @@ impl Extensions {
         encoded
     }
 
-    /// Decodes `Hello::more`. A malformed extension counts as absent and doesn't affect the others.
+    /// Decodes `Hello::raw_extensions`. A malformed extension counts as absent and doesn't affect
+    /// the others.
     pub(crate) fn decode(encoded: &BTreeMap<u8, Vec<u8>>) -> (Self, DecodeErrors) {
         let mut reader = Reader {
             encoded,
@@ -202,17 +203,23 @@ pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(
 
 /// Adds `length` bytes that the receiver ignores.
 pub(crate) fn pad(hello: &mut Hello, length: usize) {
-    hello.more.insert(Tag::Padding.into(), vec![0; length]);
+    hello
+        .raw_extensions
+        .insert(Tag::Padding.into(), vec![0; length]);
 }
 
 /// Tells the receiver that it can send compressed hellos to this node. Versions up to 0.7.0 don't
 /// accept them.
 pub(crate) fn offer_deltas(hello: &mut Hello) {
-    hello.more.insert(Tag::AcceptsDeltas.into(), Vec::new());
+    hello
+        .raw_extensions
+        .insert(Tag::AcceptsDeltas.into(), Vec::new());
 }
 
 pub(crate) fn accepts_deltas(hello: &Hello) -> bool {
-    hello.more.contains_key(&Tag::AcceptsDeltas.into())
+    hello
+        .raw_extensions
+        .contains_key(&Tag::AcceptsDeltas.into())
 }
 
 fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, codec::CodecError> {

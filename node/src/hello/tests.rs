@@ -177,7 +177,7 @@ fn every_extension_keeps_its_wire_format() {
 fn compressed_hellos_keep_their_wire_format() {
     let mut hello = hello(2, None, None);
     offer_deltas(&mut hello);
-    assert_eq!(hello.more, [(13, Vec::new())].into());
+    assert_eq!(hello.raw_extensions, [(13, Vec::new())].into());
 
     let baseline = Baseline::new("1st request".into(), "1st response".into());
     let request = baseline.compress_request(b"2nd request", 48).unwrap();
@@ -211,10 +211,10 @@ fn a_compressed_request_needs_the_same_baseline_in_both_directions() {
 fn padding_and_unknown_tags_are_ignored() {
     let mut hello = hello(2, None, None);
     pad(&mut hello, 3);
-    assert_eq!(hello.more, [(4, vec![0, 0, 0])].into());
+    assert_eq!(hello.raw_extensions, [(4, vec![0, 0, 0])].into());
 
-    hello.more.insert(255, vec![1]);
-    let (decoded, errors) = Extensions::decode(&hello.more);
+    hello.raw_extensions.insert(255, vec![1]);
+    let (decoded, errors) = Extensions::decode(&hello.raw_extensions);
     assert!(errors.is_empty());
     assert!(decoded.encode().is_empty());
 }

@@ -179,7 +179,7 @@ pub(crate) mod tests {
             peer_addresses: BTreeMap::new(),
             version: "0".parse().unwrap(),
             clock: Duration::ZERO,
-            more: BTreeMap::new(),
+            raw_extensions: BTreeMap::new(),
         }
     }
 

@@ -52,7 +52,7 @@ impl DataDir {
     pub fn create_with(path: &Path, cluster: ClusterState) -> Result<Fingerprint, DataDirError> {
         disk::create_dir(path)?;
         let directory = Directory::lock(path)?;
-        prepare(path)?;
+        ensure_empty(path)?;
         Self::create_in(&directory, cluster)
     }
 
@@ -195,7 +195,7 @@ pub(crate) fn write_initial_files(
 ///
 /// **Invariant:** this deletes files only if the `creating` marker is present. Such a directory has
 /// never been opened, so it can't contain a vote or a high watermark.
-fn prepare(path: &Path) -> Result<(), DataDirError> {
+fn ensure_empty(path: &Path) -> Result<(), DataDirError> {
     match directory::check_initialized(path) {
         Ok(()) => return Err(DataDirError::Exists(path.to_owned())),
         Err(DataDirError::Empty(_)) => return Ok(()),

@@ -73,7 +73,7 @@ fn merge_mirror(guard: RollbackGuard, path: &Path) -> Result<RollbackGuard, Data
             Some(_) | None => guard.vote,
         },
         committed: guard.committed.max(mirror.committed),
-        synced: guard.synced.max(mirror.synced),
+        synced_sequence: guard.synced_sequence.max(mirror.synced_sequence),
         ..guard
     })
 }

@@ -160,7 +160,7 @@ mod tests {
                 index: 300,
             }),
             mirrored: true,
-            synced: Some(70_001),
+            synced_sequence: Some(70_001),
         };
 
         let stored = StoredGuard::decode(Path::new(GUARD), &golden).unwrap();
@@ -180,7 +180,7 @@ mod tests {
         let mut file = GuardFile::new(Location::Mirror(path.clone()));
         file.write(
             &RollbackGuard {
-                synced: Some(70_000),
+                synced_sequence: Some(70_000),
                 ..guard
             },
             &peers,

@@ -14,11 +14,10 @@ const RESERVE_BYTES: u64 = 64 << 20;
 
 /// Without a reserve, a disk with less free space than this counts as full. The threshold is high
 /// enough that releasing the reserve doesn't make the disk look usable again.
-const FULL: u64 = 2 * RESERVE_BYTES;
+const FULL_BELOW_BYTES: u64 = 2 * RESERVE_BYTES;
 
-// With fewer free bytes or inodes than these, the node warns that the disk is almost full.
-const ALMOST_FULL: u64 = 1 << 30;
-const FEW_INODES: u64 = 100;
+const ALMOST_FULL_BELOW_BYTES: u64 = 1 << 30;
+const ALMOST_FULL_BELOW_INODES: u64 = 100;
 
 /// Returns the disk's health. Deletes the reserve file at `path` if the disk is full, and recreates
 /// it once there is enough space.
@@ -27,7 +26,7 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
     let health = update_for(path, stat.f_bavail.saturating_mul(stat.f_frsize));
 
     // Some file systems have no fixed number of inodes.
-    let lacks_inodes = stat.f_files > 0 && stat.f_favail < FEW_INODES;
+    let lacks_inodes = stat.f_files > 0 && stat.f_favail < ALMOST_FULL_BELOW_INODES;
     if lacks_inodes && health == DiskHealth::Healthy {
         return Ok(DiskHealth::AlmostFull);
     }
@@ -37,11 +36,11 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
 /// Updates the reserve, given the `free` bytes outside of it.
 ///
 /// The thresholds are staggered so that our own actions can't make the disk alternate between full
-/// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than `FULL`, and is
-/// created only if at least `FULL` remains afterward.
+/// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than
+/// `FULL_BELOW_BYTES`, and is created only if at least `FULL_BELOW_BYTES` remain afterward.
 fn update_for(path: &Path, free: u64) -> DiskHealth {
     let reserve = fs::metadata(path).map(|file| file.len());
-    if reserve.is_err() && free >= FULL.saturating_add(RESERVE_BYTES) {
+    if reserve.is_err() && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
         // If the file system can't preallocate, the empty file remains and prevents more attempts.
         let created = fs::File::create(path)
             .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, RESERVE_BYTES)?));
@@ -52,8 +51,8 @@ fn update_for(path: &Path, free: u64) -> DiskHealth {
 
     let has_reserve = reserve.is_ok_and(|bytes| bytes > 0);
     match free {
-        ALMOST_FULL.. => DiskHealth::Healthy,
-        FULL.. => DiskHealth::AlmostFull,
+        ALMOST_FULL_BELOW_BYTES.. => DiskHealth::Healthy,
+        FULL_BELOW_BYTES.. => DiskHealth::AlmostFull,
         RESERVE_BYTES.. if has_reserve => DiskHealth::AlmostFull,
         _ => {
             if has_reserve {
@@ -85,10 +84,10 @@ mod tests {
     fn the_reserve_is_released_when_the_disk_is_full_r17() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("reserve");
-        assert_eq!(update_for(&path, FULL), DiskHealth::AlmostFull);
+        assert_eq!(update_for(&path, FULL_BELOW_BYTES), DiskHealth::AlmostFull);
         assert!(!path.exists(), "there is too little space");
 
-        update_for(&path, FULL + RESERVE_BYTES);
+        update_for(&path, FULL_BELOW_BYTES + RESERVE_BYTES);
         let file = fs::metadata(&path).unwrap();
         assert!(file.len() == 0 || file.blocks() * 512 >= RESERVE_BYTES);
 
@@ -101,6 +100,6 @@ mod tests {
         assert!(!path.exists());
 
         // The released space alone must not make the node eligible for leadership again.
-        assert_eq!(update_for(&path, FULL - 1), DiskHealth::Full);
+        assert_eq!(update_for(&path, FULL_BELOW_BYTES - 1), DiskHealth::Full);
     }
 }

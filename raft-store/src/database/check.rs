@@ -24,7 +24,7 @@ pub(crate) struct Inventory {
     pub(super) last: Option<LogId>,
     pub(super) committed: Option<LogId>,
     /// The last applied entry, if the database still holds the state of a version up to 0.4.0.
-    applied: Option<LogId>,
+    legacy_applied: Option<LogId>,
     /// The sequence number of the last write. Only RocksDB reports one.
     pub(crate) sequence: Option<u64>,
     /// The lowest log index that can still have a row, even if its entry has been purged.
@@ -36,10 +36,9 @@ pub(crate) struct Inventory {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TornTail {
     pub path: PathBuf,
-    /// The number of bytes that were kept.
-    pub readable: u64,
-    /// The number of dropped bytes, including any preallocated zeros.
-    pub dropped: u64,
+    pub readable_bytes: u64,
+    /// Includes any preallocated zeros.
+    pub dropped_bytes: u64,
     /// The sequence number of the last readable write.
     pub sequence: u64,
 }
@@ -58,7 +57,7 @@ impl Inventory {
             vote: database.decode_row(ColumnFamilyId::Meta, VOTE)?,
             purged: database.decode_row(ColumnFamilyId::Meta, PURGED)?,
             committed: database.decode_row(ColumnFamilyId::Meta, COMMITTED)?,
-            applied: database.decode_row(ColumnFamilyId::State, APPLIED)?,
+            legacy_applied: database.decode_row(ColumnFamilyId::State, APPLIED)?,
             ..Self::default()
         };
         inventory.read_log(database)?;
@@ -109,23 +108,23 @@ impl Inventory {
             purged,
             last,
             committed,
-            applied,
+            legacy_applied,
             ..
         } = *self;
         let damaged = |reason| StoreError::damaged(database.path(), reason);
 
         // The state can be ahead of the log only if it came from a snapshot.
-        if applied > last && applied > snapshot {
+        if legacy_applied > last && legacy_applied > snapshot {
             return Err(damaged(format!(
                 "entry {} is applied, but the log ends at {}",
-                display_or_none(applied),
+                display_or_none(legacy_applied),
                 display_or_none(last)
             )));
         }
 
         // Purged entries can't be replayed, so their watermarks are lost unless a state covers
         // them.
-        if purged > applied.max(snapshot) {
+        if purged > legacy_applied.max(snapshot) {
             let problem = if snapshot.is_some() {
                 "ends before that entry"
             } else {
@@ -139,7 +138,7 @@ impl Inventory {
 
         // The commit position is never written ahead of its entry, and a crash leaves a prefix of
         // the writes. A position beyond the log therefore means that entries were lost.
-        if committed > last.max(applied) {
+        if committed > last.max(legacy_applied) {
             return Err(damaged(format!(
                 "entry {} is committed, but the log ends at {}",
                 display_or_none(committed),
@@ -174,7 +173,7 @@ impl Inventory {
     /// applied state count as present.
     pub(crate) fn extent(&self) -> DurableExtent {
         DurableExtent {
-            last: self.last.max(self.applied),
+            last: self.last.max(self.legacy_applied),
             sequence: self.sequence,
             ..self.durable_log()
         }

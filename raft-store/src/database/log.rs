@@ -9,11 +9,10 @@
 //!
 //! A *mutant* is a deliberate bug that the simulator must detect. None is active in production.
 //!
-//! Several positions are easy to confuse. `Bounds::last` moves when a write is queued, and the
-//! extent's `last` when it is synced. The commit position reaches the extent as soon as openraft
-//! reports it, and the `COMMITTED` row only with a later write, so that it costs no fsync of its
-//! own. *Truncating* removes uncommitted entries from the end of the log, whereas *purging* removes
-//! entries that a snapshot covers from its start.
+//! The commit position reaches the extent as soon as openraft reports it, and the `COMMITTED` row
+//! only with a later write, so that it costs no fsync of its own. *Truncating* removes uncommitted
+//! entries from the end of the log, whereas *purging* removes entries that a snapshot covers from
+//! its start.
 //!
 //! **Invariant:** openraft is told that an entry or a vote is stored only after it has been synced.
 
@@ -66,22 +65,22 @@ pub struct Log {
 #[derive(Debug)]
 struct Bounds {
     purged: Option<LogId>,
-    last: Option<LogId>,
+    last_queued: Option<LogId>,
     /// The lowest log index that can still have a row, even if its entry has been purged.
     first_row: u64,
     /// The value that was last written to the [`COMMITTED`] row.
-    committed_row: Option<LogId>,
+    written_committed: Option<LogId>,
     entry_cache: EntryCache,
 }
 
 impl Bounds {
     /// Adds the commit position to `batch` if it has changed since it was last written.
     fn put_committed(&mut self, batch: &mut Batch, committed: Option<LogId>) -> io::Result<()> {
-        if committed != self.committed_row
+        if committed != self.written_committed
             && let Some(id) = committed
         {
             batch.put_form(ColumnFamilyId::Meta, COMMITTED, &id)?;
-            self.committed_row = committed;
+            self.written_committed = committed;
         }
         Ok(())
     }
@@ -89,13 +88,13 @@ impl Bounds {
 
 impl Log {
     pub(crate) fn new(database: impl Database + 'static, inventory: Inventory) -> Self {
-        *database.progress().extent() = inventory.durable_log();
+        *database.progress().lock_extent() = inventory.durable_log();
 
         let bounds = Bounds {
             purged: inventory.purged,
-            last: inventory.last,
+            last_queued: inventory.last,
             first_row: inventory.first_row,
-            committed_row: inventory.committed,
+            written_committed: inventory.committed,
             entry_cache: EntryCache::default(),
         };
         Self {
@@ -145,7 +144,7 @@ impl Log {
     pub(crate) fn write_committed(&self) -> io::Result<()> {
         let DurableExtent {
             committed, last, ..
-        } = *self.database.progress().extent();
+        } = *self.database.progress().lock_extent();
 
         // This write bypasses the queue. If it named an entry that is still queued, a crash could
         // leave a commit position beyond the end of the log, which looks like corruption.
@@ -165,7 +164,7 @@ impl Log {
         self.write_committed()?;
         let sequence = self.database.sync()?;
 
-        let mut extent = self.database.progress().extent();
+        let mut extent = self.database.progress().lock_extent();
         extent.sequence = extent.sequence.max(Some(sequence));
         Ok(sequence)
     }
@@ -183,7 +182,7 @@ impl Log {
 
         let entries = self.read(reported.next_index().., usize::MAX)?;
         // The previous process may have been killed between a truncation and its report.
-        auditor.log_truncated(self.bounds.lock().last);
+        auditor.log_truncated(self.bounds.lock().last_queued);
         auditor.entries_synced(entries.iter().map(AuditedEntry::new).collect());
         self.database.progress().set_auditor(auditor.clone());
         Ok(())
@@ -277,8 +276,7 @@ impl Log {
         Ok(entries)
     }
 
-    /// Writes a batch and waits until it is synced.
-    async fn write(&self, batch: Batch, effect: Effect) -> io::Result<()> {
+    async fn write_and_sync(&self, batch: Batch, effect: Effect) -> io::Result<()> {
         let (sender, synced) = oneshot::channel();
         let completion = self
             .database
@@ -355,7 +353,7 @@ impl RaftLogStorage<Types> for Log {
         let bounds = self.bounds.lock();
         Ok(LogState {
             last_purged_log_id: bounds.purged,
-            last_log_id: bounds.last,
+            last_log_id: bounds.last_queued,
         })
     }
 
@@ -370,18 +368,18 @@ impl RaftLogStorage<Types> for Log {
 
         let mut batch = Batch::default();
         batch.put_form(ColumnFamilyId::Meta, VOTE, vote)?;
-        self.write(batch, Effect::Vote(*vote)).await
+        self.write_and_sync(batch, Effect::Vote(*vote)).await
     }
 
     /// Only updates memory, leaving the write to the next append or rollback guard update. Losing
     /// the value is safe: after a restart, the node waits for a leader to confirm those entries.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.database.progress().extent().committed = committed;
+        self.database.progress().lock_extent().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.database.progress().extent().committed)
+        Ok(self.database.progress().lock_extent().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
@@ -411,18 +409,18 @@ impl RaftLogStorage<Types> for Log {
 
         // openraft can read the entries as soon as we return, and so can any task that `appended`
         // wakes up. The write may still be queued by then, so fill the cache first.
-        let extent = *progress.extent();
+        let extent = *progress.lock_extent();
         let end = {
             let mut bounds = self.bounds.lock();
             // Unlike in `write_committed`, the committed entry can still be queued, because this
             // batch follows it through the same queue.
             bounds.put_committed(&mut batch, extent.committed)?;
-            bounds.last = bounds.last.max(last);
+            bounds.last_queued = bounds.last_queued.max(last);
             for (entry, bytes) in to_cache {
                 bounds.entry_cache.push(entry, bytes);
             }
             bounds.entry_cache.evict(extent.last.index());
-            bounds.last
+            bounds.last_queued
         };
         self.appended.send_replace(end);
 
@@ -432,13 +430,13 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        check_truncation(self.database.progress().extent().committed, last)?;
+        check_truncation(self.database.progress().lock_extent().committed, last)?;
 
         let mut batch = Batch::default();
         let end = {
             let mut bounds = self.bounds.lock();
             let from = last.next_index();
-            let to = bounds.last.next_index();
+            let to = bounds.last_queued.next_index();
             if from < to {
                 batch.delete(
                     ColumnFamilyId::Log,
@@ -446,12 +444,13 @@ impl RaftLogStorage<Types> for Log {
                     &rows::log_key(to),
                 );
             }
-            bounds.last = bounds.last.min(last);
+            bounds.last_queued = bounds.last_queued.min(last);
             bounds.entry_cache.truncate(last.index());
-            bounds.last
+            bounds.last_queued
         };
 
-        self.write(batch, Effect::Truncated { last: end }).await
+        self.write_and_sync(batch, Effect::Truncated { last: end })
+            .await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
@@ -462,7 +461,7 @@ impl RaftLogStorage<Types> for Log {
             let mut bounds = self.bounds.lock();
             let end = upto.index.saturating_add(1);
             // Deleting the rows can wait, because reads skip everything up to `purged`.
-            let is_whole_log = bounds.last <= Some(upto);
+            let is_whole_log = bounds.last_queued <= Some(upto);
             if is_whole_log || end.saturating_sub(bounds.first_row) >= PURGE_BATCH {
                 batch.delete(
                     ColumnFamilyId::Log,
@@ -474,10 +473,10 @@ impl RaftLogStorage<Types> for Log {
 
             bounds.purged = Some(upto);
             // A snapshot from the leader can reach beyond the log, which then continues from there.
-            bounds.last = bounds.last.max(Some(upto));
+            bounds.last_queued = bounds.last_queued.max(Some(upto));
         }
 
-        self.write(batch, Effect::Purged(upto)).await
+        self.write_and_sync(batch, Effect::Purged(upto)).await
     }
 }
 

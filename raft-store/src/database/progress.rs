@@ -74,14 +74,14 @@ impl Progress {
     /// Locks the raw extent, whose `committed` can name an entry that isn't synced yet. Use
     /// `durable` for anything that goes to the rollback guard or a peer, because they treat the
     /// later absence of that entry as data loss.
-    pub(crate) fn extent(&self) -> MutexGuard<'_, DurableExtent> {
+    pub(crate) fn lock_extent(&self) -> MutexGuard<'_, DurableExtent> {
         self.extent.lock()
     }
 
     /// Returns the extent, with the commit position capped at the last synced entry. The followers
     /// can commit an entry before the leader's own sync has finished.
     pub(crate) fn durable(&self) -> DurableExtent {
-        let extent = *self.extent();
+        let extent = *self.lock_extent();
         DurableExtent {
             committed: extent.committed.min(extent.last),
             ..extent
@@ -141,7 +141,7 @@ impl Progress {
             }
         }
 
-        let mut extent = self.extent();
+        let mut extent = self.lock_extent();
         match effect {
             Effect::Appended { last, .. } | Effect::Truncated { last } => extent.last = last,
             Effect::Purged(id) => extent.last = extent.last.max(Some(id)),

@@ -17,7 +17,7 @@ pub(super) struct Mount {
     pub(super) root: PathBuf,
     pub(super) point: PathBuf,
     /// The file system type, such as `ext4`.
-    pub(super) kind: String,
+    pub(super) fs_type: String,
     /// The device, or an equivalent such as a ZFS dataset.
     pub(super) source: PathBuf,
     /// The options of the mount and of the file system.
@@ -38,7 +38,7 @@ impl Mount {
         let mount_options = fields.next()?.split(',');
 
         let mut fields = filesystem.split(' ');
-        let kind = fields.next()?;
+        let fs_type = fields.next()?;
         let source = fields.next()?;
         let filesystem_options = fields.next()?.split(',');
 
@@ -48,7 +48,7 @@ impl Mount {
             device: device.to_owned(),
             root: unescape(root),
             point: unescape(point),
-            kind: kind.to_owned(),
+            fs_type: fs_type.to_owned(),
             source: unescape(source),
             options: mount_options
                 .chain(filesystem_options)

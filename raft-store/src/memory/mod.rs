@@ -158,7 +158,7 @@ impl MemoryDisk {
         drop(state);
 
         notify_driver(driver.as_ref(), &synced);
-        progress.extent().fsync_time = sync.began.elapsed();
+        progress.lock_extent().fsync_time = sync.began.elapsed();
         progress.complete(completions);
         true
     }

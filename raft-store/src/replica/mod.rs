@@ -115,7 +115,7 @@ impl Replica {
         let mutant_overrides_mode = mutant::active(Mutant::KeystoreDecidesMode);
         let is_deterministic = skips_record && !mutant_overrides_mode;
 
-        let ticket = self.ticket();
+        let ticket = self.register_request();
         let action = self.advance_action(&allowed, is_deterministic);
         let mut committed = self.commit(action, deadline).await?;
 
@@ -180,7 +180,7 @@ impl Replica {
         allowed: AllowedNonConsensus,
         deadline: Instant,
     ) -> Result<PermitDecision, CommitError> {
-        let ticket = self.ticket();
+        let ticket = self.register_request();
         let subject = allowed.subject();
         let request = PermitRequest {
             key: allowed.key().hash(),
@@ -243,7 +243,7 @@ impl Replica {
 
     /// Registers a request as outstanding. Call this before proposing its entry, or there would be
     /// a moment at which the entry is committed but the request isn't counted.
-    fn ticket(&self) -> Ticket {
+    fn register_request(&self) -> Ticket {
         let applied = self.state().applied().map_or(0, |id| id.index);
         // The entry has no index yet, but it must follow everything that is already applied. A
         // bound that is too low only makes an operator's command wait longer.

@@ -61,7 +61,7 @@ impl Outstanding {
 
 impl Ticket {
     /// Replaces the lower bound with the entry that was actually committed.
-    pub(super) fn committed(mut self, entry: EntryId) -> Self {
+    pub(super) fn with_granting_entry(mut self, entry: EntryId) -> Self {
         self.entry = entry;
         self.outstanding.tickets.lock().insert(self.id, entry.index);
         self
@@ -69,7 +69,7 @@ impl Ticket {
 
     /// Points the ticket at the entry that recorded the signature. The request stays outstanding
     /// at the lower index of the entry that granted it.
-    pub(super) fn recorded(mut self, entry: EntryId) -> Self {
+    pub(super) fn with_recording_entry(mut self, entry: EntryId) -> Self {
         self.entry = entry;
         self
     }

@@ -95,7 +95,7 @@ impl Replica {
                     // No quorum has acknowledged this leader recently. Nothing was appended, so a
                     // retry can't duplicate the entry.
                     Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
-                        if is_unconfirmed(&forward) =>
+                        if is_unconfirmed_leader(&forward) =>
                     {
                         sleep(RETRY_INTERVAL).await;
                     }
@@ -131,7 +131,7 @@ impl Replica {
                 match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
                     Ok(_read_index) => return Ok(()),
                     Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))
-                        if !is_unconfirmed(&forward) =>
+                        if !is_unconfirmed_leader(&forward) =>
                     {
                         return Err(CommitError::NotLeader {
                             leader: forward.leader_id,
@@ -154,7 +154,7 @@ impl Replica {
 }
 
 /// Returns whether this node is the leader, but no quorum has acknowledged it recently.
-fn is_unconfirmed(forward: &ForwardToLeader<Types>) -> bool {
+fn is_unconfirmed_leader(forward: &ForwardToLeader<Types>) -> bool {
     forward.reason == ForwardReason::LeaseExpired
 }
 

@@ -132,7 +132,7 @@ impl Connection {
             let started = Instant::now();
             let sequence = preallocator.sync_and_extend(&self.path, || self.sync());
             {
-                let mut extent = self.progress.extent();
+                let mut extent = self.progress.lock_extent();
                 extent.fsync_time = started.elapsed();
                 extent.sequence = extent.sequence.max(Some(sequence));
             }

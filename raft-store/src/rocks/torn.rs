@@ -11,11 +11,6 @@
 //! the zeros are trimmed before RocksDB opens the database, and every check that detects a short
 //! log still applies: the guard, [`check_gaps`], and the synced lengths in RocksDB's manifest.
 //!
-//! A scanned log (`Wal`) has three sizes: `readable.end` is where its readable records end, `used`
-//! also includes any unreadable data after them, and `length` also includes the trailing zeros.
-//! `readable.first` and `readable.last` are *sequence numbers*, which RocksDB assigns to writes
-//! consecutively.
-//!
 //! **Invariant:** the truncation is tried on a copy first, so a database that fails the check is
 //! left unchanged.
 //!
@@ -62,7 +57,7 @@ pub(super) fn truncate_torn_tail(
     check_gaps(&logs)?;
 
     // Without a sequence number, nothing shows whether an unreadable tail had been synced.
-    let Some(synced) = guard.synced else {
+    let Some(synced) = guard.synced_sequence else {
         return Ok(LogEnd::default());
     };
     let end = inspect_end(&logs, synced)?;
@@ -76,11 +71,11 @@ pub(super) fn truncate_torn_tail(
     result?;
 
     trim_zeros(&logs, dir)?;
-    disk::truncate(&torn.path, torn.readable)?;
+    disk::truncate(&torn.path, torn.readable_bytes)?;
     tracing::warn!(
         path = %torn.path.display(),
-        readable = torn.readable,
-        dropped = torn.dropped,
+        readable = torn.readable_bytes,
+        dropped = torn.dropped_bytes,
         synced,
         "discarded the unreadable tail of the write-ahead log, which is normal after a power cut; \
          all writes covered by the rollback guard are intact"
@@ -91,9 +86,15 @@ pub(super) fn truncate_torn_tail(
 /// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the
 /// database.
 fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
-    for log in logs.iter().filter(|log| log.used < log.length) {
+    for log in logs
+        .iter()
+        .filter(|log| log.len_without_zeros < log.file_len)
+    {
         let path = dir.join(log.path.file_name().unwrap_or_default());
-        disk::truncate(&path, u64::try_from(log.used).map_err(io::Error::other)?)?;
+        disk::truncate(
+            &path,
+            u64::try_from(log.len_without_zeros).map_err(io::Error::other)?,
+        )?;
     }
     Ok(())
 }
@@ -109,13 +110,17 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
         let [older, newer] = pair else { continue };
         // A log without readable records leaves `expected` as it is, so the next log must continue
         // from the one before it. If there is none, we can't rule out a gap, and report one.
-        if let Some(next) = older.readable.last.and_then(|last| last.checked_add(1)) {
+        if let Some(next) = older
+            .readable
+            .last_sequence
+            .and_then(|last| last.checked_add(1))
+        {
             expected = Some(next);
         }
 
-        if newer.readable.first.is_some() && newer.readable.first != expected {
+        if newer.readable.first_sequence.is_some() && newer.readable.first_sequence != expected {
             let end = older.readable.end;
-            let length = older.length;
+            let length = older.file_len;
             let newer = newer.path.display();
             let reason = format!(
                 "writes are missing after byte {end} of {length}: {newer} does not continue from \
@@ -146,18 +151,18 @@ fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
         return Ok(LogEnd::default());
     };
 
-    let sequence = newest.readable.last;
+    let sequence = newest.readable.last_sequence;
     let not_torn = LogEnd {
         torn: None,
         sequence,
     };
-    if newest.used == newest.readable.end && sequence >= Some(synced) {
+    if newest.len_without_zeros == newest.readable.end && sequence >= Some(synced) {
         return Ok(not_torn);
     }
 
     // If even the first record is unreadable, the last write is in the previous log.
-    let previous_sequence = older.last().and_then(|log| log.readable.last);
-    let dropped = newest.length.saturating_sub(newest.readable.end);
+    let previous_sequence = older.last().and_then(|log| log.readable.last_sequence);
+    let dropped = newest.file_len.saturating_sub(newest.readable.end);
     let Some(last_readable) = sequence.or(previous_sequence) else {
         // A starting node syncs one empty record before anything else. A log that is no longer than
         // that record is from an interrupted start, and can't have lost any data.
@@ -170,15 +175,17 @@ fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     };
 
     // Damage to an older log isn't a torn tail, so we leave it for RocksDB to judge.
-    let older_logs_are_intact = older.iter().all(|log| log.readable.end == log.used);
+    let older_logs_are_intact = older
+        .iter()
+        .all(|log| log.readable.end == log.len_without_zeros);
     if dropped == 0 || !older_logs_are_intact {
         return Ok(not_torn);
     }
 
     let torn = TornTail {
         path: newest.path.clone(),
-        readable: u64::try_from(newest.readable.end).map_err(io::Error::other)?,
-        dropped: u64::try_from(dropped).map_err(io::Error::other)?,
+        readable_bytes: u64::try_from(newest.readable.end).map_err(io::Error::other)?,
+        dropped_bytes: u64::try_from(dropped).map_err(io::Error::other)?,
         sequence: last_readable,
     };
     Ok(LogEnd {
@@ -200,7 +207,7 @@ fn try_truncation_on_copy(
     disk::copy_files(dir, &copy)?;
     trim_zeros(logs, &copy)?;
     let name = torn.path.file_name().unwrap_or_default();
-    disk::truncate(&copy.join(name), torn.readable)?;
+    disk::truncate(&copy.join(name), torn.readable_bytes)?;
 
     let (database, mut inventory) =
         backend::load(&copy, snapshot).map_err(|error| error.with_path(&copy, dir))?;
@@ -214,11 +221,11 @@ fn try_truncation_on_copy(
     guard
         .check(&inventory.extent(), committed)
         .map_err(|error| {
-            let length = torn.readable.saturating_add(torn.dropped);
+            let length = torn.readable_bytes.saturating_add(torn.dropped_bytes);
             let reason = format!(
                 "the write-ahead log is unreadable from byte {} of {length}, and synced data was \
                  lost: {error}",
-                torn.readable
+                torn.readable_bytes
             );
             StoreError::damaged(&torn.path, reason)
         })

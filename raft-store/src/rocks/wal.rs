@@ -37,11 +37,10 @@ const METADATA: u8 = 9;
 #[derive(Debug)]
 pub(super) struct Wal {
     pub(super) path: PathBuf,
-    /// The size in bytes.
-    pub(super) length: usize,
+    pub(super) file_len: usize,
     /// The size without any zeros that follow the last record, whether or not that record is
     /// readable.
-    pub(super) used: usize,
+    pub(super) len_without_zeros: usize,
     pub(super) readable: Readable,
 }
 
@@ -50,10 +49,8 @@ pub(super) struct Wal {
 pub(super) struct Readable {
     /// The offset just past the last readable record.
     pub(super) end: usize,
-    /// The sequence number of the first write.
-    pub(super) first: Option<u64>,
-    /// The sequence number of the last write.
-    pub(super) last: Option<u64>,
+    pub(super) first_sequence: Option<u64>,
+    pub(super) last_sequence: Option<u64>,
 }
 
 impl Readable {
@@ -65,16 +62,16 @@ impl Readable {
         let sequence = u64::from_le_bytes(*sequence);
         let next = sequence.checked_add(u64::from(u32::from_le_bytes(*count)))?;
 
-        if let Some(last) = self.last
+        if let Some(last) = self.last_sequence
             && last.checked_add(1) != Some(sequence)
         {
             return None;
         }
 
-        self.first.get_or_insert(sequence);
+        self.first_sequence.get_or_insert(sequence);
         // An empty record carries the number of the next write, so this yields the last write
         // before it, even if that write was in a log that has since been deleted.
-        self.last = Some(next.checked_sub(1)?);
+        self.last_sequence = Some(next.checked_sub(1)?);
         Some(())
     }
 }
@@ -110,9 +107,9 @@ fn read(path: PathBuf) -> io::Result<Wal> {
 
     Ok(Wal {
         path,
-        length: bytes.len(),
+        file_len: bytes.len(),
         // A valid record can itself end in zeros, which must not be trimmed as unused space.
-        used: nonzero_end.max(readable.end),
+        len_without_zeros: nonzero_end.max(readable.end),
         readable,
     })
 }
@@ -216,8 +213,8 @@ mod tests {
         let intact = log();
         let everything = Readable {
             end: intact.len(),
-            first: Some(5),
-            last: Some(9),
+            first_sequence: Some(5),
+            last_sequence: Some(9),
         };
         assert_eq!(scan(&intact), everything);
 
@@ -229,7 +226,7 @@ mod tests {
                 _ if length < third => (107, Some(5)),
                 _ => (third, Some(8)),
             };
-            assert_eq!((found.end, found.last), expected, "{length} bytes");
+            assert_eq!((found.end, found.last_sequence), expected, "{length} bytes");
         }
     }
 
@@ -245,7 +242,7 @@ mod tests {
         // RocksDB would treat these zeros as padding, and go on to read the third record.
         let mut emptied = intact;
         emptied[107..BLOCK_LEN].fill(0);
-        assert_eq!(scan(&emptied).last, Some(5));
+        assert_eq!(scan(&emptied).last_sequence, Some(5));
     }
 
     #[test]
@@ -256,6 +253,9 @@ mod tests {
         push_fragment(&mut log, FULL, &record(7, 1, 50));
         push_fragment(&mut log, FULL, &record(9, 1, 50));
 
-        assert_eq!((scan(&log).end, scan(&log).last), (3 * 57, Some(7)));
+        assert_eq!(
+            (scan(&log).end, scan(&log).last_sequence),
+            (3 * 57, Some(7))
+        );
     }
 }

@@ -104,7 +104,7 @@ fn affected_rows(state: &State, entry: &Entry) -> io::Result<Vec<Row>> {
         EntryPayload::Normal(proposal) => rows::changed_by(state, &proposal.action),
         EntryPayload::Membership(_) => rows::node_rows(state),
     };
-    rows::write(state, names)
+    rows::encode(state, names)
 }
 
 /// Emits an audit event for each high watermark that differs between `before` and `after`.

@@ -20,7 +20,7 @@ pub(super) fn migrate_rows(log: &Log) -> io::Result<()> {
         return Ok(());
     }
 
-    let (state, _hash) = rows::read(&rows)?;
+    let (state, _hash) = rows::decode_all(&rows)?;
     log.publish_snapshot(
         &meta,
         &snapshot_format::write_snapshot(meta.last_log_id, &state)?,
@@ -42,7 +42,7 @@ pub(crate) fn convert(log: &Log, format: u16) -> io::Result<()> {
         meta = newer;
     }
 
-    let mut state = rows::read_without_hash(rows)?;
+    let mut state = rows::decode_without_hash(rows)?;
     state.format = format;
     apply_membership(&mut state, meta.last_membership.membership());
     log.publish_snapshot(

@@ -95,7 +95,7 @@ impl StateMachine {
 fn load_snapshot(log: &Log) -> io::Result<Applied> {
     let Some((meta, bytes)) = log.snapshot()? else {
         // Even the empty state has a row, so its hash must be computed.
-        let (state, hash) = rows::read(&rows::write_all(&State::default())?)?;
+        let (state, hash) = rows::decode_all(&rows::encode_all(&State::default())?)?;
         return Ok(Applied::from_snapshot(
             &SnapshotMeta::default(),
             state,
@@ -154,8 +154,8 @@ impl RaftStateMachine<Types> for StateMachine {
         if self.auditor.is_enabled()
             && let Some(last) = meta.last_log_id
         {
-            let rows_before = rows::write_all(&current)?;
-            let rows_after = rows::write_all(&incoming)?;
+            let rows_before = rows::encode_all(&current)?;
+            let rows_after = rows::encode_all(&incoming)?;
             emit_changes(&self.auditor, last, &rows_before, &rows_after);
         }
 

@@ -102,8 +102,8 @@ fn check_bakers(
 ) -> io::Result<()> {
     for (&(chain, baker), old_record) in &current.bakers {
         let new_record = incoming.bakers.get(&(chain, baker));
-        for (kind, old) in &old_record.given {
-            let new = new_record.and_then(|record| record.given.get(kind));
+        for (kind, old) in &old_record.received {
+            let new = new_record.and_then(|record| record.received.get(kind));
             if new < Some(old) {
                 return Err(damaged(format_args!(
                     "the leader's snapshot lacks signatures that baker {baker} received from key \

@@ -33,7 +33,7 @@ pub fn write_snapshot(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>>
 
     let mut body = Vec::new();
     push_frame(&mut body, &last.to_form())?;
-    for (name, value) in rows::write_all(state)? {
+    for (name, value) in rows::encode_all(state)? {
         push_frame(&mut body, &(ByteBuf::from(name), ByteBuf::from(value)))?;
     }
 
@@ -70,7 +70,7 @@ fn apply_mutants(state: &State) -> State {
 
 /// Decodes the snapshot that `meta` describes.
 pub(super) fn read(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<(State, StateHash)> {
-    rows::read(&read_rows(meta, bytes)?)
+    rows::decode_all(&read_rows(meta, bytes)?)
 }
 
 /// Decodes the rows in the snapshot that `meta` describes.

@@ -122,7 +122,7 @@ fn guard() -> RollbackGuard {
         vote: Some(vote(3, 1)),
         committed: Some(id(2, 300)),
         mirrored: true,
-        synced: Some(70_000),
+        synced_sequence: Some(70_000),
     }
 }
 

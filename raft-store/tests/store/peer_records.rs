@@ -35,7 +35,7 @@ fn hello() -> Hello {
         peer_addresses: BTreeMap::new(),
         version: "0".parse().unwrap(),
         clock: Duration::ZERO,
-        more: BTreeMap::new(),
+        raw_extensions: BTreeMap::new(),
     }
 }
 

@@ -101,7 +101,7 @@ async fn a_converted_node_has_a_snapshot_instead_of_old_entries_r34() {
 fn an_old_directory_that_lost_writes_is_not_converted_r11() {
     let (path, _root) = oldest();
     let mut guard: RollbackGuard = codec::decode(&fs::read(path.join("guard")).unwrap()).unwrap();
-    guard.synced = guard.synced.map(|number| number + 1_000_000);
+    guard.synced_sequence = guard.synced_sequence.map(|number| number + 1_000_000);
     guard.write(&path.join("guard")).unwrap();
     let identity = fs::read(path.join("identity")).unwrap();
 

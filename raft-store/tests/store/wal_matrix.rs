@@ -109,7 +109,7 @@ async fn crash_image(temp: &Path, layout: Layout) -> PathBuf {
         vote: Some(vote(1, 1)),
         committed: Some(id(1, GUARDED)),
         mirrored: false,
-        synced,
+        synced_sequence: synced,
     };
     guard.write(&image.join("rollback-guard")).unwrap();
     image
@@ -433,7 +433,7 @@ async fn a_log_that_lost_whole_records_stays_refused_r8() {
     let guard_path = image.join("rollback-guard");
     let guard = RollbackGuard {
         committed: None,
-        synced: Some(first_lost_write),
+        synced_sequence: Some(first_lost_write),
         ..codec::decode(&fs::read(&guard_path).unwrap()).unwrap()
     };
     guard.write(&guard_path).unwrap();

@@ -8,9 +8,8 @@
 //! A baker is identified by the authorized key that signs its requests. These checks only add
 //! refusals, and none of them affects a baker unless another one has received a signature.
 //!
-//! A baker's record contains its `consent` and, in `given`, the latest level and round that it
-//! received for each message kind. `mutant::active` guards a deliberate bug for the simulator to
-//! find, and is always false in production.
+//! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
+//! production.
 //!
 //! A request goes through `admit`, then the caller's watermark check, and finally `record_grant` or
 //! `explain_refusal`, all while one entry is applied. Only a new preattestation needs consent,
@@ -94,7 +93,7 @@ impl AdmittedRequest<'_> {
         // Repeats count too, since a second baker can become locked on the same attestation.
         if is_new || !mutant::active(Mutant::RepeatNotNoted) {
             let record = key.bakers.entry((request.chain, baker)).or_default();
-            record.given.insert(request.kind, request.level_round);
+            record.received.insert(request.kind, request.level_round);
         }
     }
 
@@ -143,7 +142,7 @@ fn missing_consent(
 }
 
 fn may_be_locked(record: &BakerRecord, level: Level) -> bool {
-    let Some(attested) = record.given.get(&Kind::Attestation) else {
+    let Some(attested) = record.received.get(&Kind::Attestation) else {
         return false;
     };
 
@@ -187,7 +186,7 @@ fn is_late_attestation(key: &EnrolledKey, baker: PublicKeyHash, request: &Advanc
     let is_overtaken = key
         .bakers_on(request.chain)
         .filter(|(other, _)| *other != baker)
-        .filter_map(|(_, record)| record.given.get(&Kind::Preattestation))
+        .filter_map(|(_, record)| record.received.get(&Kind::Preattestation))
         .any(|preattested| *preattested > request.level_round);
     is_overtaken && !mutant::active(Mutant::LateAttestationGiven)
 }
@@ -195,7 +194,7 @@ fn is_late_attestation(key: &EnrolledKey, baker: PublicKeyHash, request: &Advanc
 /// Returns whether a baker has received this kind of message for a later round or level.
 fn any_baker_is_ahead(key: &EnrolledKey, request: &Advance) -> bool {
     key.bakers_on(request.chain)
-        .any(|(_, record)| record.given.get(&request.kind) > Some(&request.level_round))
+        .any(|(_, record)| record.received.get(&request.kind) > Some(&request.level_round))
 }
 
 /// Returns whether this level and round, or a later one, was granted to other bakers only.
@@ -204,7 +203,7 @@ fn any_baker_is_ahead(key: &EnrolledKey, request: &Advance) -> bool {
 fn went_to_other_bakers(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
     let recipients: Vec<_> = key
         .bakers_on(request.chain)
-        .filter(|(_, record)| record.given.get(&request.kind) >= Some(&request.level_round))
+        .filter(|(_, record)| record.received.get(&request.kind) >= Some(&request.level_round))
         .map(|(recipient, _)| recipient)
         .collect();
 
@@ -237,7 +236,7 @@ pub(super) fn sync_records(
         for (&(chain, kind), watermark) in &key.watermarks {
             if watermark.granted_digest().is_some() {
                 let record = key.bakers.entry((chain, baker)).or_default();
-                record.given.insert(kind, watermark.level_round);
+                record.received.insert(kind, watermark.level_round);
             }
         }
     }

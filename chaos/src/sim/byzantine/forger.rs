@@ -198,7 +198,10 @@ impl Link<'_> {
             }
             4 => hello.formats = vec![1, u16::MAX],
             // Corrupt the extensions, which list shares, trusted processes and announcements.
-            _ => hello.more.values_mut().for_each(|bytes| bytes.reverse()),
+            _ => hello
+                .raw_extensions
+                .values_mut()
+                .for_each(|bytes| bytes.reverse()),
         }
 
         let body = codec::encode(&NumberedHello { sequence, hello }).ok()?;

@@ -82,7 +82,11 @@ impl Tap {
             Some(Fault::Duplicates) => self.service.handle(peer, request).await,
             Some(Fault::OlderVersion) => {
                 let mut reply: HelloReply = codec::decode(&response.body).unwrap();
-                reply.hello.hello.more.remove(&Tag::AcceptsDeltas.into());
+                reply
+                    .hello
+                    .hello
+                    .raw_extensions
+                    .remove(&Tag::AcceptsDeltas.into());
                 response.body = codec::encode(&reply).unwrap();
                 Ok(response)
             }

@@ -24,7 +24,7 @@ pub(in crate::cluster) fn peer(unreachable: &[u64]) -> PeerState {
 
 fn peer_with(unreachable: &[u64], extensions: BTreeMap<u8, Vec<u8>>) -> PeerState {
     let mut hello = hello(2, id(1, 1), id(1, 1));
-    hello.more = extensions;
+    hello.raw_extensions = extensions;
     hello.unreachable = unreachable.iter().copied().map(NodeId).collect();
     hello.can_sign = [(key(), true)].into();
 

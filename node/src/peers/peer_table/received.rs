@@ -19,7 +19,7 @@ pub struct NumberedHello {
 impl NumberedHello {
     /// Decodes the extensions of a hello that has just arrived.
     pub(crate) fn decode(self) -> ReceivedHello {
-        let (extensions, errors) = Extensions::decode(&self.hello.more);
+        let (extensions, errors) = Extensions::decode(&self.hello.raw_extensions);
         ReceivedHello {
             sequence: self.sequence,
             hello: self.hello,

@@ -97,7 +97,7 @@ fn a_malformed_extension_is_reported_once_per_boot() {
     let reported = [1, 1, 2, 2].map(|boot| {
         let mut hello = hello(2, None, None);
         hello.boot.counter = boot;
-        hello.more.insert(Tag::Shares.into(), vec![0]);
+        hello.raw_extensions.insert(Tag::Shares.into(), vec![0]);
         let received = NumberedHello { sequence: 1, hello }.decode();
 
         state.trust(&received);

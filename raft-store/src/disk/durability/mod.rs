@@ -171,23 +171,24 @@ impl<'a> Host<'a> {
         Ok(())
     }
 
-    /// Checks the file system that contains `path`, descending through at most `layers` layers.
-    fn check(&self, path: &Path, layers: usize) -> Result<(), DurabilityRisk> {
+    /// Checks the file system that contains `path`, descending through at most `layers_left`
+    /// layers.
+    fn check(&self, path: &Path, layers_left: usize) -> Result<(), DurabilityRisk> {
         let hidden = || {
             DurabilityRisk::unknown(format!(
                 "Quorate cannot identify the disk that holds {}",
                 path.display()
             ))
         };
-        let layers = layers.checked_sub(1).ok_or_else(hidden)?;
+        let layers_left = layers_left.checked_sub(1).ok_or_else(hidden)?;
         let mount = Mount::containing(&self.mounts, path).ok_or_else(hidden)?;
 
-        let kind = mount.kind.as_str();
-        let place = format!("{kind} on {}", mount.point.display());
-        if IN_MEMORY.contains(&kind) {
+        let fs_type = mount.fs_type.as_str();
+        let place = format!("{fs_type} on {}", mount.point.display());
+        if IN_MEMORY.contains(&fs_type) {
             return Err(DurabilityRisk::certain(format!("{place} is in memory")));
         }
-        if ON_NETWORK.contains(&kind) {
+        if ON_NETWORK.contains(&fs_type) {
             return Err(DurabilityRisk::certain(format!(
                 "{place} is a network file system"
             )));
@@ -202,11 +203,11 @@ impl<'a> Host<'a> {
             }
         }
 
-        let devices = match kind {
+        let devices = match fs_type {
             "overlay" | "overlayfs" | "aufs" | "fuse.fuse-overlayfs" => {
-                return Err(self.overlay_risk(mount, &place, layers));
+                return Err(self.overlay_risk(mount, &place, layers_left));
             }
-            "ecryptfs" => return self.check(&mount.source, layers),
+            "ecryptfs" => return self.check(&mount.source, layers_left),
             "zfs" => return check_zfs_dataset(&mount.source),
             "btrfs" => self.btrfs_devices(&mount.source),
             _ if mount.has_block_device() => self.devices(|device| {
@@ -222,18 +223,18 @@ impl<'a> Host<'a> {
         }
 
         for device in &devices {
-            self.check_device(device, layers)?;
+            self.check_device(device, layers_left)?;
         }
         Ok(())
     }
 
     /// Describes the risk of an overlay. No overlay is safe, because discarding its upper layer
     /// brings back the files of the container image or the read-only disk beneath it.
-    fn overlay_risk(&self, mount: &Mount, place: &str, layers: usize) -> DurabilityRisk {
+    fn overlay_risk(&self, mount: &Mount, place: &str, layers_left: usize) -> DurabilityRisk {
         let upper = mount.path_option("upperdir").unwrap_or_default();
         let turn_off = "turn off the \"Overlay File System\" in `raspi-config`";
 
-        let risk = match self.volatile_storage(&upper, layers) {
+        let risk = match self.volatile_storage(&upper, layers_left) {
             Some(storage) => {
                 let reason = format!("the {place} keeps all changes in memory ({storage})");
                 DurabilityRisk::certain(reason).with_remedy(turn_off.to_owned())
@@ -252,7 +253,7 @@ impl<'a> Host<'a> {
     }
 
     /// Describes the storage of an overlay's upper directory, if it is known to be volatile.
-    fn volatile_storage(&self, upper: &Path, layers: usize) -> Option<String> {
+    fn volatile_storage(&self, upper: &Path, layers_left: usize) -> Option<String> {
         // Consider shadowed mounts too, because the overlay keeps using the one it started with.
         let candidates = self
             .mounts
@@ -260,12 +261,12 @@ impl<'a> Host<'a> {
             .filter(|mount| upper.starts_with(&mount.point));
         let deepest = candidates.clone().map(Mount::depth).max();
         for mount in candidates {
-            if Some(mount.depth()) == deepest && IN_MEMORY.contains(&mount.kind.as_str()) {
-                return Some(format!("{} on {}", mount.kind, mount.point.display()));
+            if Some(mount.depth()) == deepest && IN_MEMORY.contains(&mount.fs_type.as_str()) {
+                return Some(format!("{} on {}", mount.fs_type, mount.point.display()));
             }
         }
 
-        match self.check(upper, layers) {
+        match self.check(upper, layers_left) {
             Err(risk) if risk.is_certain => Some(risk.reason),
             Ok(()) | Err(_) => None,
         }
@@ -302,19 +303,19 @@ impl<'a> Host<'a> {
     }
 
     /// Checks the block device with the sysfs directory `dir`, and every device that backs it.
-    fn check_device(&self, dir: &Path, layers: usize) -> Result<(), DurabilityRisk> {
+    fn check_device(&self, dir: &Path, layers_left: usize) -> Result<(), DurabilityRisk> {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         if let Some(disk) = dir.parent()
             && dir.join("partition").exists()
         {
-            return self.check_device(disk, layers);
+            return self.check_device(disk, layers_left);
         }
 
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let unknown = || {
             DurabilityRisk::unknown(format!("Quorate cannot determine where {name} stores data"))
         };
-        let layers = layers.checked_sub(1).ok_or_else(unknown)?;
+        let layers_left = layers_left.checked_sub(1).ok_or_else(unknown)?;
 
         let driver = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let model = read_attribute(&dir.join("device/model")).unwrap_or_default();
@@ -331,7 +332,7 @@ impl<'a> Host<'a> {
                 return Err(unknown());
             }
             return self
-                .check(Path::new(&file), layers)
+                .check(Path::new(&file), layers_left)
                 .map_err(|below| DurabilityRisk {
                     reason: format!("{name} is backed by {file}, and {}", below.reason),
                     ..below
@@ -342,7 +343,7 @@ impl<'a> Host<'a> {
 
         let parts = list_dir(&dir.join("slaves"));
         for part in &parts {
-            self.check_device(part, layers)
+            self.check_device(part, layers_left)
                 .map_err(|below| DurabilityRisk {
                     reason: format!("{name} is backed by another device, and {}", below.reason),
                     ..below

@@ -169,7 +169,7 @@ pub(super) fn decide(
     committed: Committed,
 ) -> Result<GrantDecision, CommitError> {
     let (key, consensus) = allowed.into_parts();
-    let ticket = ticket.committed(committed.entry);
+    let ticket = ticket.with_granting_entry(committed.entry);
 
     // Comparing digests ensures that the outcome for one message can never authorize another.
     match committed.outcome {
@@ -196,7 +196,7 @@ pub(super) fn decide_permit(
     committed: Committed,
 ) -> Result<PermitDecision, CommitError> {
     let (key, subject) = allowed.into_parts();
-    let ticket = ticket.committed(committed.entry);
+    let ticket = ticket.with_granting_entry(committed.entry);
 
     match committed.outcome {
         ApplyOutcome::Permitted { digest } if digest == subject.digest() => {
@@ -386,7 +386,7 @@ impl Signed {
             ticket,
             ..
         } = self.grant;
-        let ticket = ticket.recorded(committed.entry);
+        let ticket = ticket.with_recording_entry(committed.entry);
 
         match committed.outcome {
             // Our own signature has already been checked, so there's no need to verify it again.

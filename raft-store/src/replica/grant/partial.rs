@@ -111,7 +111,7 @@ impl Replica {
     ) -> Result<PartialGrant, Refusal> {
         // Take the ticket before reading the state. If the key is being disabled concurrently,
         // either the check below sees that, or the operator's command waits for this ticket.
-        let ticket = self.ticket();
+        let ticket = self.register_request();
 
         match &request.message {
             SignableMessage::Operation(_) if mutant::active(Mutant::OperationWithShare) => {}

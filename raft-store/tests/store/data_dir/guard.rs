@@ -18,7 +18,7 @@ async fn a_database_older_than_its_guard_is_refused_r11() {
             .open_store(&Auditor::default())
             .unwrap_err();
         let DataDirError::RolledBack {
-            error: RollbackError::Log { .. },
+            error: RollbackError::ShorterLog { .. },
             ..
         } = &error
         else {
@@ -46,7 +46,7 @@ async fn a_database_that_lost_its_vote_is_refused_r11() {
     fs::remove_dir_all(test_dir.file("db")).unwrap();
     copy(&test_dir.sibling("old"), &test_dir.file("db"));
     let error = test_dir.rollback_error();
-    assert!(matches!(error, RollbackError::Vote { .. }), "{error}");
+    assert!(matches!(error, RollbackError::OlderVote { .. }), "{error}");
 }
 
 #[tokio::test]
@@ -61,12 +61,15 @@ async fn a_database_with_another_committed_entry_is_refused() {
         vote: None,
         committed: Some(id(0, 5)),
         mirrored: false,
-        synced: None,
+        synced_sequence: None,
     };
     guard.write(&test_dir.file("rollback-guard")).unwrap();
 
     let error = test_dir.rollback_error();
-    assert!(matches!(error, RollbackError::Other { .. }), "{error}");
+    assert!(
+        matches!(error, RollbackError::ReplacedEntry { .. }),
+        "{error}"
+    );
 }
 
 #[tokio::test]

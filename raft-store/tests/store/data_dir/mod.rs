@@ -125,7 +125,7 @@ fn hello_of(dir: &DataDir) -> Hello {
         peer_addresses: BTreeMap::new(),
         version: "0".parse().unwrap(),
         clock: Duration::ZERO,
-        more: BTreeMap::new(),
+        raw_extensions: BTreeMap::new(),
     }
 }
 

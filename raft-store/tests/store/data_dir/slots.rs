@@ -160,7 +160,7 @@ async fn format_1_is_readable_only_after_a_clean_shutdown_and_is_then_current_r3
     for path in &files {
         let guard = read_as_0_7_0(path).unwrap();
         assert_eq!(
-            (guard.vote, guard.synced),
+            (guard.vote, guard.synced_sequence),
             (Some(vote(4, 1)), log.durable().sequence)
         );
     }

@@ -168,10 +168,10 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         let (dir, mut log) = open(&other.path).unwrap();
         let torn = log.torn_tail().unwrap().clone();
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
-        let readable = usize::try_from(torn.readable).unwrap();
+        let readable = usize::try_from(torn.readable_bytes).unwrap();
         assert!((guarded..=offset).contains(&readable), "{torn:?}");
         assert_eq!(
-            torn.readable + torn.dropped,
+            torn.readable_bytes + torn.dropped_bytes,
             fs::metadata(newest_log(&killed.path)).unwrap().len()
         );
         assert!(torn.sequence >= killed.synced, "{torn:?}");
@@ -352,7 +352,7 @@ async fn the_wal_is_not_truncated_if_the_guard_has_no_sequence_number_r8() {
         vote: None,
         committed: None,
         mirrored: false,
-        synced: None,
+        synced_sequence: None,
     };
     guard.write(&killed.path.join("rollback-guard")).unwrap();
 
