@@ -19,8 +19,7 @@ use crate::command::{
 };
 use crate::state::{Policy, State};
 
-/// The format of a new cluster.
-pub const INITIAL_FORMAT: u16 = 1;
+pub use crate::format::INITIAL_FORMAT;
 
 /// Returns the format that a state needs. It exceeds the active one only after an upgrade.
 pub fn needed_by_state(state: &State) -> u16 {

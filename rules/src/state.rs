@@ -16,7 +16,7 @@ use tezos::{
     Signature,
 };
 
-use crate::format::REDUNDANT_BAKERS_FORMAT;
+use crate::format::{INITIAL_FORMAT, REDUNDANT_BAKERS_FORMAT};
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 use crate::{ClusterId, NodeId};
@@ -49,7 +49,7 @@ impl Default for State {
     fn default() -> Self {
         Self {
             keys: BTreeMap::new(),
-            format: 1,
+            format: INITIAL_FORMAT,
             nodes: BTreeMap::new(),
             backup: None,
             lost_clusters: BTreeMap::new(),

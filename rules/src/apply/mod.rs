@@ -22,9 +22,10 @@ mod operator;
 
 use std::cmp::Ordering;
 
-use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
+use tezos::{ChainId, Digest, Kind, LevelRound, PublicKeyHash};
 
 use crate::command::{Action, Advance, ApplyOutcome, PermitRequest, Proposal, Record, Refusal};
+use crate::format::{INITIAL_FORMAT, PRE_RELEASE_FORMAT};
 use crate::mutant::{self, Mutant};
 use crate::policy;
 use crate::state::{EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState};
@@ -33,8 +34,8 @@ pub use nodes::{CLUSTER_SIZES, apply_membership};
 
 /// Applies a committed entry to `state`, and returns the decision on it.
 pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
-    // Format 0 marks a state converted from a pre-release build, which accepts format 1 entries.
-    if proposal.format() > state.format.max(1) {
+    // A state in `PRE_RELEASE_FORMAT` accepts entries in the initial format too.
+    if proposal.format() > state.format.max(INITIAL_FORMAT) {
         return ApplyOutcome::Refused(Refusal::FormatNotAgreed {
             format: proposal.format(),
             agreed: state.format,
@@ -127,15 +128,7 @@ fn advance_watermark(
     policy::check_advance(key, request)?;
 
     let key_mode = key.policy.signatures;
-    let proposed_state =
-        if key_mode == SignatureMode::Auto && proposed_mode == SignatureMode::Deterministic {
-            WatermarkState::GrantedDeterministic { digest }
-        } else {
-            WatermarkState::Granted {
-                digest,
-                signature: None,
-            }
-        };
+    let proposed_state = state_for_new_grant(key_mode, proposed_mode, digest);
 
     if let Some(watermark) = key.watermarks.get_mut(&(chain, kind))
         && level_round <= watermark.level_round
@@ -152,7 +145,7 @@ fn advance_watermark(
     // The message is above the watermark, or the first of its kind on this chain.
     // Only such a message is subject to the limits, because a retry neither raises a level nor adds
     // a chain.
-    let raised_at_s = if format == 0 {
+    let raised_at_s = if format == PRE_RELEASE_FORMAT {
         limits::check_legacy_rate(key, request, at_s)?
     } else {
         limits::check_rate(key, request, at_s)?
@@ -186,6 +179,22 @@ fn check_retry(watermark: &HighWatermark, request: &Advance) -> Result<(), Refus
         return Err(Refusal::Conflict { level_round });
     }
     Ok(())
+}
+
+/// Returns the state of a watermark that is raised for the message with `digest`.
+fn state_for_new_grant(
+    key_mode: SignatureMode,
+    proposed_mode: SignatureMode,
+    digest: Digest,
+) -> WatermarkState {
+    if key_mode == SignatureMode::Auto && proposed_mode == SignatureMode::Deterministic {
+        WatermarkState::GrantedDeterministic { digest }
+    } else {
+        WatermarkState::Granted {
+            digest,
+            signature: None,
+        }
+    }
 }
 
 /// Returns the signature mode of a grant, which is never `Auto`.

@@ -47,7 +47,7 @@ pub(super) fn change(
     }
 
     state.nodes = nodes;
-    Ok(ApplyOutcome::Applied { generation: 0 })
+    Ok(ApplyOutcome::APPLIED_TO_CLUSTER)
 }
 
 fn add_node(nodes: &mut BTreeMap<NodeId, NodeRecord>, member: &Member) -> Result<(), Refusal> {

@@ -46,9 +46,6 @@ pub(super) fn apply(
     Ok(outcome)
 }
 
-/// Carries out a command. The outcome contains the key's new generation, or 0 if the command
-/// doesn't target one key. No enrolled key has generation 0, because enrolling counts as its first
-/// command.
 fn execute(
     state: &mut State,
     command: &OperatorCommand,
@@ -79,7 +76,7 @@ fn execute(
         }),
         OperatorCommand::Format { format } => {
             state.format = state.format.max(*format);
-            Ok(ApplyOutcome::Applied { generation: 0 })
+            Ok(ApplyOutcome::APPLIED_TO_CLUSTER)
         }
         OperatorCommand::ChangeNodes { join, leave } => nodes::change(state, join, leave),
         OperatorCommand::BackedUp { entry } => {
@@ -87,26 +84,37 @@ fn execute(
                 at_s,
                 entry: *entry,
             });
-            Ok(ApplyOutcome::Applied { generation: 0 })
+            Ok(ApplyOutcome::APPLIED_TO_CLUSTER)
         }
         OperatorCommand::LostCluster { id, add, signed } => {
             state.lost_clusters.entry(*id).or_default().merge(add);
 
-            // `signed` has the highest levels that the replaced cluster may have signed. Closing
-            // them is safe however late or often they are reported, so generations are neither
-            // checked nor incremented.
-            for (key, chain, level) in signed {
-                if let Some(key) = state.keys.get_mut(key) {
-                    // One key must not keep the others' levels open, so we ignore refusals. None of
-                    // them leaves a level signable: either the key doesn't sign on this chain, it's
-                    // already past the level, or it has too many chains, which is detected only
-                    // after the level has been closed. A key for any chain can thus exceed
-                    // `CHAINS_MAX`, which storage tolerates because each watermark has its own row.
-                    raise_watermarks(key, *chain, None, *level, at_s).ok();
-                }
-            }
-            Ok(ApplyOutcome::Applied { generation: 0 })
+            close_lost_cluster_levels(state, signed, at_s);
+            Ok(ApplyOutcome::APPLIED_TO_CLUSTER)
         }
+    }
+}
+
+/// Closes everything up to the highest levels that a replaced cluster may have `signed`.
+///
+/// This is safe however late or often the levels are reported, so generations are neither checked
+/// nor incremented.
+fn close_lost_cluster_levels(
+    state: &mut State,
+    signed: &[(PublicKeyHash, ChainId, Level)],
+    at_s: u64,
+) {
+    for (hash, chain, level) in signed {
+        let Some(key) = state.keys.get_mut(hash) else {
+            continue;
+        };
+
+        // One key must not keep the others' levels open, so we ignore refusals. None of them leaves
+        // a level signable: either the key doesn't sign on this chain, it's already past the level,
+        // or it has too many chains, which is detected only after the level has been closed. A key
+        // for any chain can thus exceed `CHAINS_MAX`, which storage tolerates because each
+        // watermark has its own row.
+        raise_watermarks(key, *chain, None, *level, at_s).ok();
     }
 }
 
@@ -391,18 +399,18 @@ fn check_new_policy(key: &EnrolledKey) -> Result<(), Refusal> {
     let count = key.policy.authorized_keys.len();
     check_limit(LimitedItem::AuthorizedKeys, count, AUTHORIZED_KEYS_MAX)?;
 
-    let attestations_only = key
-        .policy
-        .kinds
-        .iter()
-        .all(|kind| *kind == Kind::Attestation)
-        && key.policy.operations.is_empty()
-        && key.policy.ballots.is_empty();
     match key.policy.role {
         KeyRole::Baker | KeyRole::Consensus => Ok(()),
-        KeyRole::Companion if attestations_only && key.public_key.curve() == Curve::Bls12_381 => {
-            Ok(())
-        }
+        KeyRole::Companion if can_be_companion(key) => Ok(()),
         KeyRole::Companion => Err(Refusal::CompanionPolicy),
     }
+}
+
+/// Returns whether `key` is a BLS key whose policy allows nothing but attestations.
+fn can_be_companion(key: &EnrolledKey) -> bool {
+    let policy = &key.policy;
+    key.public_key.curve() == Curve::Bls12_381
+        && policy.kinds.iter().all(|kind| *kind == Kind::Attestation)
+        && policy.operations.is_empty()
+        && policy.ballots.is_empty()
 }

@@ -25,6 +25,7 @@ pub use crate::format::{AUTO_MODE_FORMAT, FORMAT, REDUNDANT_BAKERS_FORMAT};
 pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 
+use crate::format::{INITIAL_FORMAT, LOST_CLUSTER_FORMAT};
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 use crate::state::SignatureMode;
@@ -191,7 +192,7 @@ impl Proposal {
     /// cluster must be able to activate the new format with a command in the old one.
     pub fn format(&self) -> u16 {
         match &self.action {
-            Action::Advance(_) | Action::Record(_) | Action::Permit(_) => 1,
+            Action::Advance(_) | Action::Record(_) | Action::Permit(_) => INITIAL_FORMAT,
             Action::AdvanceFor { .. } => REDUNDANT_BAKERS_FORMAT,
             Action::AdvanceDeterministic { .. } => AUTO_MODE_FORMAT,
             Action::Command(command) => command.format(),
@@ -221,7 +222,7 @@ impl OperatorCommand {
             Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto) => {
                 AUTO_MODE_FORMAT
             }
-            Self::LostCluster { .. } => 2,
+            Self::LostCluster { .. } => LOST_CLUSTER_FORMAT,
             Self::Enroll(_)
             | Self::Edit { .. }
             | Self::Disable { .. }
@@ -229,7 +230,7 @@ impl OperatorCommand {
             | Self::RaiseWatermark { .. }
             | Self::Format { .. }
             | Self::ChangeNodes { .. }
-            | Self::BackedUp { .. } => 1,
+            | Self::BackedUp { .. } => INITIAL_FORMAT,
         }
     }
 
@@ -329,7 +330,7 @@ impl TryFrom<u16> for KnownFormat {
     type Error = String;
 
     fn try_from(format: u16) -> Result<Self, String> {
-        if (1..=FORMAT).contains(&format) {
+        if (INITIAL_FORMAT..=FORMAT).contains(&format) {
             return Ok(Self);
         }
         Err(format!(

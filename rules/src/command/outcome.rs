@@ -56,6 +56,12 @@ pub enum ApplyOutcome {
     Refused(Refusal),
 }
 
+impl ApplyOutcome {
+    /// The outcome of a command that doesn't target one key. No enrolled key has generation 0,
+    /// because enrolling counts as its first command.
+    pub(crate) const APPLIED_TO_CLUSTER: Self = Self::Applied { generation: 0 };
+}
+
 /// A decision not to carry out a request, as opposed to a failure to reach a decision.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the error texts describe the fields")]
