@@ -3,7 +3,7 @@
 use blst::BLST_ERROR;
 use k256::ecdsa::signature::hazmat::PrehashVerifier as _;
 
-use super::{POSSESSION_TAG, PublicKeyHash, SIGNATURE_TAG};
+use super::{COMPRESSED, POSSESSION_TAG, PublicKeyHash, REJECT_INFINITY, SIGNATURE_TAG};
 use crate::encoding::{TextAndBinary as _, impl_curve_encodings};
 use crate::{Curve, Digest, ParseError, Signature, hash};
 
@@ -72,14 +72,13 @@ impl PublicKey {
 
         // Re-encoding the point rejects noncanonical input, which would give one key a second
         // address.
-        // The `true` arguments select the compressed encoding.
         let valid = match curve {
             Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(bytes)
                 .is_ok_and(|key| !key.is_weak() && key.to_edwards().compress().0 == *bytes),
             Curve::Secp256k1 => k256::ecdsa::VerifyingKey::from_sec1_bytes(bytes)
-                .is_ok_and(|key| key.to_sec1_point(true).as_bytes() == bytes),
+                .is_ok_and(|key| key.to_sec1_point(COMPRESSED).as_bytes() == bytes),
             Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(bytes)
-                .is_ok_and(|key| key.to_sec1_point(true).as_bytes() == bytes),
+                .is_ok_and(|key| key.to_sec1_point(COMPRESSED).as_bytes() == bytes),
             Curve::Bls12_381 => blst::min_pk::PublicKey::key_validate(bytes).is_ok(),
         };
         if !valid {
@@ -167,13 +166,14 @@ impl PublicKey {
     ) -> Result<Verified, VerifyError> {
         let key = blst::min_pk::PublicKey::from_bytes(&self.raw)
             .map_err(|_invalid| VerifyError::Mismatch)?;
-        // `true` also rejects the point at infinity.
-        let signature = blst::min_pk::Signature::sig_validate(signature.as_raw(), true)
+        let signature = blst::min_pk::Signature::sig_validate(signature.as_raw(), REJECT_INFINITY)
             .map_err(|_invalid| VerifyError::Mismatch)?;
 
-        // The `false` arguments skip the subgroup checks, which `sig_validate` and `from_raw` have
-        // already performed.
-        if signature.verify(false, message, tag, &[], &key, false) != BLST_ERROR::BLST_SUCCESS {
+        // `sig_validate` and `from_raw` have already checked that both points are in their
+        // subgroups.
+        let check_subgroup = false;
+        let result = signature.verify(check_subgroup, message, tag, &[], &key, check_subgroup);
+        if result != BLST_ERROR::BLST_SUCCESS {
             return Err(VerifyError::Mismatch);
         }
         Ok(Verified(()))

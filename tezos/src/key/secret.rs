@@ -5,7 +5,7 @@ use std::fmt;
 use k256::ecdsa::signature::hazmat::PrehashSigner;
 use zeroize::Zeroizing;
 
-use super::{EncryptedSecretKey, POSSESSION_TAG, PublicKey, SIGNATURE_TAG};
+use super::{COMPRESSED, EncryptedSecretKey, POSSESSION_TAG, PublicKey, SIGNATURE_TAG};
 use crate::{Curve, Digest, ParseError, Signature, base58};
 
 /// A secret key. Signing is deterministic on every curve.
@@ -124,15 +124,14 @@ impl SecretKey {
 
     fn from_secret(secret: Secret) -> Result<Self, ParseError> {
         let secret = Box::new(secret);
-        // Tezos uses compressed points, which the `true` arguments select.
         let (curve, raw) = match &*secret {
             Secret::Ed25519(key) => (Curve::Ed25519, key.verifying_key().to_bytes().to_vec()),
             Secret::Secp256k1(key) => {
-                let point = key.verifying_key().to_sec1_point(true);
+                let point = key.verifying_key().to_sec1_point(COMPRESSED);
                 (Curve::Secp256k1, point.as_bytes().to_vec())
             }
             Secret::P256(key) => {
-                let point = key.verifying_key().to_sec1_point(true);
+                let point = key.verifying_key().to_sec1_point(COMPRESSED);
                 (Curve::P256, point.as_bytes().to_vec())
             }
             Secret::Bls12_381(key) => (Curve::Bls12_381, key.sk_to_pk().compress().to_vec()),

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::scalar::{BITS, Scalar};
-use super::{PublicKey, RandomnessError, SecretKey};
+use super::{PublicKey, REJECT_INFINITY, RandomnessError, SecretKey};
 use crate::{Curve, Digest, Signature};
 
 /// The maximum number of share holders, which bounds the work that a corrupt file can cause.
@@ -244,8 +244,7 @@ impl Sharing {
         for &(holder, partial) in &selected {
             let signers = selected.iter().map(|&(signer, _)| *signer);
             weights.extend(Scalar::lagrange_weight(*holder, signers)?.to_bytes());
-            // `true` also rejects the point at infinity.
-            points.push(min_pk::Signature::sig_validate(partial.as_raw(), true).ok()?);
+            points.push(min_pk::Signature::sig_validate(partial.as_raw(), REJECT_INFINITY).ok()?);
         }
 
         let sum = points.mult(&weights, BITS).to_signature();

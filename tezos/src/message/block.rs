@@ -63,12 +63,7 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
         return Err(fitness_error("length", offset, length, "33 or 37"));
     }
 
-    expect_length(reader, "version length", 1)?;
-    let offset = reader.offset();
-    let version = reader.u8("fitness version")?;
-    if version != FITNESS_VERSION {
-        return Err(fitness_error("version", offset, version.into(), "2"));
-    }
+    read_fitness_version(reader)?;
 
     expect_length(reader, "level length", 4)?;
     let fitness_level: Level = reader.non_negative("fitness level")?;
@@ -86,14 +81,7 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
         None
     };
 
-    expect_length(reader, "predecessor round length", 4)?;
-    let offset = reader.offset();
-    // The round is stored as -1 - round, which is its bitwise complement.
-    let predecessor_round = !reader.u32("predecessor round")?;
-    if Round::new(predecessor_round).is_none() {
-        let problem = "must be encoded as a negative number";
-        return Err(DecodeError::field("predecessor round", offset, problem));
-    }
+    read_predecessor_round(reader)?;
 
     expect_length(reader, "round length", 4)?;
     let round: Round = reader.non_negative("round")?;
@@ -106,6 +94,28 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
     }
 
     Ok(round)
+}
+
+fn read_fitness_version(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    expect_length(reader, "version length", 1)?;
+    let offset = reader.offset();
+    let version = reader.u8("fitness version")?;
+    if version != FITNESS_VERSION {
+        return Err(fitness_error("version", offset, version.into(), "2"));
+    }
+    Ok(())
+}
+
+fn read_predecessor_round(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    expect_length(reader, "predecessor round length", 4)?;
+    let offset = reader.offset();
+    // The round is stored as -1 - round, which is its bitwise complement.
+    let predecessor_round = !reader.u32("predecessor round")?;
+    if Round::new(predecessor_round).is_none() {
+        let problem = "must be encoded as a negative number";
+        return Err(DecodeError::field("predecessor round", offset, problem));
+    }
+    Ok(())
 }
 
 /// Reads the length prefix of a fitness item, which must equal `expected`.

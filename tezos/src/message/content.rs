@@ -10,6 +10,20 @@ use super::transaction;
 use super::{Ballot, DecodeError, OperationName};
 use crate::Level;
 
+// The tags of the operations that Quorate can sign.
+const SEED_NONCE_REVELATION: u8 = 1;
+const PROPOSALS: u8 = 5;
+const BALLOT: u8 = 6;
+const VDF_REVELATION: u8 = 8;
+const DRAIN_DELEGATE: u8 = 9;
+const FAILING_NOOP: u8 = 17;
+const REVEAL: u8 = 107;
+const TRANSACTION: u8 = 108;
+const DELEGATION: u8 = 110;
+const SET_DEPOSITS_LIMIT: u8 = 112;
+const UPDATE_CONSENSUS_KEY: u8 = 114;
+const UPDATE_COMPANION_KEY: u8 = 115;
+
 /// The properties of an operation that a signing policy can restrict.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Content {
@@ -25,40 +39,41 @@ impl Content {
 
         let mut ballot = None;
         let name = match tag {
-            1 => {
+            SEED_NONCE_REVELATION => {
                 reader.non_negative::<Level>("level")?;
                 reader.slice("nonce", 32)?;
                 OperationName::SeedNonceRevelation
             }
-            5 => {
+            PROPOSALS => {
                 reader.public_key_hash("source")?;
                 reader.non_negative::<Level>("voting period")?;
                 read_proposals(reader)?;
                 OperationName::Proposals
             }
-            6 => {
+            BALLOT => {
                 reader.public_key_hash("source")?;
                 reader.non_negative::<Level>("voting period")?;
                 reader.slice("proposal", 32)?;
                 ballot = Some(read_ballot(reader)?);
                 OperationName::Ballot
             }
-            8 => {
+            VDF_REVELATION => {
                 reader.slice("VDF result", 100)?;
                 reader.slice("VDF proof", 100)?;
                 OperationName::VdfRevelation
             }
-            9 => {
+            DRAIN_DELEGATE => {
                 reader.public_key_hash("consensus key")?;
                 reader.public_key_hash("delegate")?;
                 reader.public_key_hash("destination")?;
                 OperationName::DrainDelegate
             }
-            17 => {
+            FAILING_NOOP => {
                 reader.length_prefixed("arbitrary bytes")?;
                 OperationName::FailingNoop
             }
-            107 | 108 | 110 | 112 | 114 | 115 => {
+            REVEAL | TRANSACTION | DELEGATION | SET_DEPOSITS_LIMIT | UPDATE_CONSENSUS_KEY
+            | UPDATE_COMPANION_KEY => {
                 return Ok(Self {
                     name: read_manager_operation(reader, tag)?,
                     ballot,
@@ -99,24 +114,24 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationN
     }
 
     Ok(match tag {
-        107 => {
+        REVEAL => {
             read_key_with_proof(reader)?;
             OperationName::Reveal
         }
-        108 => transaction::read(reader, &source)?,
-        110 => {
+        TRANSACTION => transaction::read(reader, &source)?,
+        DELEGATION => {
             reader.optional("delegate", |reader| reader.public_key_hash("delegate"))?;
             OperationName::Delegation
         }
-        112 => {
+        SET_DEPOSITS_LIMIT => {
             reader.optional("limit", |reader| natural::read(reader, "limit"))?;
             OperationName::SetDepositsLimit
         }
-        114 => {
+        UPDATE_CONSENSUS_KEY => {
             read_key_with_proof(reader)?;
             OperationName::UpdateConsensusKey
         }
-        115 => {
+        UPDATE_COMPANION_KEY => {
             read_key_with_proof(reader)?;
             OperationName::UpdateCompanionKey
         }

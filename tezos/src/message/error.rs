@@ -6,6 +6,12 @@ use super::header::Kind;
 use super::protocols::PROTOCOLS;
 use crate::Curve;
 
+// The magic bytes that Quorate recognizes, but never signs.
+const EMMY_BLOCK_MAGIC: u8 = 0x01;
+const EMMY_ENDORSEMENT_MAGIC: u8 = 0x02;
+const AUTHENTICATION_MAGIC: u8 = 0x04;
+const MICHELINE_MAGIC: u8 = 0x05;
+
 /// The reason that a message is malformed or unsupported. Offsets count from the magic byte.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[expect(missing_docs, reason = "the error texts describe the fields")]
@@ -72,27 +78,27 @@ impl DecodeError {
     /// Quorate might help.
     ///
     /// A changed layout can cause almost any error, so this excludes only empty messages and those
-    /// that we recognize and refuse on purpose. `unsupported_magic` names the four magic bytes.
+    /// that we recognize and refuse on purpose.
     pub const fn may_need_newer_protocol(&self) -> bool {
+        if let Self::Magic { magic, .. } = self {
+            return !matches!(
+                *magic,
+                EMMY_BLOCK_MAGIC | EMMY_ENDORSEMENT_MAGIC | AUTHENTICATION_MAGIC | MICHELINE_MAGIC
+            );
+        }
         !matches!(
             self,
-            Self::Empty
-                | Self::Magic {
-                    magic: 0x01 | 0x02 | 0x04 | 0x05,
-                    ..
-                }
-                | Self::OperationRefused { .. }
-                | Self::NotAlone { .. }
+            Self::Empty | Self::OperationRefused { .. } | Self::NotAlone { .. }
         )
     }
 
     pub(super) fn unsupported_magic(magic: u8) -> Self {
         let obsolete = "obsolete since protocol 012; this version supports";
         let reason = match magic {
-            0x01 => format!("an Emmy block, {obsolete} {PROTOCOLS}"),
-            0x02 => format!("an Emmy endorsement, {obsolete} {PROTOCOLS}"),
-            0x04 => "a signer authentication request".to_owned(),
-            0x05 => "packed Micheline".to_owned(),
+            EMMY_BLOCK_MAGIC => format!("an Emmy block, {obsolete} {PROTOCOLS}"),
+            EMMY_ENDORSEMENT_MAGIC => format!("an Emmy endorsement, {obsolete} {PROTOCOLS}"),
+            AUTHENTICATION_MAGIC => "a signer authentication request".to_owned(),
+            MICHELINE_MAGIC => "packed Micheline".to_owned(),
             _ => format!("expected 0x03, 0x11, 0x12 or 0x13, as in {PROTOCOLS}"),
         };
         Self::Magic { magic, reason }

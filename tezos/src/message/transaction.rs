@@ -19,6 +19,12 @@ const TAGGED_ENTRYPOINTS: [&str; 10] = [
     "set_delegate_parameters",
 ];
 
+// The indexes of the staking entrypoints in that list.
+const STAKE: u8 = 6;
+const UNSTAKE: u8 = 7;
+const FINALIZE_UNSTAKE: u8 = 8;
+const SET_DELEGATE_PARAMETERS: u8 = 9;
+
 /// The tag for any other entrypoint, which is followed by the entrypoint's name.
 const NAMED_ENTRYPOINT: u8 = 255;
 
@@ -44,24 +50,27 @@ pub(super) fn read(
     }
 
     Ok(match entrypoint {
-        Some(6) => OperationName::Stake,
-        Some(7) => OperationName::Unstake,
-        Some(8) => OperationName::FinalizeUnstake,
-        Some(9) => OperationName::SetDelegateParameters,
+        Some(STAKE) => OperationName::Stake,
+        Some(UNSTAKE) => OperationName::Unstake,
+        Some(FINALIZE_UNSTAKE) => OperationName::FinalizeUnstake,
+        Some(SET_DELEGATE_PARAMETERS) => OperationName::SetDelegateParameters,
         Some(_) | None => OperationName::Transaction,
     })
 }
 
 /// Reads the destination, and returns its address unless it's a smart contract.
 fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, DecodeError> {
+    const ACCOUNT_TAG: u8 = 0;
+    const CONTRACT_TAG: u8 = 1;
+    const CONTRACT_HASH_LEN: usize = 20;
     const FIELD: &str = "destination";
     const PADDING: &str = "padding of the destination";
 
     let offset = reader.offset();
     match reader.u8(FIELD)? {
-        0 => reader.public_key_hash(FIELD).map(Some),
-        1 => {
-            reader.slice(FIELD, 20)?;
+        ACCOUNT_TAG => reader.public_key_hash(FIELD).map(Some),
+        CONTRACT_TAG => {
+            reader.slice(FIELD, CONTRACT_HASH_LEN)?;
             let offset = reader.offset();
             match reader.u8(PADDING)? {
                 0 => Ok(None),
