@@ -180,26 +180,36 @@ fn as_hex<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error
 /// Sends one node's events to an [`AuditSink`]. The default auditor has no sink and does nothing.
 /// Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Auditor(Option<(NodeId, Arc<dyn AuditSink>)>);
+pub struct Auditor {
+    target: Option<AuditTarget>,
+}
+
+#[derive(Clone, Debug)]
+struct AuditTarget {
+    node: NodeId,
+    sink: Arc<dyn AuditSink>,
+}
 
 impl Auditor {
     pub fn new(node: NodeId, sink: Option<Arc<dyn AuditSink>>) -> Self {
-        Self(sink.map(|sink| (node, sink)))
+        Self {
+            target: sink.map(|sink| AuditTarget { node, sink }),
+        }
     }
 
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
-        self.0.is_some()
+        self.target.is_some()
     }
 
     /// Returns the node's ID, or `None` if auditing is disabled.
     pub(crate) fn node(&self) -> Option<NodeId> {
-        self.0.as_ref().map(|(node, _)| *node)
+        self.target.as_ref().map(|target| target.node)
     }
 
     /// Emits an event. The closure avoids the cost of building it while auditing is disabled.
     pub fn emit<'a>(&self, event: impl FnOnce() -> AuditEvent<'a>) {
-        if let Some((node, sink)) = &self.0 {
+        if let Some(AuditTarget { node, sink }) = &self.target {
             sink.emit(*node, event());
         }
     }

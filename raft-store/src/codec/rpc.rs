@@ -91,12 +91,18 @@ pub enum AppendResponseForm {
     HigherVote(Form<Vote>),
 }
 
-/// The form of a [`TransferLeaderResponse`]. The pairs are the expected and the actual value.
+/// The form of a [`TransferLeaderResponse`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum TransferResponseForm {
     Ok,
-    VoteChanged(Form<Vote>, Form<Vote>),
-    LogNotFlushed(Option<Form<LogId>>, Option<Form<LogId>>),
+    VoteChanged {
+        expected: Form<Vote>,
+        actual: Form<Vote>,
+    },
+    LogNotFlushed {
+        expected: Option<Form<LogId>>,
+        actual: Option<Form<LogId>>,
+    },
 }
 
 /// The form of a [`Request`].
@@ -239,10 +245,16 @@ impl SerdeForm for TransferLeaderResponse<Types> {
         match self {
             Ok(()) => TransferResponseForm::Ok,
             Err(TransferLeaderError::VoteChanged { expected, actual }) => {
-                TransferResponseForm::VoteChanged(expected.to_form(), actual.to_form())
+                TransferResponseForm::VoteChanged {
+                    expected: expected.to_form(),
+                    actual: actual.to_form(),
+                }
             }
             Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
-                TransferResponseForm::LogNotFlushed(expected.to_form(), actual.to_form())
+                TransferResponseForm::LogNotFlushed {
+                    expected: expected.to_form(),
+                    actual: actual.to_form(),
+                }
             }
         }
     }
@@ -250,13 +262,13 @@ impl SerdeForm for TransferLeaderResponse<Types> {
     fn from_form(form: Self::Form) -> Result<Self, CodecError> {
         Ok(match form {
             TransferResponseForm::Ok => Ok(()),
-            TransferResponseForm::VoteChanged(expected, actual) => {
+            TransferResponseForm::VoteChanged { expected, actual } => {
                 Err(TransferLeaderError::VoteChanged {
                     expected: SerdeForm::from_form(expected)?,
                     actual: SerdeForm::from_form(actual)?,
                 })
             }
-            TransferResponseForm::LogNotFlushed(expected, actual) => {
+            TransferResponseForm::LogNotFlushed { expected, actual } => {
                 Err(TransferLeaderError::LogNotFlushed {
                     expected: SerdeForm::from_form(expected)?,
                     actual: SerdeForm::from_form(actual)?,

@@ -85,12 +85,12 @@ fn merge_mirror(guard: RollbackGuard, path: &Path) -> Result<RollbackGuard, Data
 /// transient, and what the operator is advised to do.
 fn may_be_unmounted(file: &Path) -> bool {
     let dir = file.parent().unwrap_or(file);
-    let Some((device, _inode)) = file_id(dir) else {
+    let Some(dir_id) = file_id(dir) else {
         return true;
     };
 
     let is_empty = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
-    is_empty || file_id(Path::new("/")).is_some_and(|(root_device, _)| root_device == device)
+    is_empty || file_id(Path::new("/")).is_some_and(|root| root.device == dir_id.device)
 }
 
 /// Decodes a guard, and checks that it belongs to this node.

@@ -19,13 +19,25 @@ pub(super) const CONVERTING: &str = "converting";
 pub(super) const LEGACY_GUARD: &str = "guard";
 
 /// The device and inode numbers of a file or directory.
-pub type FileId = (u64, u64);
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct FileId {
+    pub(super) device: u64,
+    inode: u64,
+}
+
+impl From<fs::Metadata> for FileId {
+    fn from(metadata: fs::Metadata) -> Self {
+        Self {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+        }
+    }
+}
 
 /// Identifies whatever is currently at `path`. The result changes when a volume is mounted there.
 #[must_use]
 pub fn file_id(path: &Path) -> Option<FileId> {
-    let metadata = fs::metadata(path).ok()?;
-    Some((metadata.dev(), metadata.ino()))
+    fs::metadata(path).ok().map(FileId::from)
 }
 
 /// Returns the ID of the user who owns the node in `dir`, if there is a node.

@@ -125,11 +125,7 @@ fn stage_files(
         let log_format = if is_5d0fd31 { 0 } else { 1 };
         state_machine::legacy::convert(&log, log_format)?;
     }
-    for entry in
-        fs::read_dir(&database).map_err(|error| disk::with_path_context(&database, error))?
-    {
-        disk::sync_file(&entry?.path())?;
-    }
+    sync_files_in(&database)?;
 
     staging.encode(GUARD, &guard)?;
     staging.encode(PEERS, &peers)?;
@@ -140,16 +136,7 @@ fn stage_files(
 
 /// Moves the staged files into place. Every step is safe to repeat.
 fn install_staged_files(path: &Path, staging: &Path) -> Result<(), DataDirError> {
-    let old_pins = path.join(LEGACY_REJECTED_PINS);
-    if disk::exists(&old_pins)? {
-        let new_pins = path.join(REJECTED_PINS);
-        disk::create_dir(&new_pins)?;
-        for entry in fs::read_dir(&old_pins)? {
-            let entry = entry?;
-            disk::rename(&entry.path(), &new_pins.join(entry.file_name()))?;
-        }
-    }
-    disk::remove(&old_pins)?;
+    move_rejected_pins(path)?;
     disk::remove(&path.join(LEGACY_GUARD))?;
 
     // The identity goes last, because its presence marks the directory as usable.
@@ -162,5 +149,25 @@ fn install_staged_files(path: &Path, staging: &Path) -> Result<(), DataDirError>
 
     disk::remove(staging)?;
     disk::sync_dir(path)?;
+    Ok(())
+}
+
+fn move_rejected_pins(path: &Path) -> io::Result<()> {
+    let old_pins = path.join(LEGACY_REJECTED_PINS);
+    if disk::exists(&old_pins)? {
+        let new_pins = path.join(REJECTED_PINS);
+        disk::create_dir(&new_pins)?;
+        for entry in fs::read_dir(&old_pins)? {
+            let entry = entry?;
+            disk::rename(&entry.path(), &new_pins.join(entry.file_name()))?;
+        }
+    }
+    disk::remove(&old_pins)
+}
+
+fn sync_files_in(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir).map_err(|error| disk::with_path_context(dir, error))? {
+        disk::sync_file(&entry?.path())?;
+    }
     Ok(())
 }

@@ -39,17 +39,12 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
 /// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than
 /// `FULL_BELOW_BYTES`, and is created only if at least `FULL_BELOW_BYTES` remain afterward.
 fn update_for(path: &Path, free: u64) -> DiskHealth {
-    let reserve = fs::metadata(path).map(|file| file.len());
-    if reserve.is_err() && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
-        // If the file system can't preallocate, the empty file remains and prevents more attempts.
-        let created = fs::File::create(path)
-            .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, RESERVE_BYTES)?));
-        if let Err(error) = created {
-            tracing::warn!(%error, "cannot reserve emergency disk space");
-        }
+    let reserve_len = fs::metadata(path).map(|file| file.len());
+    if reserve_len.is_err() && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
+        create(path);
     }
 
-    let has_reserve = reserve.is_ok_and(|bytes| bytes > 0);
+    let has_reserve = reserve_len.is_ok_and(|bytes| bytes > 0);
     match free {
         ALMOST_FULL_BELOW_BYTES.. => DiskHealth::Healthy,
         FULL_BELOW_BYTES.. => DiskHealth::AlmostFull,
@@ -60,6 +55,15 @@ fn update_for(path: &Path, free: u64) -> DiskHealth {
             }
             DiskHealth::Full
         }
+    }
+}
+
+fn create(path: &Path) {
+    // If the file system can't preallocate, the empty file remains and prevents more attempts.
+    let created = fs::File::create(path)
+        .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, RESERVE_BYTES)?));
+    if let Err(error) = created {
+        tracing::warn!(%error, "cannot reserve emergency disk space");
     }
 }
 

@@ -113,14 +113,14 @@ pub(super) fn read(file: &[u8]) -> Result<Newest<'_>, SlotsError> {
     }
 
     let slots = [first, second].map(decode_slot);
-    let (_, record) = slots
-        .into_iter()
+    let newest = slots
+        .iter()
         .flatten()
-        .max_by_key(|(counter, _)| *counter)
+        .max_by_key(|slot| slot.counter)
         .ok_or(SlotsError::NoIntactSlot)?;
     Ok(Newest {
-        record,
-        other_slot_is_damaged: slots.contains(&None),
+        record: newest.record,
+        other_slot_is_damaged: slots.iter().any(Option::is_none),
     })
 }
 
@@ -146,8 +146,12 @@ fn encode_slot(counter: u64, record: &[u8], slot_size: usize) -> Option<Vec<u8>>
     Some([crc32c::crc32c(&body).to_le_bytes().as_slice(), &body].concat())
 }
 
-/// Returns the counter and record of an intact slot.
-fn decode_slot(slot: &[u8]) -> Option<(u64, &[u8])> {
+struct IntactSlot<'a> {
+    counter: u64,
+    record: &'a [u8],
+}
+
+fn decode_slot(slot: &[u8]) -> Option<IntactSlot<'_>> {
     let (checksum, body) = slot.split_first_chunk::<CHECKSUM_SIZE>()?;
     if u32::from_le_bytes(*checksum) != crc32c::crc32c(body) {
         return None;
@@ -156,7 +160,10 @@ fn decode_slot(slot: &[u8]) -> Option<(u64, &[u8])> {
     let (counter, rest) = body.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-    Some((u64::from_le_bytes(*counter), rest.get(..length)?))
+    Some(IntactSlot {
+        counter: u64::from_le_bytes(*counter),
+        record: rest.get(..length)?,
+    })
 }
 
 #[cfg(test)]

@@ -153,7 +153,7 @@ impl Log {
             self.bounds.lock().put_committed(&mut batch, committed)?;
         }
 
-        if batch.0.is_empty() {
+        if batch.writes.is_empty() {
             return Ok(());
         }
         self.database.write(batch, None)

@@ -47,7 +47,9 @@ pub(super) const STATE_ROW_END: &[u8] = b"row0";
 
 /// A list of changes that are applied atomically.
 #[derive(Debug, Default)]
-pub(crate) struct Batch(pub(crate) Vec<Write>);
+pub(crate) struct Batch {
+    pub(crate) writes: Vec<Write>,
+}
 
 #[derive(Debug)]
 pub(crate) enum Write {
@@ -74,7 +76,7 @@ impl Batch {
     ) -> io::Result<usize> {
         let frame = codec::encode_form(value)?;
         let bytes = frame.len();
-        self.0.push(Write::Put {
+        self.writes.push(Write::Put {
             family,
             key: key.to_vec(),
             value: frame,
@@ -83,7 +85,7 @@ impl Batch {
     }
 
     pub(super) fn delete(&mut self, family: ColumnFamilyId, from: &[u8], to: &[u8]) {
-        self.0.push(Write::Delete {
+        self.writes.push(Write::Delete {
             family,
             from: from.to_vec(),
             to: to.to_vec(),

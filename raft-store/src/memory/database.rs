@@ -36,7 +36,7 @@ impl DiskImage {
         }
     }
 
-    pub(super) fn apply(&mut self, Batch(writes): &Batch) {
+    pub(super) fn apply(&mut self, Batch { writes }: &Batch) {
         for write in writes {
             match write {
                 Write::Put { family, key, value } => {

@@ -32,7 +32,7 @@ pub enum Synced {
 
 impl Synced {
     /// Reconstructs the Raft-level changes from a batch of database writes.
-    pub(super) fn from_batch(Batch(writes): &Batch) -> Vec<Self> {
+    pub(super) fn from_batch(Batch { writes }: &Batch) -> Vec<Self> {
         // Purging and truncating both delete log rows, but only a purge also writes `PURGED`.
         let is_purge = writes
             .iter()

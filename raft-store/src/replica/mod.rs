@@ -113,17 +113,21 @@ impl Replica {
         let skips_record =
             mode == SignatureMode::Deterministic && self.state().format >= AUTO_MODE_FORMAT;
         let mutant_overrides_mode = mutant::active(Mutant::KeystoreDecidesMode);
-        let is_deterministic = skips_record && !mutant_overrides_mode;
+        let proposed_mode = if skips_record && !mutant_overrides_mode {
+            SignatureMode::Deterministic
+        } else {
+            SignatureMode::Recorded
+        };
 
         let ticket = self.register_request();
-        let action = self.advance_action(&allowed, is_deterministic);
+        let action = self.advance_action(&allowed, proposed_mode);
         let mut committed = self.commit(action, deadline).await?;
 
         // An entry just ahead of ours can add a second authorized key or activate the format for
         // redundant bakers. Ours is then refused for not identifying its baker, so rebuild it from
         // the state that we have applied by now.
         if committed.outcome == ApplyOutcome::Refused(Refusal::NotAuthenticated) {
-            let action = self.advance_action(&allowed, is_deterministic);
+            let action = self.advance_action(&allowed, proposed_mode);
             committed = Box::pin(self.commit(action, deadline)).await?;
         }
 
@@ -138,13 +142,13 @@ impl Replica {
 
     /// Builds the entry for a consensus message. It identifies the baker only if the applied state
     /// tracks this key's bakers separately.
-    fn advance_action(&self, allowed: &AllowedConsensus, is_deterministic: bool) -> Action {
+    fn advance_action(&self, allowed: &AllowedConsensus, mode: SignatureMode) -> Action {
         let advance = Advance::new(allowed.key(), allowed.consensus());
         let baker = allowed
             .baker()
             .filter(|_| self.state().has_redundant_bakers(&advance.key));
 
-        if is_deterministic {
+        if mode == SignatureMode::Deterministic {
             return Action::AdvanceDeterministic { baker, advance };
         }
         match baker {

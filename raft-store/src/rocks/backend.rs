@@ -82,7 +82,7 @@ impl Connection {
     }
 
     /// Writes a batch without syncing it, so it survives a process crash but not a power cut.
-    fn write(&self, Batch(writes): Batch) -> Result<(), StoreError> {
+    fn write(&self, Batch { writes }: Batch) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         for write in writes {
             match write {
@@ -120,8 +120,8 @@ impl Connection {
         while let Ok(first) = queue.recv() {
             let mut combined = Batch::default();
             let mut completions = Vec::new();
-            for (Batch(writes), completion) in std::iter::once(first).chain(queue.try_iter()) {
-                combined.0.extend(writes);
+            for (Batch { writes }, completion) in std::iter::once(first).chain(queue.try_iter()) {
+                combined.writes.extend(writes);
                 completions.push(completion);
             }
 

@@ -43,26 +43,35 @@ impl Preallocator {
         // Choose the log first, because the sync doesn't cover a log that RocksDB starts meanwhile.
         let growing = growing_log(dir);
         let synced = sync();
-        if let Some((log, length)) = growing
-            && let Err(error) = fallocate(
-                log,
-                FallocateFlags::empty(),
-                0,
-                length.next_multiple_of(STEP),
-            )
-        {
-            tracing::debug!(%error, "cannot preallocate the write-ahead log");
+        if let Some(log) = growing {
+            log.extend();
         }
         synced
     }
 }
 
-/// Returns the newest log and its length, unless it is empty or already extended.
-fn growing_log(dir: &Path) -> Option<(File, u64)> {
+/// A log that has no preallocated space left.
+struct GrowingLog {
+    file: File,
+    length: u64,
+}
+
+impl GrowingLog {
+    fn extend(self) {
+        let length = self.length.next_multiple_of(STEP);
+        if let Err(error) = fallocate(self.file, FallocateFlags::empty(), 0, length) {
+            tracing::debug!(%error, "cannot preallocate the write-ahead log");
+        }
+    }
+}
+
+/// Returns the newest log, unless it is empty or already extended.
+fn growing_log(dir: &Path) -> Option<GrowingLog> {
     let path = wal::list(dir).ok()?.pop()?;
     let length = path.metadata().ok()?.len();
     if length.is_multiple_of(STEP) {
         return None;
     }
-    Some((File::options().write(true).open(path).ok()?, length))
+    let file = File::options().write(true).open(path).ok()?;
+    Some(GrowingLog { file, length })
 }

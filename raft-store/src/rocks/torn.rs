@@ -86,10 +86,7 @@ pub(super) fn truncate_torn_tail(
 /// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the
 /// database.
 fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
-    for log in logs
-        .iter()
-        .filter(|log| log.len_without_zeros < log.file_len)
-    {
+    for log in logs.iter().filter(|log| log.has_trailing_zeros()) {
         let path = dir.join(log.path.file_name().unwrap_or_default());
         disk::truncate(
             &path,
@@ -110,11 +107,7 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
         let [older, newer] = pair else { continue };
         // A log without readable records leaves `expected` as it is, so the next log must continue
         // from the one before it. If there is none, we can't rule out a gap, and report one.
-        if let Some(next) = older
-            .readable
-            .last_sequence
-            .and_then(|last| last.checked_add(1))
-        {
+        if let Some(next) = older.readable.next_sequence() {
             expected = Some(next);
         }
 
@@ -156,7 +149,7 @@ fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
         torn: None,
         sequence,
     };
-    if newest.len_without_zeros == newest.readable.end && sequence >= Some(synced) {
+    if newest.ends_cleanly() && sequence >= Some(synced) {
         return Ok(not_torn);
     }
 
@@ -175,9 +168,7 @@ fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     };
 
     // Damage to an older log isn't a torn tail, so we leave it for RocksDB to judge.
-    let older_logs_are_intact = older
-        .iter()
-        .all(|log| log.readable.end == log.len_without_zeros);
+    let older_logs_are_intact = older.iter().all(Wal::ends_cleanly);
     if dropped == 0 || !older_logs_are_intact {
         return Ok(not_torn);
     }

@@ -22,7 +22,8 @@ use crate::disk;
 
 const BLOCK_LEN: usize = 32 << 10;
 const HEADER_LEN: usize = 7;
-/// RocksDB masks a checksum by rotating it and adding this constant.
+// RocksDB masks a checksum by rotating it to the right and adding a constant.
+const CRC_MASK_ROTATION: u32 = 15;
 const CRC_MASK_DELTA: u32 = 0xa282_ead8;
 
 // A fragment's kind says which part of a record it holds.
@@ -44,6 +45,17 @@ pub(super) struct Wal {
     pub(super) readable: Readable,
 }
 
+impl Wal {
+    /// Returns whether nothing but zeros follows the readable records.
+    pub(super) const fn ends_cleanly(&self) -> bool {
+        self.readable.end == self.len_without_zeros
+    }
+
+    pub(super) const fn has_trailing_zeros(&self) -> bool {
+        self.len_without_zeros < self.file_len
+    }
+}
+
 /// The prefix of a log that precedes its first unreadable record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Readable {
@@ -54,6 +66,11 @@ pub(super) struct Readable {
 }
 
 impl Readable {
+    /// Returns the sequence number that the next write must have.
+    pub(super) fn next_sequence(&self) -> Option<u64> {
+        self.last_sequence?.checked_add(1)
+    }
+
     /// Extends the range of sequence numbers with a record. Returns `None` if the record is
     /// malformed or doesn't directly follow the previous one.
     fn accept_record(&mut self, record: &[u8]) -> Option<()> {
@@ -161,14 +178,15 @@ struct Fragment<'a> {
 fn split_fragment(bytes: &[u8]) -> Option<(Fragment<'_>, &[u8])> {
     let (masked_crc, rest) = bytes.split_first_chunk::<4>()?;
     let (length, rest) = rest.split_first_chunk::<2>()?;
-    let length = usize::from(u16::from_le_bytes(*length));
-    let (body, rest) = rest.split_at_checked(length.checked_add(1)?)?;
+    let payload_len = usize::from(u16::from_le_bytes(*length));
+    let kind_and_payload_len = payload_len.checked_add(1)?;
+    let (body, rest) = rest.split_at_checked(kind_and_payload_len)?;
     let (&kind, payload) = body.split_first()?;
 
     // This also rejects a sector that was never written, because zeros have a nonzero checksum.
     let crc = u32::from_le_bytes(*masked_crc)
         .wrapping_sub(CRC_MASK_DELTA)
-        .rotate_left(15);
+        .rotate_left(CRC_MASK_ROTATION);
     if crc32c::crc32c(body) != crc {
         return None;
     }

@@ -87,7 +87,9 @@ impl StateMachine {
     }
 
     pub fn reader(&self) -> StateReader {
-        StateReader(Arc::clone(&self.shared))
+        StateReader {
+            shared: Arc::clone(&self.shared),
+        }
     }
 }
 

@@ -17,13 +17,16 @@ use crate::types::{EntryPayload, LogId, SnapshotMeta};
 
 /// A handle for reading the applied state. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct StateReader(pub(super) Arc<RwLock<Applied>>);
+pub struct StateReader {
+    pub(super) shared: Arc<RwLock<Applied>>,
+}
 
 impl StateReader {
     /// Locks the applied state for reading. If applying an entry has panicked, the state remains
     /// readable but no longer changes.
     pub fn state(&self) -> StateRef<'_> {
-        StateRef(self.0.read().unwrap_or_else(PoisonError::into_inner))
+        let applied = self.shared.read().unwrap_or_else(PoisonError::into_inner);
+        StateRef { applied }
     }
 
     /// Applies the rest of the log, including uncommitted entries, to a copy of the state. Returns
@@ -59,43 +62,45 @@ impl StateReader {
 /// Hold it briefly, because it blocks new entries and therefore signing. It isn't `Send`, so a
 /// spawned task can't hold it across an `await`.
 #[derive(Debug)]
-pub struct StateRef<'a>(RwLockReadGuard<'a, Applied>);
+pub struct StateRef<'a> {
+    applied: RwLockReadGuard<'a, Applied>,
+}
 
 impl StateRef<'_> {
     /// Returns the last applied entry.
     pub fn applied(&self) -> Option<LogId> {
-        self.0.last
+        self.applied.last
     }
 
     /// Returns the time of a high watermark's latest grant in Unix seconds, or `None` if there has
     /// been no grant since the snapshot that this node loaded.
     #[must_use]
     pub fn granted_at_s(&self, key: PublicKeyHash, chain: ChainId, kind: Kind) -> Option<u64> {
-        Some(self.0.grants.get(&(key, chain, kind))?.at_s)
+        Some(self.applied.grants.get(&(key, chain, kind))?.at_s)
     }
 
     /// Returns the most recent levels that were granted since this node started, oldest first.
     #[must_use]
     pub fn granted_levels(&self, key: PublicKeyHash, chain: ChainId, kind: Kind) -> Vec<Level> {
-        match self.0.grants.get(&(key, chain, kind)) {
+        match self.applied.grants.get(&(key, chain, kind)) {
             Some(grants) => grants.levels.iter().copied().collect(),
             None => Vec::new(),
         }
     }
 
     pub fn hash(&self) -> StateHash {
-        self.0.hash
+        self.applied.hash
     }
 
     /// Returns the state hash as of the entry at `index`, if that entry was applied recently.
     #[must_use]
     pub fn hash_at(&self, index: u64) -> Option<StateHash> {
         // The history is empty right after a snapshot is loaded.
-        if self.0.last.is_some_and(|last| last.index == index) {
-            return Some(self.0.hash);
+        if self.applied.last.is_some_and(|last| last.index == index) {
+            return Some(self.applied.hash);
         }
 
-        let hashes = &self.0.recent_hashes;
+        let hashes = &self.applied.recent_hashes;
         let position = hashes
             .binary_search_by_key(&index, |(index, _)| *index)
             .ok()?;
@@ -105,8 +110,8 @@ impl StateRef<'_> {
     /// Returns the metadata that a snapshot of this state would have.
     pub(super) fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta {
-            last_log_id: self.0.last,
-            last_membership: self.0.membership.clone(),
+            last_log_id: self.applied.last,
+            last_membership: self.applied.membership.clone(),
         }
     }
 }
@@ -115,6 +120,6 @@ impl Deref for StateRef<'_> {
     type Target = State;
 
     fn deref(&self) -> &State {
-        &self.0.state
+        &self.applied.state
     }
 }

@@ -9,6 +9,7 @@
 
 use std::io;
 
+use rules::log_format::INITIAL_FORMAT;
 use rules::state::{EnrolledKey, HighWatermark, State, WatermarkState};
 use tezos::PublicKeyHash;
 
@@ -25,6 +26,20 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
         check_key(hash, old, new)?;
     }
 
+    check_nodes(current, incoming)?;
+    check_lost_clusters(current, incoming)?;
+
+    // A state converted from the oldest pre-release build has format 0, which counts as format 1.
+    if incoming.format.max(INITIAL_FORMAT) < current.format {
+        return Err(damaged(format_args!(
+            "the leader's snapshot moves the cluster from format {} back to {}",
+            current.format, incoming.format
+        )));
+    }
+    Ok(())
+}
+
+fn check_nodes(current: &State, incoming: &State) -> io::Result<()> {
     for (id, old) in &current.nodes {
         // A node keeps its key, and its status only moves forward through the variants.
         let new = incoming.nodes.get(id);
@@ -38,7 +53,10 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
             )));
         }
     }
+    Ok(())
+}
 
+fn check_lost_clusters(current: &State, incoming: &State) -> io::Result<()> {
     for (id, old) in &current.lost_clusters {
         // The new record includes the old one if merging the two adds nothing.
         let new = incoming.lost_clusters.get(id);
@@ -49,14 +67,6 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
                 "the leader's snapshot lacks information about the lost cluster {id}"
             )));
         }
-    }
-
-    // A state converted from the oldest pre-release build has format 0, which counts as format 1.
-    if incoming.format.max(1) < current.format {
-        return Err(damaged(format_args!(
-            "the leader's snapshot moves the cluster from format {} back to {}",
-            current.format, incoming.format
-        )));
     }
     Ok(())
 }

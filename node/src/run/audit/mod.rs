@@ -13,7 +13,7 @@ mod tests;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use raft_store::audit::{AuditEvent, AuditSink};
-use raft_store::data_dir::file_id;
+use raft_store::data_dir::{FileId, file_id};
 use raft_store::runtime::run_blocking;
 use rules::NodeId;
 use rustix::fs::{Access, access};
@@ -108,10 +108,7 @@ impl AuditFile {
     pub fn is_detached(&self) -> bool {
         // Signatures wait for this lock, so release it before a `stat` that could hang.
         let file = self.appender.lock().file.try_clone();
-        let open_id = file
-            .and_then(|file| file.metadata())
-            .ok()
-            .map(|metadata| (metadata.dev(), metadata.ino()));
+        let open_id = file.and_then(|file| file.metadata()).ok().map(FileId::from);
         file_id(&self.path) != open_id
     }
 

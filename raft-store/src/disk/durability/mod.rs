@@ -51,6 +51,14 @@ impl DurabilityRisk {
         }
     }
 
+    /// Turns a risk of the storage `backing` into a risk of the `device` that it backs.
+    fn inherited_by(self, device: &str, backing: &str) -> Self {
+        Self {
+            reason: format!("{device} is backed by {backing}, and {}", self.reason),
+            ..self
+        }
+    }
+
     fn with_remedy(self, remedy: String) -> Self {
         Self {
             remedy: Some(remedy),
@@ -185,23 +193,7 @@ impl<'a> Host<'a> {
 
         let fs_type = mount.fs_type.as_str();
         let place = format!("{fs_type} on {}", mount.point.display());
-        if IN_MEMORY.contains(&fs_type) {
-            return Err(DurabilityRisk::certain(format!("{place} is in memory")));
-        }
-        if ON_NETWORK.contains(&fs_type) {
-            return Err(DurabilityRisk::certain(format!(
-                "{place} is a network file system"
-            )));
-        }
-
-        for option in &mount.options {
-            // f2fs appends a number, as in `checkpoint=disable:0`.
-            let name = option.split(':').next().unwrap_or_default();
-            if WITHOUT_FSYNC.contains(&name) {
-                let risk = DurabilityRisk::certain(format!("{place} is mounted with `{option}`"));
-                return Err(risk.with_remedy(format!("mount it without `{option}`")));
-            }
-        }
+        check_type_and_options(mount, &place)?;
 
         let devices = match fs_type {
             "overlay" | "overlayfs" | "aufs" | "fuse.fuse-overlayfs" => {
@@ -319,7 +311,7 @@ impl<'a> Host<'a> {
 
         let driver = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let model = read_attribute(&dir.join("device/model")).unwrap_or_default();
-        if RAM_DISKS.contains(&driver) || RAM_DISK_MODELS.contains(&&*model) {
+        if RAM_DISKS.contains(&driver) || RAM_DISK_MODELS.contains(&model.as_str()) {
             return Err(DurabilityRisk::certain(format!("{name} is a RAM disk")));
         }
         if USERSPACE_DEVICES.contains(&driver) {
@@ -333,10 +325,7 @@ impl<'a> Host<'a> {
             }
             return self
                 .check(Path::new(&file), layers_left)
-                .map_err(|below| DurabilityRisk {
-                    reason: format!("{name} is backed by {file}, and {}", below.reason),
-                    ..below
-                });
+                .map_err(|risk| risk.inherited_by(&name, &file));
         }
 
         check_write_cache(&dir, &name)?;
@@ -344,19 +333,40 @@ impl<'a> Host<'a> {
         let parts = list_dir(&dir.join("slaves"));
         for part in &parts {
             self.check_device(part, layers_left)
-                .map_err(|below| DurabilityRisk {
-                    reason: format!("{name} is backed by another device, and {}", below.reason),
-                    ..below
-                })?;
+                .map_err(|risk| risk.inherited_by(&name, "another device"))?;
         }
 
         // LVM, LUKS and multipath all set a UUID. A mapping over several devices without one could
         // be the copy-on-write snapshot of a live system, which discards its changes.
-        if read_attribute(&dir.join("dm/uuid")).as_deref() == Some("") && parts.len() > 1 {
+        let is_mapping_without_uuid = read_attribute(&dir.join("dm/uuid")).as_deref() == Some("");
+        if is_mapping_without_uuid && parts.len() > 1 {
             return Err(unknown());
         }
         Ok(())
     }
+}
+
+/// Checks what the mount table alone reveals. `place` describes the mount in messages.
+fn check_type_and_options(mount: &Mount, place: &str) -> Result<(), DurabilityRisk> {
+    let fs_type = mount.fs_type.as_str();
+    if IN_MEMORY.contains(&fs_type) {
+        return Err(DurabilityRisk::certain(format!("{place} is in memory")));
+    }
+    if ON_NETWORK.contains(&fs_type) {
+        return Err(DurabilityRisk::certain(format!(
+            "{place} is a network file system"
+        )));
+    }
+
+    for option in &mount.options {
+        // f2fs appends a number, as in `checkpoint=disable:0`.
+        let name = option.split(':').next().unwrap_or_default();
+        if WITHOUT_FSYNC.contains(&name) {
+            let risk = DurabilityRisk::certain(format!("{place} is mounted with `{option}`"));
+            return Err(risk.with_remedy(format!("mount it without `{option}`")));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the kernel flushes a disk's write cache. It doesn't if an administrator has declared
