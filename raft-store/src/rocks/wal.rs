@@ -22,7 +22,8 @@ use crate::disk;
 
 const BLOCK_LEN: usize = 32 << 10;
 const HEADER_LEN: usize = 7;
-/// RocksDB masks a checksum by rotating it and adding this constant.
+// RocksDB masks a checksum by rotating it to the right and adding a constant.
+const CRC_MASK_ROTATION: u32 = 15;
 const CRC_MASK_DELTA: u32 = 0xa282_ead8;
 
 // A fragment's kind says which part of a record it holds.
@@ -37,12 +38,22 @@ const METADATA: u8 = 9;
 #[derive(Debug)]
 pub(super) struct Wal {
     pub(super) path: PathBuf,
-    /// The size in bytes.
-    pub(super) length: usize,
+    pub(super) file_len: usize,
     /// The size without any zeros that follow the last record, whether or not that record is
     /// readable.
-    pub(super) used: usize,
+    pub(super) len_without_zeros: usize,
     pub(super) readable: Readable,
+}
+
+impl Wal {
+    /// Returns whether nothing but zeros follows the readable records.
+    pub(super) const fn ends_cleanly(&self) -> bool {
+        self.readable.end == self.len_without_zeros
+    }
+
+    pub(super) const fn has_trailing_zeros(&self) -> bool {
+        self.len_without_zeros < self.file_len
+    }
 }
 
 /// The prefix of a log that precedes its first unreadable record.
@@ -50,13 +61,16 @@ pub(super) struct Wal {
 pub(super) struct Readable {
     /// The offset just past the last readable record.
     pub(super) end: usize,
-    /// The sequence number of the first write.
-    pub(super) first: Option<u64>,
-    /// The sequence number of the last write.
-    pub(super) last: Option<u64>,
+    pub(super) first_sequence: Option<u64>,
+    pub(super) last_sequence: Option<u64>,
 }
 
 impl Readable {
+    /// Returns the sequence number that the next write must have.
+    pub(super) fn next_sequence(&self) -> Option<u64> {
+        self.last_sequence?.checked_add(1)
+    }
+
     /// Extends the range of sequence numbers with a record. Returns `None` if the record is
     /// malformed or doesn't directly follow the previous one.
     fn accept_record(&mut self, record: &[u8]) -> Option<()> {
@@ -65,16 +79,16 @@ impl Readable {
         let sequence = u64::from_le_bytes(*sequence);
         let next = sequence.checked_add(u64::from(u32::from_le_bytes(*count)))?;
 
-        if let Some(last) = self.last
+        if let Some(last) = self.last_sequence
             && last.checked_add(1) != Some(sequence)
         {
             return None;
         }
 
-        self.first.get_or_insert(sequence);
+        self.first_sequence.get_or_insert(sequence);
         // An empty record carries the number of the next write, so this yields the last write
         // before it, even if that write was in a log that has since been deleted.
-        self.last = Some(next.checked_sub(1)?);
+        self.last_sequence = Some(next.checked_sub(1)?);
         Some(())
     }
 }
@@ -110,9 +124,9 @@ fn read(path: PathBuf) -> io::Result<Wal> {
 
     Ok(Wal {
         path,
-        length: bytes.len(),
+        file_len: bytes.len(),
         // A valid record can itself end in zeros, which must not be trimmed as unused space.
-        used: nonzero_end.max(readable.end),
+        len_without_zeros: nonzero_end.max(readable.end),
         readable,
     })
 }
@@ -164,14 +178,15 @@ struct Fragment<'a> {
 fn split_fragment(bytes: &[u8]) -> Option<(Fragment<'_>, &[u8])> {
     let (masked_crc, rest) = bytes.split_first_chunk::<4>()?;
     let (length, rest) = rest.split_first_chunk::<2>()?;
-    let length = usize::from(u16::from_le_bytes(*length));
-    let (body, rest) = rest.split_at_checked(length.checked_add(1)?)?;
+    let payload_len = usize::from(u16::from_le_bytes(*length));
+    let kind_and_payload_len = payload_len.checked_add(1)?;
+    let (body, rest) = rest.split_at_checked(kind_and_payload_len)?;
     let (&kind, payload) = body.split_first()?;
 
     // This also rejects a sector that was never written, because zeros have a nonzero checksum.
     let crc = u32::from_le_bytes(*masked_crc)
         .wrapping_sub(CRC_MASK_DELTA)
-        .rotate_left(15);
+        .rotate_left(CRC_MASK_ROTATION);
     if crc32c::crc32c(body) != crc {
         return None;
     }
@@ -216,8 +231,8 @@ mod tests {
         let intact = log();
         let everything = Readable {
             end: intact.len(),
-            first: Some(5),
-            last: Some(9),
+            first_sequence: Some(5),
+            last_sequence: Some(9),
         };
         assert_eq!(scan(&intact), everything);
 
@@ -229,7 +244,7 @@ mod tests {
                 _ if length < third => (107, Some(5)),
                 _ => (third, Some(8)),
             };
-            assert_eq!((found.end, found.last), expected, "{length} bytes");
+            assert_eq!((found.end, found.last_sequence), expected, "{length} bytes");
         }
     }
 
@@ -245,7 +260,7 @@ mod tests {
         // RocksDB would treat these zeros as padding, and go on to read the third record.
         let mut emptied = intact;
         emptied[107..BLOCK_LEN].fill(0);
-        assert_eq!(scan(&emptied).last, Some(5));
+        assert_eq!(scan(&emptied).last_sequence, Some(5));
     }
 
     #[test]
@@ -256,6 +271,9 @@ mod tests {
         push_fragment(&mut log, FULL, &record(7, 1, 50));
         push_fragment(&mut log, FULL, &record(9, 1, 50));
 
-        assert_eq!((scan(&log).end, scan(&log).last), (3 * 57, Some(7)));
+        assert_eq!(
+            (scan(&log).end, scan(&log).last_sequence),
+            (3 * 57, Some(7))
+        );
     }
 }
