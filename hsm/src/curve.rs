@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn an_invalid_point_is_an_error() {
         let error = public_key(Curve::Secp256k1, &[4; 67]).unwrap_err();
-        assert!(error.what.contains("CKA_EC_POINT (67 bytes)"), "{error}");
+        assert!(error.message.contains("CKA_EC_POINT (67 bytes)"), "{error}");
         assert!(public_key(Curve::P256, &[]).is_err());
     }
 

@@ -34,7 +34,8 @@ pub struct AdmissionPermit<K: Ord + Copy> {
 pub struct AdmissionError {
     pub limit: usize,
     /// Whether this is the per-key limit rather than the total one.
-    pub for_one: bool,
+    #[serde(rename = "for_one")]
+    pub is_per_key: bool,
 }
 
 impl<K: Ord + Copy> Admission<K> {
@@ -53,14 +54,14 @@ impl<K: Ord + Copy> Admission<K> {
         if *self.in_progress.borrow() >= self.max {
             return Err(AdmissionError {
                 limit: self.max,
-                for_one: false,
+                is_per_key: false,
             });
         }
         let count = per_key.get(&key).copied().unwrap_or(0);
         if count >= self.max_per_key {
             return Err(AdmissionError {
                 limit: self.max_per_key,
-                for_one: true,
+                is_per_key: true,
             });
         }
 

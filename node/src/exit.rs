@@ -75,7 +75,7 @@ impl From<HsmError> for ExitError {
             | HsmErrorKind::Process
             | HsmErrorKind::TimedOut => Exit::Io,
         };
-        Self::new(exit, error.what)
+        Self::new(exit, error.message)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use checker::history::{Event, Key, Line, SignatureMode};
-use node::keys::share_file::{Locked, ShareFile};
+use node::keys::share_file::{ShareFile, ShareSecret};
 use raft_store::disk;
 use rules::NodeId;
 use rules::state;
@@ -147,7 +147,7 @@ impl TestKey {
                 sharing: sharing.clone(),
                 holder: NodeId(holder),
                 possession: proof.clone(),
-                secret: Locked::Encrypted(secret.encrypt(password.as_bytes())?),
+                secret: ShareSecret::Encrypted(secret.encrypt(password.as_bytes())?),
             };
             shares.insert(holder, share);
         }

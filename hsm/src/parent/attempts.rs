@@ -65,7 +65,7 @@ pub(super) struct LoginAttempts {
     was_accepted: bool,
     last_failure: Option<FailedLogin>,
     /// Whether the token started flagging a wrong PIN after one of our failures.
-    suspect: bool,
+    triggered_wrong_pin_flag: bool,
     strikes: u32,
     retry_at: Option<Instant>,
 }
@@ -82,7 +82,7 @@ impl LoginAttempts {
             pin,
             was_accepted,
             last_failure: None,
-            suspect: false,
+            triggered_wrong_pin_flag: false,
             strikes: 0,
             retry_at: None,
         }
@@ -117,7 +117,7 @@ impl LoginAttempts {
         // The token seems to have counted our last failure as a wrong PIN, whatever code it
         // returned. That failure may already have a strike, so don't count it twice.
         if *pin_state_before == PinState::Fine && token.pin == PinState::WrongTried {
-            self.suspect = true;
+            self.triggered_wrong_pin_flag = true;
             self.strikes = self.strikes.max(1);
         }
 
@@ -145,7 +145,7 @@ impl LoginAttempts {
         let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
         let may_be_wrong = !self.was_accepted || token.pin == PinState::WrongTried;
         let looks_wrong = !self.was_accepted && token.pin == PinState::WrongTried;
-        if self.suspect || looks_wrong || (is_ambiguous && may_be_wrong) {
+        if self.triggered_wrong_pin_flag || looks_wrong || (is_ambiguous && may_be_wrong) {
             self.strikes = self.strikes.saturating_add(1);
             self.retry_at = Instant::now().checked_add(BACKOFF_STEP.saturating_mul(self.strikes));
         }

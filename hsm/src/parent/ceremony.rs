@@ -179,7 +179,7 @@ impl Ceremony {
             fingerprint: wrapped.request,
         };
         if let Err(mut error) = self.call_exclusively::<()>(close, &[]).await {
-            error.what = format!(
+            error.message = format!(
                 "the {} was stored, but deleting its copy request failed ({error}); run `quorate \
                  key reload` to load the key",
                 key.name
@@ -298,7 +298,7 @@ impl Ceremony {
             }
         }
 
-        summary.what = format!("no sealing key was created: {}", errors.join(", "));
+        summary.message = format!("no sealing key was created: {}", errors.join(", "));
         Err(with_retry_advice(summary))
     }
 
@@ -460,7 +460,7 @@ fn with_retry_advice(mut error: HsmError) -> HsmError {
     let is_login = error.is_pin_error() || error.kind == HsmErrorKind::LoginUnclear;
     if !is_login && !error.is_refusal() && error.kind != HsmErrorKind::Unusable {
         error
-            .what
+            .message
             .push_str("; this may be temporary, so check the HSM and try again");
     }
     error

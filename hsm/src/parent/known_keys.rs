@@ -33,7 +33,7 @@ impl KnownKeys {
 
         for FoundKey { name, key } in found {
             let result = key
-                .map_err(|error| error.what)
+                .map_err(|error| error.message)
                 .and_then(|key| self.pin(&name, key));
             match result {
                 Ok(key) => {

@@ -23,7 +23,10 @@ use super::{SharedPinStore, TokenConfig};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A module's lock file. Dropping it releases the lock.
-pub(super) struct ModuleLock(Option<File>);
+pub(super) struct ModuleLock {
+    /// Without a lock file, every attempt to lock succeeds.
+    file: Option<File>,
+}
 
 impl ModuleLock {
     /// Opens the lock file without locking it.
@@ -31,7 +34,9 @@ impl ModuleLock {
         let pins = Arc::clone(pins);
         let module = config.module.clone();
         let file = spawn_blocking(move || pins.module_lock(&module)).await;
-        Self(file.unwrap_or_default())
+        Self {
+            file: file.unwrap_or_default(),
+        }
     }
 
     /// Returns whether a ceremony holds the lock, by briefly trying to acquire it.
@@ -64,7 +69,7 @@ impl ModuleLock {
 
     /// Returns `false` only if another process holds the lock. All other failures are ignored.
     fn try_lock(&self, lock: fn(&File) -> Result<(), TryLockError>) -> bool {
-        let result = self.0.as_ref().map(lock);
+        let result = self.file.as_ref().map(lock);
         !matches!(result, Some(Err(TryLockError::WouldBlock)))
     }
 }
@@ -73,7 +78,7 @@ impl Drop for ModuleLock {
     fn drop(&mut self) {
         // Closing the file isn't enough, because a child process shares the descriptor between its
         // fork and its exec.
-        if let Some(file) = &self.0 {
+        if let Some(file) = &self.file {
             file.unlock().ok();
         }
     }
@@ -86,7 +91,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stopped_ceremony_delays_a_node_for_a_limited_time() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let lock = || ModuleLock(file.reopen().ok());
+        let lock = || ModuleLock {
+            file: file.reopen().ok(),
+        };
 
         let started = Instant::now();
         drop((lock().lock_shared().await, lock().lock_shared().await));

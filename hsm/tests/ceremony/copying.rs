@@ -49,7 +49,7 @@ async fn a_copied_and_locked_key_cannot_leave_either_token() {
                 .wrap_key(request.clone(), &created.name)
                 .await
                 .unwrap_err();
-            assert!(stolen.what.contains("--copyable"), "{stolen}");
+            assert!(stolen.message.contains("--copyable"), "{stolen}");
         }
     }
 }
@@ -59,8 +59,8 @@ async fn a_copied_and_locked_key_cannot_leave_either_token() {
 async fn copying_an_ed25519_key_from_softhsm_is_an_error() {
     let tokens = Tokens::new();
     let error = send(&tokens, Curve::Ed25519).await.unwrap_err();
-    assert!(error.what.contains("CKR_KEY_NOT_WRAPPABLE"), "{error}");
-    assert!(error.what.contains("docs/hsm.md"), "{error}");
+    assert!(error.message.contains("CKR_KEY_NOT_WRAPPABLE"), "{error}");
+    assert!(error.message.contains("docs/hsm.md"), "{error}");
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn a_key_without_copyable_cannot_be_copied() {
         .await
         .unwrap();
     let sent = source.wrap_key(request, &created.unwrap().name).await;
-    assert!(sent.unwrap_err().what.contains("--copyable"));
+    assert!(sent.unwrap_err().message.contains("--copyable"));
 }
 
 #[tokio::test]
@@ -91,14 +91,17 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
         .unwrap_key(wrapped.clone(), &created.name)
         .await
         .unwrap_err();
-    assert!(rejected.what.contains("copy request"), "{rejected}");
+    assert!(rejected.message.contains("copy request"), "{rejected}");
 
     let forged = WrappedKey {
         request: own.fingerprint(),
         ..wrapped
     };
     let rejected = other.unwrap_key(forged, &created.name).await.unwrap_err();
-    assert!(rejected.what.contains("modified in transit"), "{rejected}");
+    assert!(
+        rejected.message.contains("modified in transit"),
+        "{rejected}"
+    );
     assert_eq!(other.keys().await.unwrap(), []);
 }
 
@@ -144,7 +147,7 @@ async fn a_copy_request_can_be_used_once() {
         .unwrap_key(wrapped, &named("twice"))
         .await
         .unwrap_err();
-    assert!(again.what.contains("no copy request"), "{again}");
+    assert!(again.message.contains("no copy request"), "{again}");
 }
 
 #[test]

@@ -73,7 +73,7 @@ async fn a_key_that_cannot_be_fsynced_is_an_error() {
 
     let created = blind.generate(Curve::P256, &named("a"), false).await;
     let error = created.unwrap_err();
-    assert!(error.what.contains("lost in a power cut"), "{error}");
+    assert!(error.message.contains("lost in a power cut"), "{error}");
 
     assert!(
         token

@@ -157,12 +157,12 @@ async fn an_outage_is_not_reported_as_an_unsupported_feature() {
 
     fail_always(&faults, "C_GenerateKey", ReturnAfter(OUTAGE.into()));
     let sealing = token.make_sealing_key("seal").await.unwrap_err();
-    assert!(sealing.what.ends_with("try again"), "{sealing}");
+    assert!(sealing.message.ends_with("try again"), "{sealing}");
 
     for error in [sent, received, sealing] {
         assert_eq!(error.kind, HsmErrorKind::Device, "{error}");
         assert!(
-            !error.what.contains("cannot") && !error.what.contains("--copyable"),
+            !error.message.contains("cannot") && !error.message.contains("--copyable"),
             "{error}"
         );
     }
@@ -205,7 +205,7 @@ async fn a_failed_login_stops_all_retries_r28() {
 
         let error = token.make_sealing_key("seal").await.unwrap_err();
         assert_eq!(faults.used("C_Login"), 1, "{error}");
-        assert!(!error.what.ends_with("try again"), "{error}");
+        assert!(!error.message.ends_with("try again"), "{error}");
     }
 }
 

@@ -65,7 +65,7 @@ async fn a_taken_name_is_an_error_and_changes_nothing() {
     ];
     for result in results {
         let error = result.unwrap_err();
-        assert!(error.what.contains("will not be overwritten"), "{error}");
+        assert!(error.message.contains("will not be overwritten"), "{error}");
     }
 
     let found = token.keys().await.unwrap();
@@ -80,5 +80,5 @@ async fn generating_a_tz4_key_is_an_error_that_suggests_sealing() {
     let mut token = tokens.create("one").await;
     let created = token.generate(Curve::Bls12_381, &named("key"), false).await;
     let error = created.unwrap_err();
-    assert!(error.what.contains("sealed"), "{error}");
+    assert!(error.message.contains("sealed"), "{error}");
 }

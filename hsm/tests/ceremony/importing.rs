@@ -71,7 +71,7 @@ async fn an_import_does_not_touch_another_unfinished_import() {
     let mut token = tokens.open("one").await;
     let rejected = token.import(&other, &named("key")).await.unwrap_err();
     assert!(
-        rejected.what.contains("will not be overwritten"),
+        rejected.message.contains("will not be overwritten"),
         "{rejected}"
     );
 

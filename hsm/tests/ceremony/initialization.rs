@@ -11,7 +11,7 @@ async fn a_token_is_never_initialized_twice() {
     tokens.open("one").await;
 
     let again = tokens.initialize("one").await.unwrap_err();
-    assert!(again.what.contains("already"), "{again}");
+    assert!(again.message.contains("already"), "{again}");
     assert_eq!(tokens.open("one").await.token().serial, created.serial);
 
     let other = tokens.initialize("two").await.unwrap();

@@ -71,12 +71,12 @@ async fn a_sealing_key_is_created_once() {
     let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     let missing = token.seal("seal", "tz4", SECRET).await.unwrap_err();
-    assert!(missing.what.contains("quorate key seal"), "{missing}");
+    assert!(missing.message.contains("quorate key seal"), "{missing}");
 
     token.make_sealing_key("seal").await.unwrap();
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
 
     let again = token.make_sealing_key("seal").await.unwrap_err();
-    assert!(again.what.contains("will not be overwritten"), "{again}");
+    assert!(again.message.contains("will not be overwritten"), "{again}");
     assert!(token.unseal("seal", "tz4", &sealed).await.is_ok());
 }

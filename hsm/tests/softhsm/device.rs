@@ -29,7 +29,7 @@ async fn a_token_that_returns_signs_again_r28() {
     assert!(status.keys.is_empty());
     wait_for_error(&module, "was not found").await;
     let rejected = sign_and_verify(&module, key).await.unwrap_err();
-    assert!(rejected.what.contains("was not found"), "{rejected}");
+    assert!(rejected.message.contains("was not found"), "{rejected}");
 
     token.plug_in();
     let back = Instant::now();

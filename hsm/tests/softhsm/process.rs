@@ -210,7 +210,11 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
         config.launch.arguments = vec!["-c".into(), script.into()];
         let module = token.start_with(config);
 
-        let error = wait_for_error(&module, expected).await.error.unwrap().what;
+        let error = wait_for_error(&module, expected)
+            .await
+            .error
+            .unwrap()
+            .message;
         assert!(error.contains("module process"), "{error}");
         let pid = || fs::read_to_string(&pid_file).ok()?.trim().parse().ok();
         drop(module);

@@ -37,7 +37,9 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
 
     if let Some(key) = key_status::key_set_to_deterministic(command) {
         let statuses = key_status::query_all_nodes(admin, &[key]).await;
-        key_status::check_no_token_has(key, &statuses, |id| admin.observer.facts().node_name(id))?;
+        key_status::check_deterministic_keystores(key, &statuses, |id| {
+            admin.observer.facts().node_name(id)
+        })?;
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ pub fn key_set_to_deterministic(command: &OperatorCommand) -> Option<PublicKeyHa
 ///
 /// Skipping them is safe because this check only protects availability. Each node's keyring refuses
 /// to use such a keystore for a `deterministic` key anyway.
-pub fn check_no_token_has(
+pub fn check_deterministic_keystores(
     key: PublicKeyHash,
     statuses: &[NodeKeyStatus],
     node_name: impl Fn(NodeId) -> String,
@@ -127,14 +127,14 @@ mod tests {
             held(NodeId(2), None),
             unreachable.clone(),
         ];
-        assert_eq!(check_no_token_has(key, &files, name), Ok(()));
+        assert_eq!(check_deterministic_keystores(key, &files, name), Ok(()));
 
         let token = [
             held(NodeId(1), Some(true)),
             held(NodeId(2), Some(false)),
             unreachable,
         ];
-        let refused = check_no_token_has(key, &token, name).unwrap_err();
+        let refused = check_deterministic_keystores(key, &token, name).unwrap_err();
         assert!(refused.contains("signer-2 has"), "{refused}");
         assert!(refused.contains("--signatures recorded"), "{refused}");
     }

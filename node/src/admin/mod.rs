@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use invitations::complete_invitations;
-pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic};
+pub use key_status::{NodeKeyStatus, check_deterministic_keystores, key_set_to_deterministic};
 pub(crate) use serve::{bind, serve};
 pub use types::{
     AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,

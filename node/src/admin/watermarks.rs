@@ -99,7 +99,7 @@ impl WatermarkExport {
     pub fn with_threshold_records(mut self, records: &ThresholdKeys) -> Self {
         for key in &mut self.keys {
             key.splits = records
-                .0
+                .by_key
                 .get(&key.public_key_hash)
                 .map(|record| record.splits.clone());
             key.shared = key.splits.is_some();

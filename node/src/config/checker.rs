@@ -73,7 +73,7 @@ impl<'a> Checker<'a> {
             };
 
             let field = match error.span() {
-                Some(span) => remove(settings.get_mut(), &span),
+                Some(span) => remove_setting_at(settings.get_mut(), &span),
                 None => None,
             };
             self.error_at(error.span(), field.as_deref().unwrap_or_default(), text);
@@ -180,7 +180,7 @@ fn misplaced_top_level_setting<T: DeserializeOwned>(error: &str) -> Option<&str>
 }
 
 /// Removes the setting whose name or value is at `span`, and returns its path.
-fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
+fn remove_setting_at(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
     match value {
         DeValue::Table(table) => {
             let found = table
@@ -192,7 +192,7 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
             }
 
             for (name, value) in table.iter_mut() {
-                if let Some(path) = remove(value.get_mut(), span) {
+                if let Some(path) = remove_setting_at(value.get_mut(), span) {
                     return Some(format!("{}.{path}", name.get_ref()));
                 }
             }
@@ -200,7 +200,7 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
         }
         DeValue::Array(array) => {
             for (index, value) in array.iter_mut().enumerate() {
-                if let Some(path) = remove(value.get_mut(), span) {
+                if let Some(path) = remove_setting_at(value.get_mut(), span) {
                     return Some(format!("{index}.{path}"));
                 }
             }

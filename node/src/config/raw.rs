@@ -44,7 +44,7 @@ pub(super) struct RawConfig {
     ops: Ops,
     times: Times,
     #[serde(alias = "keys")]
-    keystore: Vec<keystore::Table>,
+    keystore: Vec<keystore::RawKeystore>,
     snapshots: Snapshots,
     log: Log,
 }

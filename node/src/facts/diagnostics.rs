@@ -180,7 +180,7 @@ impl Observer {
         let shared = self
             .keyring
             .trust_state()
-            .0
+            .by_key
             .into_iter()
             .take(KEYS_MAX)
             .map(|(key, record)| (key, record.splits.newest))

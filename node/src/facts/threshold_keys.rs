@@ -38,7 +38,7 @@ impl Observer {
 
         self.keyring
             .trust_state()
-            .0
+            .by_key
             .into_keys()
             .chain(held)
             .chain(reported)

@@ -149,7 +149,7 @@ fn golden_values() -> Extensions {
             Some(FailedAttempt {
                 entry: 9,
                 message: digest,
-                answer: AttemptOutcome::Pending,
+                outcome: AttemptOutcome::Pending,
             }),
         )]
         .into(),

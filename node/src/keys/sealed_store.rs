@@ -24,7 +24,7 @@ use super::keystore::{Keystore, KeystoreProblems, Signer, Signers};
 use super::memory::MemorySigner;
 use super::sealed::{self, Sealed};
 use super::share::{self, Share, Shares};
-use super::share_file::{self, Locked, ShareFile};
+use super::share_file::{self, ShareFile, ShareSecret};
 
 /// The bounds of the exponential backoff while the token is unavailable.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
@@ -244,7 +244,7 @@ impl Unsealer {
     /// Publishes and logs a token error, unless it is a repeat. Unsealed keys remain usable.
     fn report(&self, error: &HsmError) {
         let mut keys = self.keys.borrow().clone();
-        let errors = vec![error.what.clone()];
+        let errors = vec![error.message.clone()];
         if keys.problems.errors == errors {
             return;
         }
@@ -376,7 +376,7 @@ async fn open_file(
 
 /// Like [`open_file`], but for a share.
 async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, String>, HsmError> {
-    let Locked::Sealed(sealed) = &file.secret else {
+    let ShareSecret::Sealed(sealed) = &file.secret else {
         return Ok(Err(
             "the share is not sealed; move it out of the keystore, and run `quorate key \
                        seal --file FILE`"
@@ -386,7 +386,7 @@ async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, 
 
     match sealed.unseal(token).await {
         Ok(secret) => Ok(file.open(secret).map_err(str::to_owned)),
-        Err(error) if error.kind == HsmErrorKind::Unusable => Ok(Err(error.what)),
+        Err(error) if error.kind == HsmErrorKind::Unusable => Ok(Err(error.message)),
         Err(error) => Err(error),
     }
 }
@@ -454,7 +454,7 @@ mod tests {
             possession: full_key
                 .prove_possession(full_key.public_key().as_raw())
                 .unwrap(),
-            secret: Locked::Encrypted(secret.encrypt(b"password").unwrap()),
+            secret: ShareSecret::Encrypted(secret.encrypt(b"password").unwrap()),
         };
         share::add(&mut keys.shares, Arc::new(file.open(secret).unwrap()));
         file

@@ -48,13 +48,13 @@ pub struct ShareFile {
     pub possession: Signature,
     /// The split's signed sequence number. Version 0.6.0 didn't number its splits.
     pub split: Option<SplitNumber>,
-    pub secret: Locked,
+    pub secret: ShareSecret,
 }
 
 /// The encrypted secret of a share.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(untagged)]
-pub enum Locked {
+pub enum ShareSecret {
     /// Encrypted with a password, like a key file.
     Encrypted(EncryptedSecretKey),
     /// Encrypted by an HSM, like a sealed file.
@@ -73,7 +73,7 @@ struct Json {
     possession: Signature,
     #[serde(skip_serializing_if = "Option::is_none")]
     split: Option<SplitNumber>,
-    secret: Locked,
+    secret: ShareSecret,
 }
 
 impl ShareFile {
@@ -177,7 +177,7 @@ impl ShareFile {
 
     /// Decrypts a password-protected share. `path` is only used in error messages.
     pub fn decrypt(&self, path: &Path, password: &Password) -> Result<Share, ExitError> {
-        let Locked::Encrypted(encrypted) = &self.secret else {
+        let ShareSecret::Encrypted(encrypted) = &self.secret else {
             let message = format!(
                 "{} is sealed; move it to the sealed keystore's directory",
                 path.display()

@@ -36,7 +36,9 @@ const FORMAT: u32 = 1;
 
 /// The trust state of every threshold key that this node knows about.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct ThresholdKeys(pub BTreeMap<PublicKeyHash, TrustRecord>);
+pub struct ThresholdKeys {
+    pub by_key: BTreeMap<PublicKeyHash, TrustRecord>,
+}
 
 impl ThresholdKeys {
     /// Reads the file, and merges in the splits of the share files on disk.
@@ -63,7 +65,7 @@ impl ThresholdKeys {
     ) -> Result<Self, ExitError> {
         let mut records = read(&data_dir.join(FILE))?;
         for (_, share) in shares {
-            let record = records.0.entry(share.key()).or_default();
+            let record = records.by_key.entry(share.key()).or_default();
             record.splits.add(share.split);
         }
         Ok(records)
@@ -81,7 +83,7 @@ impl ThresholdKeys {
 
         let json = Json {
             format: FORMAT,
-            keys: records.0.clone(),
+            keys: records.by_key.clone(),
         };
         let bytes = serde_json::to_vec_pretty(&json).map_err(ExitError::io)?;
         disk::write_atomically(&config.data_dir.join(FILE), &[&bytes, b"\n"])
@@ -92,17 +94,17 @@ impl ThresholdKeys {
     /// Repeats the changes between `saved` and `current` on records that were just read from the
     /// file. If the operator has run `key trust` for a key in the meantime, that decision stands.
     pub(super) fn merge_unsaved(&mut self, saved: &Self, current: &Self) {
-        for (key, unsaved) in &current.0 {
-            if saved.0.get(key) == Some(unsaved) {
+        for (key, unsaved) in &current.by_key {
+            if saved.by_key.get(key) == Some(unsaved) {
                 continue;
             }
 
-            let record = self.0.entry(*key).or_default();
+            let record = self.by_key.entry(*key).or_default();
             let mut splits = record.splits.clone();
             splits.add(unsaved.splits.newest.clone());
             splits.deleted.extend(&unsaved.splits.deleted);
 
-            let before = saved.0.get(key).cloned().unwrap_or_default();
+            let before = saved.by_key.get(key).cloned().unwrap_or_default();
             if record.has_same_trust(&before) {
                 record.clone_from(unsaved);
             }
@@ -113,7 +115,7 @@ impl ThresholdKeys {
     /// Returns the authorized keys that are trusted for `key`. `configured` is the `bakers`
     /// setting.
     pub fn authorized_keys(&self, key: &PublicKeyHash, configured: &[PublicKey]) -> Vec<PublicKey> {
-        let Some(record) = self.0.get(key) else {
+        let Some(record) = self.by_key.get(key) else {
             return configured.to_vec();
         };
 
@@ -130,16 +132,17 @@ impl ThresholdKeys {
     }
 
     pub(super) fn newest_split(&self, key: &PublicKeyHash) -> Option<&SplitNumber> {
-        self.0.get(key)?.splits.newest.as_ref()
+        self.by_key.get(key)?.splits.newest.as_ref()
     }
 
     /// Revokes the authorized keys that a policy has dropped, or that belong to a different baker.
     pub(super) fn apply_revocations(&mut self, state: &State, configured: &[PublicKey]) {
-        let hashes: Vec<_> = self.0.keys().copied().collect();
+        let hashes: Vec<_> = self.by_key.keys().copied().collect();
         for hash in hashes {
             let authorized_keys = self.authorized_keys(&hash, configured);
             let snapshot = self.clone();
-            let (Some(record), Some(key)) = (self.0.get_mut(&hash), state.keys.get(&hash)) else {
+            let (Some(record), Some(key)) = (self.by_key.get_mut(&hash), state.keys.get(&hash))
+            else {
                 continue;
             };
 
@@ -152,7 +155,9 @@ impl ThresholdKeys {
                 continue;
             }
             record.generation = key.generation;
-            record.used.extend(listed.into_iter().map(PublicKey::hash));
+            record
+                .ever_listed
+                .extend(listed.into_iter().map(PublicKey::hash));
 
             let revocable = snapshot.revocable_for(record);
             for baker in unlisted {
@@ -169,15 +174,15 @@ impl ThresholdKeys {
     /// one on each node and adds it to the policy in separate steps, and it must survive in
     /// between.
     fn revocable_for(&self, record: &TrustRecord) -> BTreeSet<PublicKeyHash> {
-        let mut revocable = record.used.clone();
+        let mut revocable = record.ever_listed.clone();
 
         // The `bakers` setting doesn't say which threshold key each entry is for, so we infer it:
         // two threshold keys belong to different bakers if they never had an authorized key in
         // common.
         if record.trusted.is_empty() {
-            for other in self.0.values() {
-                if other.used.is_disjoint(&record.used) {
-                    revocable.extend(&other.used);
+            for other in self.by_key.values() {
+                if other.ever_listed.is_disjoint(&record.ever_listed) {
+                    revocable.extend(&other.ever_listed);
                 }
             }
         }
@@ -192,7 +197,8 @@ pub struct TrustRecord {
     /// The authorized keys that the operator has trusted. If empty, the `bakers` setting applies.
     trusted: Vec<PublicKey>,
     /// The trusted keys that the key's policy has listed at some point.
-    used: BTreeSet<PublicKeyHash>,
+    #[serde(rename = "used")]
+    ever_listed: BTreeSet<PublicKeyHash>,
     revoked: BTreeSet<PublicKeyHash>,
     /// The newest policy generation seen so far. After a restart, the replicated state can briefly
     /// show older policies, which must not revoke anything.
@@ -211,7 +217,7 @@ impl TrustRecord {
 
     fn has_same_trust(&self, other: &Self) -> bool {
         self.trusted == other.trusted
-            && self.used == other.used
+            && self.ever_listed == other.ever_listed
             && self.revoked == other.revoked
             && self.generation == other.generation
     }
@@ -281,7 +287,7 @@ fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
     if let Ok(json) = serde_json::from_slice::<Json>(&bytes)
         && json.format == FORMAT
     {
-        return Ok(ThresholdKeys(json.keys));
+        return Ok(ThresholdKeys { by_key: json.keys });
     }
 
     // Not `Exit::Damaged`, which would advise the operator to replace the whole node.

@@ -182,7 +182,7 @@ impl Signer for TokenSigner {
 async fn sign(module: &Module, key: PublicKeyHash, message: &[u8]) -> Result<Signature, SignError> {
     let digest = *Digest::of(message).as_bytes();
     module.sign(key, digest).await.map_err(|error| SignError {
-        message: error.what,
+        message: error.message,
         restarting: module.status().borrow().may_be_restarting(),
     })
 }

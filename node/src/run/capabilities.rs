@@ -31,7 +31,7 @@ pub async fn watch_capabilities(
         // Mark changes as seen before reading the keyring, so that a later one wakes us again.
         changes.borrow_and_update();
         let draining_now = *draining.borrow_and_update();
-        let mut capabilities = current(&cluster, &keyring, draining_now, health);
+        let mut capabilities = collect_capabilities(&cluster, &keyring, draining_now, health);
 
         disk.observe(&cluster.view().borrow(), interval);
         if disk.is_slow() && capabilities.disk != DiskHealth::Full {
@@ -115,7 +115,12 @@ impl DiskSpeed {
 /// `can_sign` gets an entry for every enabled key, usable or not. It must be filled in before
 /// `add_devices`, which relies on it to ignore the failures of disabled keys. Failed keys are
 /// withdrawn last, because that decision compares the result with the peers' capabilities.
-fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealth) -> Capabilities {
+fn collect_capabilities(
+    cluster: &Cluster,
+    keyring: &Keyring,
+    draining: bool,
+    disk: DiskHealth,
+) -> Capabilities {
     let view = cluster.view().borrow().clone();
     let mut capabilities = Capabilities {
         // The only voter keeps serving until another one takes its place.

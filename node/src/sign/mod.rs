@@ -534,6 +534,12 @@ fn decode(request: &SignRequest) -> Result<policy::Request, Refusal> {
 const fn should_retry(reply: &Reply) -> bool {
     matches!(
         reply,
-        Reply::Failed(Failed::NotLeader { .. } | Failed::CannotSign { soon: true, .. })
+        Reply::Failed(
+            Failed::NotLeader { .. }
+                | Failed::CannotSign {
+                    is_transient: true,
+                    ..
+                }
+        )
     )
 }

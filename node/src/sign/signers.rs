@@ -197,7 +197,7 @@ impl Signers {
             key,
             node: self.replica.node_id(),
             reason: error.to_string(),
-            soon: is_transient,
+            is_transient,
         }
     }
 }

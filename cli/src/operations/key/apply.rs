@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use node::admin::{KeyReports, check_no_token_has, key_set_to_deterministic};
+use node::admin::{KeyReports, check_deterministic_keystores, key_set_to_deterministic};
 use node::config::Config;
 use tezos::PublicKeyHash;
 
@@ -93,7 +93,8 @@ pub(super) async fn check_plan(
     let statuses = node.key_status(&deterministic).await?;
     let cluster = node.status().await?;
     for key in deterministic {
-        check_no_token_has(key, &statuses, |id| cluster.node_name(id)).map_err(nothing_changed)?;
+        check_deterministic_keystores(key, &statuses, |id| cluster.node_name(id))
+            .map_err(nothing_changed)?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use hsm::{HsmErrorKind, KeyName};
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::keys::sealed::{self, Sealed};
-use node::keys::share_file::{self, Locked};
+use node::keys::share_file::{self, ShareSecret};
 use tezos::SecretKey;
 
 use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists};
@@ -59,7 +59,7 @@ impl Seal {
                     with_token(config, source, async |token| {
                         seal(dir, token, sealing_key, &secret).await
                     })
-                    .map(Locked::Sealed)
+                    .map(ShareSecret::Sealed)
                 });
             }
         };
@@ -98,7 +98,7 @@ async fn store(
             ExitError::failed(format!(
                 "{} already exists and cannot be unsealed ({}); to replace it, move it away first",
                 path.display(),
-                error.what
+                error.message
             ))
         })?;
     }
@@ -154,8 +154,8 @@ async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> R
     let shares = share_file::read_all(dir)?
         .into_iter()
         .filter_map(|(path, share)| match share.secret {
-            Locked::Sealed(sealed) => Some((sealed, path)),
-            Locked::Encrypted(_) => None,
+            ShareSecret::Sealed(sealed) => Some((sealed, path)),
+            ShareSecret::Encrypted(_) => None,
         });
     for (sealed, path) in keys.chain(shares) {
         if sealed.sealing_key == label {

@@ -3,7 +3,7 @@
 use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, TokenSource};
 use node::exit::ExitError;
-use node::keys::share_file::{Locked, ShareFile};
+use node::keys::share_file::{ShareFile, ShareSecret};
 use tezos::SecretKey;
 
 use super::key_files::KeyFiles;
@@ -91,7 +91,7 @@ impl Import {
                 let secret = self.secret.decrypt_share(share, Some(files.password))?;
                 secret
                     .encrypt(files.password.read()?.as_bytes())
-                    .map(Locked::Encrypted)
+                    .map(ShareSecret::Encrypted)
                     .map_err(ExitError::io)
             })
     }

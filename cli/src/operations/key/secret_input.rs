@@ -88,7 +88,7 @@ impl SecretInput {
         share: &ShareFile,
         keystore_password: Option<&PasswordSource>,
     ) -> Result<SecretKey> {
-        let share_file::Locked::Encrypted(encrypted) = &share.secret else {
+        let share_file::ShareSecret::Encrypted(encrypted) = &share.secret else {
             return Err(ExitError::failed(
                 "this share is sealed by an HSM; use the original file from `quorate key split`",
             ));

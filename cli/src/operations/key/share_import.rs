@@ -13,7 +13,7 @@ use hsm::KeyName;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
-use node::keys::share_file::{self, Locked, ShareFile};
+use node::keys::share_file::{self, ShareFile, ShareSecret};
 use node::keys::threshold_keys::ThresholdKeys;
 use rules::NodeId;
 use rules::state::KeyRole;
@@ -40,7 +40,7 @@ impl ShareImport {
         dir: &Path,
         mut shares: Vec<ShareFile>,
         source: Option<&Path>,
-        encrypt: impl Fn(&ShareFile) -> Result<Locked>,
+        encrypt: impl Fn(&ShareFile) -> Result<ShareSecret>,
     ) -> Result<StoredSecrets> {
         if let Some(first) = shares.first()
             && shares.iter().any(|share| share.holder != first.holder)
@@ -121,7 +121,7 @@ impl ShareImport {
                 return;
             }
             for key in keys {
-                let record = records.0.entry(*key).or_default();
+                let record = records.by_key.entry(*key).or_default();
                 record.trust(self.authorized_keys.clone());
             }
         })?;
@@ -213,7 +213,7 @@ fn check_no_holder_was_removed(share: &ShareFile, facts: &Facts) -> Result<()> {
 
 fn check_not_retired(share: &ShareFile, records: &ThresholdKeys) -> Result<()> {
     let key = share.key();
-    let Some(record) = records.0.get(&key) else {
+    let Some(record) = records.by_key.get(&key) else {
         return Ok(());
     };
     if !record.splits.is_retired(share) {
@@ -303,7 +303,7 @@ fn check_not_threshold_key(config: &Config, public_key: &PublicKey) -> Result<()
         }
     }
 
-    if ThresholdKeys::load(config)?.0.contains_key(&key)
+    if ThresholdKeys::load(config)?.by_key.contains_key(&key)
         || node_facts(config)?.shared_keys.contains(&key)
     {
         return Err(ExitError::failed(format!(

@@ -10,7 +10,7 @@ use node::exit::{Exit, ExitError};
 use node::input::{self, CONFIG_BYTES_MAX};
 use node::keys::password::Password;
 use node::keys::share::ShareReport;
-use node::keys::share_file::{Locked, ShareFile};
+use node::keys::share_file::{ShareFile, ShareSecret};
 use node::peers::invitation::InvitationCode;
 use raft_store::disk;
 use rules::NodeId;
@@ -340,7 +340,7 @@ impl Split {
                 holder: node,
                 possession: possession.clone(),
                 split: split.clone(),
-                secret: Locked::Encrypted(encrypted),
+                secret: ShareSecret::Encrypted(encrypted),
             };
 
             write_and_verify(&share, &file, password)?;

@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use node::admin::check_no_token_has;
+use node::admin::check_deterministic_keystores;
 use node::config::Config;
 use node::exit::ExitError;
 use raft_store::replica::system_clock;
@@ -45,7 +45,7 @@ pub(super) async fn restore(
                 let hash = enrollment.public_key.hash();
                 let statuses = node.key_status(&[hash]).await?;
                 let cluster = node.status().await?;
-                check_no_token_has(hash, &statuses, |id| cluster.node_name(id))
+                check_deterministic_keystores(hash, &statuses, |id| cluster.node_name(id))
                     .map_err(ExitError::failed)?;
             }
             SignatureMode::Auto | SignatureMode::Recorded => {}

@@ -121,7 +121,11 @@ pub(super) async fn restore_records(
         user::become_owner(config)?;
         ThresholdKeys::update(config, |records| {
             for key in &keys {
-                let splits = &mut records.0.entry(key.public_key_hash).or_default().splits;
+                let splits = &mut records
+                    .by_key
+                    .entry(key.public_key_hash)
+                    .or_default()
+                    .splits;
                 splits.merge(key.splits.clone().unwrap_or_default(), &key.public_key);
             }
         })

@@ -99,7 +99,7 @@ pub(crate) async fn wait_for_error(module: &Module, words: &str) -> ModuleStatus
         status
             .error
             .as_ref()
-            .is_some_and(|error| error.what.contains(words))
+            .is_some_and(|error| error.message.contains(words))
     })
     .await
 }

@@ -238,7 +238,7 @@ pub(super) fn should_withdraw_failed_keys(
         };
 
         // A hung device is worth waiting for only if it is working on the same message.
-        if failure.answer != AttemptOutcome::Pending || Some(failure.message) == own_message {
+        if failure.outcome != AttemptOutcome::Pending || Some(failure.message) == own_message {
             failures.push(failure);
         }
     }
@@ -257,7 +257,7 @@ fn next_to_retry(failures: &[FailedAttempt]) -> Option<FailedAttempt> {
     failures
         .iter()
         .filter(|failure| failure.message == oldest.message)
-        .max_by_key(|failure| (failure.answer, failure.entry))
+        .max_by_key(|failure| (failure.outcome, failure.entry))
         .copied()
 }
 

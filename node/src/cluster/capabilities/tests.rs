@@ -122,7 +122,7 @@ fn each_device_gets_a_message_once_until_one_signs() {
                 let attempt = FailedAttempt {
                     entry: entries.next().unwrap(),
                     message: tezos::Digest::of(&[step]),
-                    answer: AttemptOutcome::Failed,
+                    outcome: AttemptOutcome::Failed,
                 };
                 let failure = (refusing >> leader.0 & 1 == 1).then_some(attempt);
                 nodes
@@ -141,17 +141,17 @@ fn each_device_gets_a_message_once_until_one_signs() {
 
 #[test]
 fn a_late_answer_counts_only_for_its_message() {
-    use AttemptOutcome::{Failed, Kept, Pending};
+    use AttemptOutcome::{Cached, Failed, Pending};
 
-    let node = |(entry, message, answer)| {
+    let node = |(entry, message, outcome)| {
         let attempt = FailedAttempt {
             entry,
             message: tezos::Digest::of(&[message]),
-            answer,
+            outcome,
         };
         Capabilities {
             device_keys: [(key(1), Some(attempt))].into(),
-            ..can_sign(&[(1, answer != Pending)])
+            ..can_sign(&[(1, outcome != Pending)])
         }
     };
     let should_withdraw =
@@ -159,9 +159,9 @@ fn a_late_answer_counts_only_for_its_message() {
 
     // Both devices received message 1, so the one closer to a signature keeps its keys.
     assert!(should_withdraw((2, 1, Failed), (1, 1, Pending)));
-    assert!(should_withdraw((2, 1, Failed), (1, 1, Kept)));
-    assert!(!should_withdraw((1, 1, Kept), (2, 1, Pending)));
-    assert!(!should_withdraw((1, 1, Kept), (2, 1, Failed)));
+    assert!(should_withdraw((2, 1, Failed), (1, 1, Cached)));
+    assert!(!should_withdraw((1, 1, Cached), (2, 1, Pending)));
+    assert!(!should_withdraw((1, 1, Cached), (2, 1, Failed)));
 
     // A device that hangs on a different message isn't worth waiting for.
     assert!(!should_withdraw((2, 2, Failed), (1, 1, Pending)));

@@ -44,7 +44,8 @@ pub enum KeystoreConfig {
 /// A `[[keystore]]` table before validation, with the settings of every backend.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Table {
+#[serde(expecting = "struct Table")]
+pub(super) struct RawKeystore {
     backend: Option<Backend>,
     #[serde(alias = "folder")]
     dir: Option<PathBuf>,
@@ -52,7 +53,7 @@ pub(super) struct Table {
     password_credential: Option<String>,
     password_variable: Option<String>,
     module: Option<PathBuf>,
-    #[serde(deserialize_with = "token::uri")]
+    #[serde(deserialize_with = "token::deserialize_uri")]
     uri: Uri,
     token: Option<String>,
     serial: Option<String>,
@@ -61,7 +62,7 @@ pub(super) struct Table {
     pin_credential: Option<String>,
     pin_variable: Option<String>,
     #[serde(
-        default = "token::sessions",
+        default = "token::default_sessions",
         deserialize_with = "number::<1, 64, _, _>"
     )]
     sessions: usize,
@@ -156,7 +157,7 @@ impl KeystoreConfig {
 /// Validates all keystores. Their directories default to ones under `data_dir`, and `timeout`
 /// applies to upstream signers.
 pub(super) fn check(
-    tables: Vec<Table>,
+    tables: Vec<RawKeystore>,
     data_dir: &Path,
     timeout: Duration,
     checker: &mut Checker<'_>,
@@ -191,7 +192,7 @@ pub(super) fn check(
     keystores
 }
 
-impl Table {
+impl RawKeystore {
     /// `prefix` is this table's dotted path in error messages, such as `keystore.0`.
     fn check(
         self,

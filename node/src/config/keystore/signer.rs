@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 use tezos::user_input::{is_hidden, trim};
 
-use super::{KeystoreConfig, Table};
+use super::{KeystoreConfig, RawKeystore};
 use crate::config::checker::Checker;
 
 pub(super) const SETTINGS: [&str; 2] = ["address", "keys"];
@@ -148,7 +148,7 @@ impl From<SignerAddress> for String {
 }
 
 pub(super) fn check(
-    table: Table,
+    table: RawKeystore,
     prefix: &str,
     timeout: Duration,
     checker: &mut Checker<'_>,

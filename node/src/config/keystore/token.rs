@@ -9,7 +9,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use tezos::PublicKeyHash;
 
-use super::Table;
+use super::RawKeystore;
 use super::password::{self, PasswordSource};
 use crate::config::checker::Checker;
 
@@ -48,18 +48,17 @@ pub(super) const SETTINGS: [&str; 11] = [
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Key {
-    #[serde(deserialize_with = "id")]
+    #[serde(deserialize_with = "deserialize_id")]
     id: Option<Vec<u8>>,
     label: Option<String>,
     public_key_hash: Option<PublicKeyHash>,
 }
 
-/// Returns the default of `sessions`.
-pub(super) const fn sessions() -> usize {
+pub(super) const fn default_sessions() -> usize {
     4
 }
 
-pub(super) fn uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uri, D::Error> {
+pub(super) fn deserialize_uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uri, D::Error> {
     String::deserialize(deserializer)?
         .parse()
         .map_err(|error: hsm::ParseUriError| {
@@ -69,7 +68,7 @@ pub(super) fn uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uri, D::
         })
 }
 
-fn id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
+fn deserialize_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
     let bytes = hex::decode(String::deserialize(deserializer)?).unwrap_or_default();
     if bytes.is_empty() {
         return Err(D::Error::custom(
@@ -80,7 +79,11 @@ fn id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::
 }
 
 /// Merges the table's individual settings with its `uri`, and validates the result.
-pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Option<TokenSource> {
+pub(super) fn check(
+    table: RawKeystore,
+    prefix: &str,
+    checker: &mut Checker<'_>,
+) -> Option<TokenSource> {
     let uri = table.uri;
     let module = table.module.map(|path| checker.path(&path));
     let module = setting_or_uri(module, uri.module, prefix, "module", checker);
@@ -115,7 +118,7 @@ pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Op
     } else {
         None
     };
-    let keys = keys(uri.key, table.key, prefix, checker);
+    let keys = wanted_keys(uri.key, table.key, prefix, checker);
 
     Some(TokenSource {
         keys,
@@ -143,7 +146,7 @@ fn setting_or_uri<T>(
 }
 
 /// Returns the key in the uri and those in `tables`.
-fn keys(
+fn wanted_keys(
     in_uri: KeyName,
     tables: Vec<Key>,
     prefix: &str,

@@ -80,7 +80,7 @@ impl DeviceSigner {
             Err(invalid) => {
                 // Evict the signature first, because no failure is recorded for a cached message.
                 device.update_and_notify(|state| {
-                    state.key(hash).cache.remove(&request.kind);
+                    state.key_mut(hash).cache.remove(&request.kind);
                 });
                 Err(self.record_failure(&request, &invalid.to_string()))
             }
@@ -190,7 +190,7 @@ impl DeviceSigner {
         };
         self.device.state.send_modify(|state| {
             state.timing.record_signature(started);
-            let key = state.key(self.key.hash());
+            let key = state.key_mut(self.key.hash());
             key.record_position(request.position);
             key.cache.insert(request.kind, cached);
         });
@@ -214,7 +214,7 @@ impl DeviceSigner {
         tracing::warn!(key = %hash, "{message}");
         self.device.update_and_notify(|state| {
             state
-                .key(hash)
+                .key_mut(hash)
                 .record_failure(request.attempt, message.clone());
         });
         SignError::new(message)
@@ -258,7 +258,7 @@ impl ConsensusRequest {
                 entry: grant.entry().index,
                 message: Digest::of(&[&key.hash().to_bytes(), grant.message()].concat()),
                 // A placeholder. `DeviceState::attempt` fills in the actual outcome.
-                answer: AttemptOutcome::Failed,
+                outcome: AttemptOutcome::Failed,
             },
         }
     }

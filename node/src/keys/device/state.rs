@@ -44,7 +44,8 @@ pub struct FailedAttempt {
     pub entry: u64,
     /// A hash of the key and the message.
     pub message: Digest,
-    pub answer: AttemptOutcome,
+    #[serde(rename = "answer")]
+    pub outcome: AttemptOutcome,
 }
 
 /// The outcome of a [`FailedAttempt`], ordered from worst to best.
@@ -55,7 +56,8 @@ pub enum AttemptOutcome {
     /// The device may still respond.
     Pending,
     /// The signature arrived late and is cached.
-    Kept,
+    #[serde(rename = "Kept")]
+    Cached,
 }
 
 #[derive(Default)]
@@ -69,7 +71,7 @@ pub(super) struct DeviceState {
 }
 
 impl DeviceState {
-    pub(super) fn key(&mut self, key: PublicKeyHash) -> &mut KeyState {
+    pub(super) fn key_mut(&mut self, key: PublicKeyHash) -> &mut KeyState {
         self.keys.entry(key).or_default()
     }
 
@@ -108,14 +110,14 @@ impl DeviceState {
             key.failure()?.attempt
         };
 
-        let answer = if key.has_cached(attempt.message) {
-            AttemptOutcome::Kept
+        let outcome = if key.has_cached(attempt.message) {
+            AttemptOutcome::Cached
         } else if self.pending == Some(attempt) {
             AttemptOutcome::Pending
         } else {
             AttemptOutcome::Failed
         };
-        Some(FailedAttempt { answer, ..attempt })
+        Some(FailedAttempt { outcome, ..attempt })
     }
 
     /// Returns the time until the next health check, and the key to check.

@@ -157,7 +157,7 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
     let attempt = FailedAttempt {
         entry: 1,
         message: Digest::of(&[1]),
-        answer: AttemptOutcome::Failed,
+        outcome: AttemptOutcome::Failed,
     };
 
     let mut key = KeyState::default();

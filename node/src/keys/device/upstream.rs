@@ -78,7 +78,7 @@ impl Device {
             .get(&hash)
             .is_some_and(|key| key.failure().is_some());
         self.state
-            .send_modify(|state| state.key(hash).record_signature());
+            .send_modify(|state| state.key_mut(hash).record_signature());
 
         if had_failed {
             tracing::info!(key = %hash, "{} is signing again", self.name());
@@ -221,7 +221,7 @@ impl Device {
             match self.transport.check(&key).await {
                 Ok(()) => self
                     .state
-                    .send_modify(|state| state.key(hash).has_passed_check = true),
+                    .send_modify(|state| state.key_mut(hash).has_passed_check = true),
                 // A policy would refuse the check every time. If the check used to pass, something
                 // has broken instead.
                 Err(error) if error.may_be_policy_refusal() && !has_passed_check => {}
@@ -239,7 +239,7 @@ impl Device {
                 }
             }
         }
-        self.update_and_notify(|state| state.key(hash).record_check(result));
+        self.update_and_notify(|state| state.key_mut(hash).record_check(result));
     }
 }
 

@@ -578,7 +578,7 @@ impl Keyring {
         for (key, held) in self.all_held_shares() {
             let old = held.old_split_ids();
             self.trust.update(|records| {
-                let splits = &mut records.0.entry(key).or_default().splits;
+                let splits = &mut records.by_key.entry(key).or_default().splits;
                 splits.deleted.extend(old.intersection(ids));
             })?;
         }

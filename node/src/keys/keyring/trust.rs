@@ -68,11 +68,11 @@ impl TrustStore {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.records.read().0.is_empty()
+        self.records.read().by_key.is_empty()
     }
 
     pub(super) fn contains(&self, key: &PublicKeyHash) -> bool {
-        self.records.read().0.contains_key(key)
+        self.records.read().by_key.contains_key(key)
     }
 
     /// Returns the authorized keys that are trusted to request partial signatures for `key`.
@@ -105,7 +105,7 @@ impl TrustStore {
                     && let Some(key) = state.keys.get(hash)
                     && split.is_certified_by(&key.public_key)
                 {
-                    let record = records.0.entry(*hash).or_default();
+                    let record = records.by_key.entry(*hash).or_default();
                     record.splits.add(Some(split.clone()));
                 }
             }
@@ -227,7 +227,7 @@ mod tests {
             let golden = include_str!("../tests/shared-keys-format-1.json");
             disk::write_atomically(&file, &[golden.as_bytes()]).unwrap();
             let revoked = ThresholdKeys::load(&config).unwrap();
-            let key = *revoked.0.keys().next().unwrap();
+            let key = *revoked.by_key.keys().next().unwrap();
 
             let mut json: serde_json::Value = serde_json::from_str(golden).unwrap();
             json["keys"][key.to_string()]["revoked"] = serde_json::json!([]);
@@ -280,7 +280,11 @@ mod tests {
         let failed = FailedSave::new();
         let both = failed.authorized_keys_after_restart();
         ThresholdKeys::update(&failed.config, |records| {
-            records.0.get_mut(&failed.key).unwrap().trust(both.clone());
+            records
+                .by_key
+                .get_mut(&failed.key)
+                .unwrap()
+                .trust(both.clone());
         })
         .unwrap();
 

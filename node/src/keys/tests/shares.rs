@@ -8,7 +8,7 @@ use rules::NodeId;
 use tezos::Sharing;
 
 use super::*;
-use crate::keys::share_file::{self, Locked, ShareFile};
+use crate::keys::share_file::{self, ShareFile, ShareSecret};
 use crate::keys::threshold_keys::{self, ThresholdKeys};
 
 /// A format 1 share that version 0.6.0 wrote, encrypted with [`PASSWORD`].
@@ -23,7 +23,7 @@ fn split(full_key: &SecretKey) -> BTreeMap<NodeId, ShareFile> {
         possession: full_key
             .prove_possession(full_key.public_key().as_raw())
             .unwrap(),
-        secret: Locked::Encrypted(secret.encrypt(PASSWORD.as_bytes()).unwrap()),
+        secret: ShareSecret::Encrypted(secret.encrypt(PASSWORD.as_bytes()).unwrap()),
     };
     secrets
         .into_iter()
@@ -72,7 +72,7 @@ fn format_1_records_load_unless_damaged() {
 
     let records = ThresholdKeys::load_from_data_dir(&keys.key_dir()).unwrap();
     let share = ShareFile::parse(include_str!("format-2.share")).unwrap();
-    assert_eq!(records.0[&share.key()].splits.newest, share.split);
+    assert_eq!(records.by_key[&share.key()].splits.newest, share.split);
     let authorized_keys = records.authorized_keys(&share.key(), &[]);
     assert!(
         authorized_keys.len() == 1 && golden.matches("edpk").count() == 2,

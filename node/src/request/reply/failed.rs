@@ -46,7 +46,7 @@ pub enum Failed {
     /// The leader cannot sign with this key.
     #[error(
         "node {node} is the leader but cannot sign with key {key}: {reason}; {}",
-        if *soon { "try again" } else { "run `quorate key check`" }
+        if *is_transient { "try again" } else { "run `quorate key check`" }
     )]
     CannotSign {
         key: PublicKeyHash,
@@ -57,13 +57,14 @@ pub enum Failed {
         reason: String,
         /// Whether a retry may succeed soon, because the leader's HSM is restarting or a node that
         /// can sign is about to take over.
-        soon: bool,
+        #[serde(rename = "soon")]
+        is_transient: bool,
     },
     /// The number of requests in progress is at its limit.
     #[error(
         "overloaded: {} requests{} in progress; try again later",
         .0.limit,
-        if .0.for_one { " for this key" } else { "" }
+        if .0.is_per_key { " for this key" } else { "" }
     )]
     Overloaded(AdmissionError),
     /// A voter's state has diverged from the leader's, and too few nodes are available to tell
@@ -108,7 +109,9 @@ impl Failed {
             Self::NotLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NotLeader),
             Self::TimedOut => (StatusCode::BAD_GATEWAY, Reason::Timeout),
             Self::Stopped { .. } => (StatusCode::BAD_GATEWAY, Reason::Stopped),
-            Self::CannotSign { soon: true, .. } => (StatusCode::BAD_GATEWAY, Reason::CannotSign),
+            Self::CannotSign {
+                is_transient: true, ..
+            } => (StatusCode::BAD_GATEWAY, Reason::CannotSign),
             Self::CannotSign { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Reason::CannotSign),
             Self::Overloaded(_) => (StatusCode::BAD_GATEWAY, Reason::Overloaded),
             Self::StatesDiffer { .. } => (StatusCode::BAD_GATEWAY, Reason::StatesDiffer),

@@ -384,7 +384,7 @@ fn failures() -> Vec<Row> {
         (
             Failed::Overloaded(AdmissionError {
                 limit: 64,
-                for_one: true,
+                is_per_key: true,
             })
             .into(),
             502,
@@ -394,7 +394,7 @@ fn failures() -> Vec<Row> {
         (
             Failed::Overloaded(AdmissionError {
                 limit: 256,
-                for_one: false,
+                is_per_key: false,
             })
             .into(),
             502,
@@ -414,12 +414,12 @@ fn failures() -> Vec<Row> {
     ]
 }
 
-fn cannot_sign(reason: &str, soon: bool) -> Reply {
+fn cannot_sign(reason: &str, is_transient: bool) -> Reply {
     Failed::CannotSign {
         key: key(),
         node: NodeId(3),
         reason: reason.to_owned(),
-        soon,
+        is_transient,
     }
     .into()
 }
