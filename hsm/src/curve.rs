@@ -10,6 +10,9 @@ use crate::{HsmError, HsmErrorKind};
 const DER_BIT_STRING: u8 = 0x03;
 const DER_OCTET_STRING: u8 = 0x04;
 
+/// The length of an ECDSA signature that consists of just r and s.
+const RAW_SIGNATURE_BYTES: usize = 64;
+
 /// The `CKA_EC_PARAMS` values that we recognize: object identifiers, and for Ed25519 also the
 /// curve's name. New keys use the first entry for their curve.
 const PARAMS: [(Curve, &[u8]); 5] = [
@@ -55,8 +58,9 @@ pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmErr
     };
 
     // Try the bare point first, because it can start with the same bytes as an octet string.
-    // Tezos keys are compressed points, hence the `true`.
-    let read = |point| PublicKey::from_raw(curve, &convert_point(curve, point, true)?).ok();
+    let read = |point| {
+        PublicKey::from_raw(curve, &convert_point(curve, point, PointForm::Compressed)?).ok()
+    };
     read(value).or_else(|| read(unwrapped)).ok_or_else(|| {
         let length = value.len();
         HsmError::unusable(format!(
@@ -74,15 +78,25 @@ pub(crate) fn point(key: &PublicKey) -> Result<Vec<u8>, HsmError> {
             key.hash()
         ))
     };
-    let point = convert_point(key.curve(), key.as_raw(), false).ok_or_else(invalid)?;
+    let point =
+        convert_point(key.curve(), key.as_raw(), PointForm::Uncompressed).ok_or_else(invalid)?;
 
     // A point is at most 96 bytes long, so DER's one-byte length form is enough.
     let length = u8::try_from(point.len()).map_err(|_long| invalid())?;
     Ok([&[DER_OCTET_STRING, length], point.as_slice()].concat())
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum PointForm {
+    /// The form that Tezos uses.
+    Compressed,
+    /// The form that PKCS#11 uses.
+    Uncompressed,
+}
+
 /// Compresses or decompresses a point. An Ed25519 key has only one form.
-fn convert_point(curve: Curve, point: &[u8], compress: bool) -> Option<Vec<u8>> {
+fn convert_point(curve: Curve, point: &[u8], form: PointForm) -> Option<Vec<u8>> {
+    let compress = form == PointForm::Compressed;
     Some(match curve {
         Curve::P256 => {
             let key = p256::ecdsa::VerifyingKey::from_sec1_bytes(point).ok()?;
@@ -101,7 +115,7 @@ fn convert_point(curve: Curve, point: &[u8], compress: bool) -> Option<Vec<u8>> 
 /// The standard concatenates r and s, but some modules return DER.
 pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmError> {
     let raw = match (curve, value.len()) {
-        (_, 64) | (Curve::Ed25519 | Curve::Bls12_381, _) => value.to_vec(),
+        (_, RAW_SIGNATURE_BYTES) | (Curve::Ed25519 | Curve::Bls12_381, _) => value.to_vec(),
         (Curve::P256, _) => p256::ecdsa::Signature::from_der(value)
             .map(|signature| signature.to_bytes().to_vec())
             .unwrap_or_default(),

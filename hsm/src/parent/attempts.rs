@@ -104,7 +104,7 @@ impl LoginAttempts {
     ) -> Result<(), HsmError> {
         // Another process has logged in with this PIN, so it wasn't the cause of our failures.
         if was_accepted && !self.was_accepted {
-            *self = Self::new(self.pin.clone(), true);
+            *self = Self::new(self.pin.clone(), was_accepted);
         }
         let Some(FailedLogin {
             error,
@@ -141,11 +141,7 @@ impl LoginAttempts {
 
     /// Records a login that failed without rejecting the PIN.
     pub(super) fn record_failure(&mut self, token: &Token, error: &HsmError) {
-        // Hangs and crashes are ambiguous too, because the token may already have seen the PIN.
-        let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
-        let may_be_wrong = !self.was_accepted || token.pin == PinState::WrongTried;
-        let looks_wrong = !self.was_accepted && token.pin == PinState::WrongTried;
-        if self.triggered_wrong_pin_flag || looks_wrong || (is_ambiguous && may_be_wrong) {
+        if self.is_strike(token, error) {
             self.strikes = self.strikes.saturating_add(1);
             self.retry_at = Instant::now().checked_add(BACKOFF_STEP.saturating_mul(self.strikes));
         }
@@ -154,6 +150,23 @@ impl LoginAttempts {
             error: error.clone(),
             pin_state_before: token.pin,
         });
+    }
+
+    /// Returns whether a failed login may have used up one of the token's attempts.
+    fn is_strike(&self, token: &Token, error: &HsmError) -> bool {
+        if self.triggered_wrong_pin_flag {
+            return true;
+        }
+
+        let is_untested = !self.was_accepted;
+        let is_flagged = token.pin == PinState::WrongTried;
+        // Hangs and crashes are ambiguous too, because the token may already have seen the PIN.
+        let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
+        if is_ambiguous {
+            is_untested || is_flagged
+        } else {
+            is_untested && is_flagged
+        }
     }
 }
 

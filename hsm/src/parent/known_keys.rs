@@ -13,14 +13,26 @@ use crate::{FoundKey, KeyName};
 
 /// The expected key for each name: the configured one, or else the first one found.
 #[derive(Debug, Default)]
-pub(super) struct KnownKeys(Vec<(KeyName, PublicKeyHash)>);
+pub(super) struct KnownKeys {
+    pinned: Vec<PinnedKey>,
+}
+
+#[derive(Debug)]
+struct PinnedKey {
+    name: KeyName,
+    hash: PublicKeyHash,
+}
 
 impl KnownKeys {
     pub(super) fn new(wanted: &[WantedKey]) -> Self {
-        let configured = wanted
-            .iter()
-            .filter_map(|key| Some((key.name.clone(), key.public_key_hash?)));
-        Self(configured.collect())
+        let mut pinned = Vec::new();
+        for key in wanted {
+            if let Some(hash) = key.public_key_hash {
+                let name = key.name.clone();
+                pinned.push(PinnedKey { name, hash });
+            }
+        }
+        Self { pinned }
     }
 
     /// Separates the usable keys from the rejected ones, and pins any names that are new.
@@ -48,11 +60,15 @@ impl KnownKeys {
 
     fn pin(&mut self, name: &KeyName, key: PublicKey) -> Result<PublicKey, String> {
         let found = key.hash();
-        let Some(&(_, expected)) = self.0.iter().find(|(known, _)| known == name) else {
-            self.0.push((name.clone(), found));
+        let Some(pinned) = self.pinned.iter().find(|pinned| pinned.name == *name) else {
+            self.pinned.push(PinnedKey {
+                name: name.clone(),
+                hash: found,
+            });
             return Ok(key);
         };
 
+        let expected = pinned.hash;
         if found != expected {
             return Err(format!(
                 "the {name} is {found} instead of the expected {expected}; reconnect the original \

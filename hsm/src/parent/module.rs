@@ -182,14 +182,18 @@ impl Module {
     ) -> Result<Arc<Connection>, HsmError> {
         let mut connection = self.connection.clone();
         let mut status = self.status();
+        let is_new_request = after.is_none();
         let is_newer = |connection: &Option<Arc<Connection>>| {
-            connection.as_ref().map(|connection| connection.number) > after
+            let Some(connection) = connection else {
+                return false;
+            };
+            after.is_none_or(|number| connection.number > number)
         };
         let has_failed = |status: &ModuleStatus| {
             status
                 .error
                 .as_ref()
-                .is_some_and(|error| after.is_none() || error.is_pin_error())
+                .is_some_and(|error| is_new_request || error.is_pin_error())
         };
 
         // The supervisor publishes a connection before it clears the error, so prefer the
