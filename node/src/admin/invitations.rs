@@ -17,10 +17,12 @@ use futures_util::future::BoxFuture;
 use raft_store::data_dir::DataDir;
 use raft_store::replica::system_clock;
 use raft_store::runtime::lock_blocking;
+use rules::NodeId;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
 use rules::state::NodeStatus;
+use status::{Facts, NodeReport};
 use tokio::sync::broadcast::Receiver;
 
 use super::Admin;
@@ -64,12 +66,20 @@ impl InvitationState {
 
     /// Returns whether no machine at another address has taken or reserved `name`.
     fn is_name_available(&self, name: &NodeName, address: &Address) -> bool {
-        self.invitation
+        let guests = self
+            .invitation
             .iter()
-            .flat_map(|invitation| &invitation.guests)
-            .map(|node| (&node.member.address, &node.name))
-            .chain(&self.reserved_names)
-            .all(|(owner, taken)| owner == address || taken != name)
+            .flat_map(|invitation| &invitation.guests);
+        for guest in guests {
+            if guest.name == *name && guest.member.address != *address {
+                return false;
+            }
+        }
+
+        !self
+            .reserved_names
+            .iter()
+            .any(|(owner, reserved)| reserved == name && owner != address)
     }
 
     /// Returns the invitation unless it has expired. A used invitation doesn't expire, because its
@@ -134,7 +144,7 @@ impl Admin {
         preferred_name: Option<NodeName>,
         fingerprint: Option<Fingerprint>,
     ) -> Result<JoinResponse, String> {
-        let status = self.observer.facts();
+        let facts = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut state = lock_blocking(&self.invitation);
         let mut invitation = state
@@ -142,29 +152,16 @@ impl Admin {
             .filter(|invitation| invitation.code == *code && !invitation.is_used())
             .ok_or("the invitation is no longer valid; create a new one with `quorate invite`")?;
 
-        let staying: Vec<_> = status
+        let staying: Vec<_> = facts
             .nodes
             .iter()
             .filter(|node| !invitation.replaces.contains(&node.id))
             .collect();
-        if let Some(node) = staying
-            .iter()
-            .find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
-        {
-            return Err(format!(
-                "this machine is already a cluster member, {0}. To replace it, run `quorate invite \
-                 {0}`.",
-                node.name
-            ));
-        }
+        check_not_member(&staying, &address, fingerprint)?;
 
-        // Default names continue after the highest node ID: `n4`, `n5` and so on after node 3.
-        let default_names = (last_id.map_or(1, |id| id.0)..)
-            .skip(1)
-            .filter_map(|id| format!("n{id}").parse().ok());
         let name = preferred_name
             .into_iter()
-            .chain(default_names)
+            .chain(default_names(last_id))
             .filter(|name| staying.iter().all(|node| node.name != **name))
             .find(|name| state.is_name_available(name, &address))
             .ok_or("no node name is available")?;
@@ -186,6 +183,18 @@ impl Admin {
             state.reserved_names.insert(address, name.clone());
         }
 
+        self.join_response(name, invitation, &staying, &facts)
+    }
+
+    /// Describes the cluster and its settings to the machine that will be called `name`.
+    /// `staying` lists the members that the invitation doesn't replace.
+    fn join_response(
+        &self,
+        name: NodeName,
+        invitation: Invitation,
+        staying: &[&NodeReport],
+        facts: &Facts,
+    ) -> Result<JoinResponse, String> {
         let members = staying.iter().map(|node| Member {
             address: node.address.clone(),
             fingerprint: node.fingerprint,
@@ -193,13 +202,14 @@ impl Admin {
         // An octez-node URL that may contain a password isn't passed on.
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
-        let device_keys = status
+        let device_keys = facts
             .nodes
             .iter()
             .flat_map(|node| &node.device_keys)
-            .copied();
+            .copied()
+            .filter(|key| facts.enrolled.get(key).is_none_or(|key| key.enabled));
         Ok(JoinResponse {
-            host: status.own_name().parse()?,
+            host: facts.own_name().parse()?,
             name,
             version: Version::current(),
             now_s: system_clock()().as_secs(),
@@ -214,10 +224,8 @@ impl Admin {
             settings: self.config.common_settings(),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
-            has_shares: !status.shared_keys.is_empty(),
-            device_keys: device_keys
-                .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled))
-                .collect(),
+            has_shares: !facts.shared_keys.is_empty(),
+            device_keys: device_keys.collect(),
         })
     }
 
@@ -260,6 +268,31 @@ impl Admin {
         }
         self.send_keys(&fingerprints, keys).await.ok()
     }
+}
+
+fn check_not_member(
+    members: &[&NodeReport],
+    address: &Address,
+    fingerprint: Option<Fingerprint>,
+) -> Result<(), String> {
+    for node in members {
+        if node.address == *address || Some(node.fingerprint) == fingerprint {
+            return Err(format!(
+                "this machine is already a cluster member, {0}. To replace it, run `quorate invite \
+                 {0}`.",
+                node.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the names that follow the highest node ID: `n4`, `n5` and so on after node 3.
+fn default_names(last_id: Option<NodeId>) -> impl Iterator<Item = NodeName> {
+    let last_id = last_id.map_or(1, |id| id.0);
+    (last_id..)
+        .skip(1)
+        .filter_map(|id| format!("n{id}").parse().ok())
 }
 
 impl OperatorService for Admin {

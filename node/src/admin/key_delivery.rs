@@ -21,6 +21,7 @@ use tokio::task::spawn_blocking;
 
 use super::Admin;
 use crate::cluster::KeyReceiver;
+use crate::keys::PastFailures;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
 
@@ -146,8 +147,7 @@ impl Admin {
     async fn load_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
         let keyring = Arc::clone(&self.keyring);
         let timeout = self.config.times.operator_deadline;
-        // `false`: don't retry rejected PINs, because repeated attempts can lock an HSM token.
-        spawn_blocking(move || keyring.reload(false, timeout))
+        spawn_blocking(move || keyring.reload(PastFailures::Keep, timeout))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.message)?;

@@ -32,6 +32,7 @@ use super::watermarks::WatermarkExport;
 use super::{Admin, checks, key_reports, key_status};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::facts::Roster;
+use crate::keys::PastFailures;
 use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
 use crate::request::reply::{RefusalContext, Reply};
@@ -250,8 +251,14 @@ async fn reload(
 ) -> Result<Json<ReloadResponse>, ApiError> {
     let keyring = Arc::clone(&admin.keyring);
     let timeout = admin.config.times.operator_deadline;
+    let failures = if retry_pins {
+        PastFailures::Retry
+    } else {
+        PastFailures::Keep
+    };
+
     // Decrypting key files is CPU-intensive, and HSMs can be slow.
-    let reloaded = tokio::task::spawn_blocking(move || keyring.reload(retry_pins, timeout))
+    let reloaded = tokio::task::spawn_blocking(move || keyring.reload(failures, timeout))
         .await
         .map_err(|error| {
             ApiError::new(

@@ -224,8 +224,9 @@ fn back_up(admin: &Admin) {
     if !run_blocking(|| dir.is_dir()) {
         return;
     }
-    // `false`: the export is unconfirmed, because this backup doesn't wait for a quorum.
-    let Some(export) = admin.export(false) else {
+    // This backup doesn't wait for a quorum.
+    let confirmed = false;
+    let Some(export) = admin.export(confirmed) else {
         return;
     };
     if export.keys.is_empty() {

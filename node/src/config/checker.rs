@@ -87,9 +87,7 @@ impl<'a> Checker<'a> {
     /// Records an error for a dotted path such as `keystore.0.dir`. If the file doesn't contain
     /// that setting, the error points to the nearest enclosing table.
     pub(super) fn error(&mut self, field: &str, text: impl Into<String>) {
-        let span = std::iter::successors(Some(field), |path| Some(path.rsplit_once('.')?.0))
-            .find_map(|path| self.find(path))
-            .map(Spanned::span);
+        let span = self.nearest_span(field);
         self.error_at(span, field, text.into());
     }
 
@@ -116,6 +114,15 @@ impl<'a> Checker<'a> {
     /// Returns whether the file contains this setting, even if its value is invalid.
     pub(super) fn is_set(&self, field: &str) -> bool {
         self.find(field).is_some()
+    }
+
+    /// Locates `field`, or else the closest enclosing table that the file contains.
+    fn nearest_span(&self, field: &str) -> Option<Range<usize>> {
+        if let Some(setting) = self.find(field) {
+            return Some(setting.span());
+        }
+        let (table, _name) = field.rsplit_once('.')?;
+        self.nearest_span(table)
     }
 
     fn find(&self, field: &str) -> Option<&Spanned<DeValue<'a>>> {

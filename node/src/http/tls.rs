@@ -83,9 +83,11 @@ impl Certificate {
             };
 
             match &renewed {
-                Ok(true) => tracing::info!("using the new HTTPS certificate"),
-                Ok(false) if requested => tracing::info!("the HTTPS certificate is unchanged"),
-                Ok(false) | Err(_) => {}
+                Ok(Renewal::Replaced) => tracing::info!("using the new HTTPS certificate"),
+                Ok(Renewal::Unchanged) if requested => {
+                    tracing::info!("the HTTPS certificate is unchanged")
+                }
+                Ok(Renewal::Unchanged) | Err(_) => {}
             }
             let rejected = renewed.err().map(|error| Fault::Setting {
                 name: "signer.tls".to_owned(),
@@ -102,17 +104,17 @@ impl Certificate {
     ///
     /// Unlike `open`, this rejects a certificate outside its validity period, because there is an
     /// old one to fall back on. One that isn't valid yet is picked up by a later reload.
-    fn renew(&self) -> Result<bool, ExitError> {
+    fn renew(&self) -> Result<Renewal, ExitError> {
         let new = read(&self.files)?;
         if new.cert == self.current.read().cert {
-            return Ok(false);
+            return Ok(Renewal::Unchanged);
         }
 
         if let Err(error) = check_validity_period(&new, UnixTime::now()) {
             return Err(key_pair_error(&self.files, &error));
         }
         *self.current.write() = Arc::new(new);
-        Ok(true)
+        Ok(Renewal::Replaced)
     }
 
     /// Returns the seconds until the certificate expires (negative if it already has), and a
@@ -133,6 +135,11 @@ impl Certificate {
         };
         (seconds_left, Some(fault))
     }
+}
+
+enum Renewal {
+    Replaced,
+    Unchanged,
 }
 
 impl ResolvesServerCert for Certificate {

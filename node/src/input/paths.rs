@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use tezos::user_input::trim;
 
+/// The position of the home directory in a line of `/etc/passwd`, counting from 0.
+const PASSWD_HOME_FIELD: usize = 5;
+
 /// Trims a path and expands a leading `~` or `~user`. Rejects unexpanded variables such as `$HOME`.
 pub fn expand_path(input: &str) -> Result<PathBuf, String> {
     let text = trim(input);
@@ -34,7 +37,7 @@ fn home(user: &str) -> Option<PathBuf> {
     let entry = users
         .lines()
         .find(|line| line.split(':').next() == Some(user))?;
-    entry.split(':').nth(5).map(PathBuf::from)
+    entry.split(':').nth(PASSWD_HOME_FIELD).map(PathBuf::from)
 }
 
 /// Like [`expand_path`], but for a command-line argument. It accepts an existing file with `$` in
@@ -51,12 +54,14 @@ pub fn expand_path_argument(input: &str) -> Result<PathBuf, String> {
 
 /// Describes the first shell variable in `text`, for use in an error message.
 fn find_shell_variable(text: &str) -> Option<String> {
-    let name = text
+    let starts_name = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '{');
+    let ends_name = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '{' | '}');
+
+    let after_dollar = text
         .split('$')
         .skip(1)
-        .find(|rest| rest.starts_with(|c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '{')))?
-        .split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '{' | '}'))
-        .next()?;
+        .find(|rest| rest.starts_with(starts_name))?;
+    let name = after_dollar.split(ends_name).next()?;
 
     // Quote only uppercase names. Anything else could be part of a misplaced password.
     if name.contains(char::is_lowercase) {

@@ -32,7 +32,7 @@ use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephe
 use ring::rand::SystemRandom;
 use rules::NodeId;
 use serde::{Deserialize, Serialize};
-use tezos::{EncryptedSecretKey, PublicKeyHash};
+use tezos::{EncryptedSecretKey, PublicKeyHash, SecretKey};
 use tokio::task::spawn_blocking;
 
 use super::file;
@@ -173,13 +173,7 @@ impl Inbox {
                 spawn_blocking(move || {
                     let secret = derive_password(private_key, &sender_key)?
                         .decrypt_key(&encrypted.parse::<EncryptedSecretKey>()?)?;
-                    if secret.public_key().hash() != key {
-                        return Err(WRONG_KEY.into());
-                    }
-
-                    let reencrypted = secret.encrypt(password.read()?.as_bytes())?;
-                    file::write(&dir, secret.public_key(), &reencrypted)?;
-                    Ok(Receipt::Stored)
+                    store_file(&secret, key, &dir, &password)
                 })
                 .await?
             }
@@ -195,6 +189,22 @@ impl Inbox {
             }
         }
     }
+}
+
+/// Writes a received secret under this node's own password, if it is the key that was offered.
+fn store_file(
+    secret: &SecretKey,
+    offered: PublicKeyHash,
+    dir: &Path,
+    password: &PasswordSource,
+) -> Result<Receipt> {
+    if secret.public_key().hash() != offered {
+        return Err(WRONG_KEY.into());
+    }
+
+    let encrypted = secret.encrypt(password.read()?.as_bytes())?;
+    file::write(dir, secret.public_key(), &encrypted)?;
+    Ok(Receipt::Stored)
 }
 
 fn destination_dir(config: &Config) -> Result<(PathBuf, PasswordSource)> {
@@ -260,7 +270,7 @@ async fn open_token(config: &Config, source: &TokenSource) -> Result<Ceremony> {
 
 #[cfg(test)]
 mod tests {
-    use tezos::{Curve, SecretKey};
+    use tezos::Curve;
 
     use super::*;
 

@@ -33,8 +33,12 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// How often to check whether a rejected PIN has been corrected.
 const PIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest backoff when the token works but some files can't be unsealed.
+/// The bounds of the backoff when the token works but some files can't be unsealed.
+const FILE_BACKOFF_MIN: Duration = BACKOFF_MAX;
 const FILE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// A request to unseal the files again, in the form of a channel for reporting its completion.
+type RefreshRequest = std_mpsc::Sender<()>;
 
 /// The sealed files in one directory. Dropping the keystore stops its background task.
 pub(super) struct SealedKeystore {
@@ -43,7 +47,7 @@ pub(super) struct SealedKeystore {
     dir: PathBuf,
     pins: Arc<CachedPinStore>,
     keys: watch::Receiver<UnsealedKeys>,
-    refresh: mpsc::UnboundedSender<std_mpsc::Sender<()>>,
+    refresh: mpsc::UnboundedSender<RefreshRequest>,
 }
 
 impl SealedKeystore {
@@ -138,14 +142,13 @@ struct Unsealer {
     pins: Arc<CachedPinStore>,
     keys: watch::Sender<UnsealedKeys>,
     changes: watch::Sender<()>,
-    /// Refresh requests. Each one carries a channel for reporting its completion.
-    refresh: mpsc::UnboundedReceiver<std_mpsc::Sender<()>>,
+    refresh: mpsc::UnboundedReceiver<RefreshRequest>,
 }
 
 impl Unsealer {
     async fn run(mut self) {
         let mut backoff = BACKOFF_MIN;
-        let mut requester: Option<std_mpsc::Sender<()>> = None;
+        let mut requester: Option<RefreshRequest> = None;
         loop {
             let result = self.unseal_all().await;
             if let Err(error) = &result {
@@ -166,17 +169,15 @@ impl Unsealer {
                 Ok(()) => {
                     backoff = backoff
                         .saturating_mul(2)
-                        .clamp(BACKOFF_MAX, FILE_BACKOFF_MAX);
-                    timeout(backoff, self.refresh.recv())
-                        .await
-                        .unwrap_or_default()
+                        .clamp(FILE_BACKOFF_MIN, FILE_BACKOFF_MAX);
+                    self.wait_for_refresh(backoff).await
                 }
                 // A token can lock after a few wrong PINs, so don't retry this one on a timer.
                 Err(error) if error.is_pin_error() => self.wait_for_pin().await,
                 Err(_) => {
-                    let request = timeout(backoff.min(BACKOFF_MAX), self.refresh.recv()).await;
+                    let request = self.wait_for_refresh(backoff.min(BACKOFF_MAX)).await;
                     backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
-                    request.unwrap_or_default()
+                    request
                 }
             };
         }
@@ -264,8 +265,14 @@ impl Unsealer {
         self.changes.send_replace(());
     }
 
+    async fn wait_for_refresh(&mut self, wait_max: Duration) -> Option<RefreshRequest> {
+        timeout(wait_max, self.refresh.recv())
+            .await
+            .unwrap_or_default()
+    }
+
     /// Waits until the PIN changes or a refresh is requested, and returns the request if any.
-    async fn wait_for_pin(&mut self) -> Option<std_mpsc::Sender<()>> {
+    async fn wait_for_pin(&mut self) -> Option<RefreshRequest> {
         loop {
             if let Ok(request) = timeout(PIN_POLL_INTERVAL, self.refresh.recv()).await {
                 return request;

@@ -237,12 +237,7 @@ impl ShareFile {
             .iter()
             .any(|(path, file)| *path == newest && file.sharing != self.sharing);
         if replaces_other_split {
-            let highest = stored
-                .iter()
-                .filter_map(|(path, _)| file_number(path, key))
-                .filter(|number| *number != NEWEST)
-                .max();
-            let next = highest.unwrap_or_default().saturating_add(1);
+            let next = next_file_number(&stored, key);
             let old = dir.join(format!("{key}.old-{next}.{EXTENSION}"));
             disk::rename(&newest, &old).map_err(ExitError::io)?;
         }
@@ -276,6 +271,16 @@ fn file_number(path: &Path, key: PublicKeyHash) -> Option<u32> {
         "" => Some(NEWEST),
         rest => rest.strip_prefix(".old-")?.parse().ok(),
     }
+}
+
+/// Returns the number for the next `<hash>.old-<number>.share` file.
+fn next_file_number(stored: &[(PathBuf, ShareFile)], key: PublicKeyHash) -> u32 {
+    let highest = stored
+        .iter()
+        .filter_map(|(path, _)| file_number(path, key))
+        .filter(|number| *number != NEWEST)
+        .max();
+    highest.unwrap_or_default().saturating_add(1)
 }
 
 /// Reads the share files in `dir` without decrypting them, from oldest to newest.

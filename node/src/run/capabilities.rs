@@ -98,7 +98,8 @@ impl DiskSpeed {
         }
         self.last_sample = sample;
 
-        if view.last_fsync.saturating_mul(2) > heartbeat {
+        let exceeds_half_heartbeat = view.last_fsync.saturating_mul(2) > heartbeat;
+        if exceeds_half_heartbeat {
             self.consecutive_slow = self.consecutive_slow.saturating_add(1);
         } else {
             self.consecutive_slow = 0;
@@ -153,21 +154,25 @@ fn collect_capabilities(
         }
     }
 
-    // Stop advertising the keys that our device failed to sign with, unless this node is the one
-    // that should try next.
     capabilities.add_devices(keyring);
+    withdraw_failed_keys(cluster, &mut capabilities);
+    capabilities
+}
+
+/// Stops advertising the keys that our device failed to sign with, unless this node is the one
+/// that should try next.
+fn withdraw_failed_keys(cluster: &Cluster, capabilities: &mut Capabilities) {
     let failed: Vec<_> = capabilities
         .device_keys
         .iter()
         .filter(|(_, failure)| failure.is_some())
         .map(|(key, _)| *key)
         .collect();
-    if !failed.is_empty() && cluster.should_withdraw_failed_keys(&capabilities) {
+    if !failed.is_empty() && cluster.should_withdraw_failed_keys(capabilities) {
         for key in failed {
             capabilities.can_sign.insert(key, false);
         }
     }
-    capabilities
 }
 
 #[cfg(test)]

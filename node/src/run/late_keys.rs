@@ -13,8 +13,8 @@ use super::systemd;
 use crate::cluster::Ticker;
 use crate::config::{Config, KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
-use crate::keys::Keyring;
-use crate::keys::device::listeners::diagnose_exposure;
+use crate::keys::device::listeners::{Exposure, diagnose_exposure};
+use crate::keys::{Keyring, PastFailures};
 use crate::metrics::Faults;
 
 /// How often to check whether the keystores' files have appeared or been replaced.
@@ -95,9 +95,8 @@ impl LateKeys {
             }
 
             let keyring = Arc::clone(&self.keyring);
-            // `false`: don't retry rejected PINs, because repeated attempts can lock an HSM token.
-            let Ok(opened) = spawn_blocking(move || keyring.reload(false, RELOAD_TIMEOUT)).await
-            else {
+            let reload = spawn_blocking(move || keyring.reload(PastFailures::Keep, RELOAD_TIMEOUT));
+            let Ok(opened) = reload.await else {
                 return;
             };
             let error = opened.err().map(|error| error.message);
@@ -128,7 +127,7 @@ fn is_transient(error: &ExitError, config: &[KeystoreConfig]) -> bool {
 
 /// This is checked repeatedly, because an upstream signer can restart with different settings.
 fn find_exposed_signer(config: &[KeystoreConfig]) -> Option<Fault> {
-    let (problem, advice) = config
+    let Exposure { problem, advice } = config
         .iter()
         .find_map(|keystore| diagnose_exposure(&keystore.device()?.address))?;
     Some(Fault::OpenSigner {

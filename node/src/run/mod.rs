@@ -39,11 +39,12 @@ use raft_store::audit::AuditSink;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::system_clock;
 use rules::health::Power;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
 
 use crate::admin::{self, Admin};
 use crate::cluster::{Cluster, Setup};
@@ -51,6 +52,7 @@ use crate::config::Config;
 use crate::exit::{Exit, ExitError};
 use crate::facts::Observer;
 use crate::http::tls::Certificate;
+use crate::keys::Keyring;
 use crate::metrics::Metrics;
 use crate::ops::health::{HealthFacts, Monitor};
 use crate::ops::{Ops, ProblemMetric, heartbeat_url, serve_ops};
@@ -113,7 +115,7 @@ impl Resources {
         // The steps below can wait for minutes, and a reload must not kill the process meanwhile.
         let hangup = runtime
             .block_on(async { catch_hangup() })
-            .map_err(|error| io_error("cannot install signal handlers", &error))?;
+            .map_err(signal_error)?;
 
         let certificate = match &config.signer.tls {
             Some(files) => {
@@ -167,8 +169,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         keys,
         listeners,
     } = resources;
-    let mut signals =
-        Signals::catch().map_err(|error| io_error("cannot install signal handlers", &error))?;
+    let mut signals = Signals::catch().map_err(signal_error)?;
     let reopening = reopen_audit(hangup, audit.clone());
 
     let keyring = Arc::clone(&keys.keyring);
@@ -178,20 +179,9 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let drain = Drain::new(config.times.clone());
     let socket = config.admin_socket();
 
-    let metrics = Arc::new(Metrics::default());
-    if let Some(audit) = audit {
-        let help = "Audit events that could not be written";
-        metrics.register_one("audit_lines_lost", help, audit.lost_lines());
-    }
-    let observer = Observer::new(
-        &config,
-        cluster.clone(),
-        Arc::clone(&keyring),
-        Arc::clone(&metrics),
-    );
-    metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
-    let faults = observer.faults.clone();
-    faults.set_source("log.level", config.log.level.clone().err());
+    let observer = create_observer(&config, &cluster, &keyring, audit);
+    let metrics = Arc::clone(&observer.metrics);
+    let faults = &observer.faults;
 
     let monitor = Monitor::start(
         HealthFacts::source(&cluster),
@@ -206,58 +196,24 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         Arc::clone(&metrics),
         Some(Arc::clone(&observer)),
     );
-    tracing::info!(
-        version = env!("CARGO_PKG_VERSION"),
-        signer = %config.signer.listen,
-        peers = %config.peers_listen,
-        ops = %config.ops_listen,
-        data_dir = %config.data_dir.display(),
-        in_cluster = cluster.replica().is_some(),
-        "started"
-    );
+    log_started(&config, &cluster);
 
     let mut tasks = JoinSet::new();
-    let power = watch::Sender::new(Power::Unknown);
-    tasks.spawn(watch_capabilities(
-        cluster.clone(),
-        Arc::clone(&keyring),
-        drain.started(),
-        power.subscribe(),
-        config.times.heartbeat,
-    ));
-    if let Some(source) = config.power.clone() {
-        let gauges = PowerGauges::new(&metrics);
-        tasks.spawn(power::watch(source, power, gauges, faults.clone()));
-    }
-
+    watch_capabilities_and_power(&observer, &drain, &mut tasks);
     tasks.spawn(serve_ops(listeners.ops, ops, drain.finished()));
     tasks.spawn(systemd::run_watchdog(monitor.clone(), faults.clone()));
     tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
 
     let tls = certificate
-        .as_ref()
-        .map(Certificate::acceptor)
+        .map(|certificate| start_https(certificate, &observer, &mut tasks))
         .transpose()?;
-    if let Some(certificate) = certificate {
-        let gauge = Gauge::default();
-        let help = "Seconds until the HTTPS certificate expires";
-        metrics.register_one("https_certificate_seconds_left", help, &gauge);
-        let hangup =
-            catch_hangup().map_err(|error| io_error("cannot install signal handlers", &error))?;
-        tasks.spawn(certificate.watch(hangup, faults.clone(), gauge));
-    }
 
     tasks.spawn(Arc::clone(&observer).exchange_diagnostics());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
     let head = watch_chain(&observer, &mut tasks);
 
-    let finished = drain.finished();
-    tasks.spawn(async move {
-        if let Err(error) = admin::serve(listeners.admin, admin, finished).await {
-            tracing::error!(%error, "the admin socket failed");
-        }
-    });
+    tasks.spawn(serve_admin(listeners.admin, admin, drain.finished()));
 
     let signing = Signing {
         cluster: cluster.clone(),
@@ -278,6 +234,86 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     match cause {
         StopCause::Signal(_) => Ok(()),
         StopCause::Removed => Err(cluster.leave()),
+    }
+}
+
+/// Creates the metrics, and the `Observer` that collects the facts for all status output.
+fn create_observer(
+    config: &Config,
+    cluster: &Cluster,
+    keyring: &Arc<Keyring>,
+    audit: Option<Arc<AuditFile>>,
+) -> Arc<Observer> {
+    let metrics = Arc::new(Metrics::default());
+    if let Some(audit) = audit {
+        let help = "Audit events that could not be written";
+        metrics.register_one("audit_lines_lost", help, audit.lost_lines());
+    }
+
+    let observer = Observer::new(
+        config,
+        cluster.clone(),
+        Arc::clone(keyring),
+        Arc::clone(&metrics),
+    );
+    metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
+
+    let log_level_error = config.log.level.clone().err();
+    observer.faults.set_source("log.level", log_level_error);
+    observer
+}
+
+fn log_started(config: &Config, cluster: &Cluster) {
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        signer = %config.signer.listen,
+        peers = %config.peers_listen,
+        ops = %config.ops_listen,
+        data_dir = %config.data_dir.display(),
+        in_cluster = cluster.replica().is_some(),
+        "started"
+    );
+}
+
+/// Starts the tasks that tell the cluster how well suited this node is to lead.
+fn watch_capabilities_and_power(observer: &Observer, drain: &Drain, tasks: &mut JoinSet<()>) {
+    let power = watch::Sender::new(Power::Unknown);
+    tasks.spawn(watch_capabilities(
+        observer.cluster.clone(),
+        Arc::clone(&observer.keyring),
+        drain.started(),
+        power.subscribe(),
+        observer.config.times.heartbeat,
+    ));
+
+    if let Some(source) = observer.config.power.clone() {
+        let gauges = PowerGauges::new(&observer.metrics);
+        tasks.spawn(power::watch(source, power, gauges, observer.faults.clone()));
+    }
+}
+
+/// Returns the TLS acceptor for the signer API, and starts watching for a renewed certificate.
+fn start_https(
+    certificate: Arc<Certificate>,
+    observer: &Observer,
+    tasks: &mut JoinSet<()>,
+) -> Result<TlsAcceptor, ExitError> {
+    let acceptor = certificate.acceptor()?;
+
+    let gauge = Gauge::default();
+    let help = "Seconds until the HTTPS certificate expires";
+    observer
+        .metrics
+        .register_one("https_certificate_seconds_left", help, &gauge);
+
+    let hangup = catch_hangup().map_err(signal_error)?;
+    tasks.spawn(certificate.watch(hangup, observer.faults.clone(), gauge));
+    Ok(acceptor)
+}
+
+async fn serve_admin(listener: UnixListener, admin: Arc<Admin>, stop: watch::Receiver<bool>) {
+    if let Err(error) = admin::serve(listener, admin, stop).await {
+        tracing::error!(%error, "the admin socket failed");
     }
 }
 
@@ -391,6 +427,10 @@ async fn join(
         address: config.peers_address.clone(),
     };
     Ok((Cluster::start(setup).await?, operator_service))
+}
+
+fn signal_error(error: io::Error) -> ExitError {
+    io_error("cannot install signal handlers", &error)
 }
 
 fn io_error(text: &str, error: &io::Error) -> ExitError {

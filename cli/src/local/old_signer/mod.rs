@@ -232,7 +232,7 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
     let exposed = node.signers.iter().filter_map(diagnose_exposure);
     scan.conflicting_signers.splice(
         ..0,
-        exposed.map(|(problem, fix)| format!("{problem}. {fix}")),
+        exposed.map(|exposure| format!("{}. {}", exposure.problem, exposure.advice)),
     );
     scan
 }

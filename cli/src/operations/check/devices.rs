@@ -67,8 +67,9 @@ pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()>
 }
 
 fn exposed(signer: &SignerAddress) -> Option<Finding> {
-    let (diagnosis, fix) = diagnose_exposure(signer)?;
-    Some(Finding::new(LocalCode::DeviceExposed, Severity::Stake, diagnosis).with_fix(fix))
+    let exposure = diagnose_exposure(signer)?;
+    let finding = Finding::new(LocalCode::DeviceExposed, Severity::Stake, exposure.problem);
+    Some(finding.with_fix(exposure.advice))
 }
 
 fn used_directly(signer: &SignerAddress) -> Option<Finding> {

@@ -92,6 +92,25 @@ impl Backend {
         }
     }
 
+    fn reject_unsupported_settings(self, prefix: &str, checker: &mut Checker<'_>) {
+        // Released versions ignore another backend's settings in a legacy table, so rejecting them
+        // would keep a node from starting after an upgrade.
+        if checker.is_set(LEGACY_TABLE) {
+            return;
+        }
+
+        let name = self.name();
+        for setting in self.unsupported_settings() {
+            let field = format!("{prefix}.{setting}");
+            if checker.is_set(&field) {
+                let text = format!(
+                    "is not a setting of backend {name:?}; remove it, or change the backend"
+                );
+                checker.error(&field, text);
+            }
+        }
+    }
+
     /// Returns the settings that apply only to other backends.
     fn unsupported_settings(self) -> Vec<&'static str> {
         let groups: [&[&str]; 3] = match self {
@@ -209,19 +228,7 @@ impl RawKeystore {
             return None;
         };
 
-        // Released versions ignore another backend's settings in a legacy table, so rejecting them
-        // would keep a node from starting after an upgrade.
-        let is_legacy = checker.is_set(LEGACY_TABLE);
-        let name = backend.name();
-        for setting in backend.unsupported_settings() {
-            let field = format!("{prefix}.{setting}");
-            if !is_legacy && checker.is_set(&field) {
-                let text = format!(
-                    "is not a setting of backend {name:?}; remove it, or change the backend"
-                );
-                checker.error(&field, text);
-            }
-        }
+        backend.reject_unsupported_settings(prefix, checker);
 
         let dir = self.dir.as_ref().map(|dir| checker.path(dir));
         match backend {

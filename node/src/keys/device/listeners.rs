@@ -59,13 +59,14 @@ impl Listener {
 
     /// Parses a line of `/proc/net/tcp` or `tcp6`, if it describes a listening socket.
     fn parse(line: &str) -> Option<Self> {
-        // The local address is column 1, the state is column 3 and the inode is column 9, counting
-        // from 0. Each `nth` continues after the previous one.
-        let mut fields = line.split_whitespace();
-        let (ip, port) = fields.nth(1)?.split_once(':')?;
-        let state = fields.nth(1)?;
-        let inode = fields.nth(5)?.parse().ok()?;
-        if state != STATE_LISTEN {
+        const LOCAL_ADDRESS_COLUMN: usize = 1;
+        const STATE_COLUMN: usize = 3;
+        const INODE_COLUMN: usize = 9;
+
+        let column = |index: usize| line.split_whitespace().nth(index);
+        let (ip, port) = column(LOCAL_ADDRESS_COLUMN)?.split_once(':')?;
+        let inode = column(INODE_COLUMN)?.parse().ok()?;
+        if column(STATE_COLUMN)? != STATE_LISTEN {
             return None;
         }
 
@@ -93,8 +94,15 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
     <[u8; 16]>::try_from(&*bytes).ok().map(IpAddr::from)
 }
 
+/// Describes a signer that can be reached without going through Quorate.
+#[derive(Debug)]
+pub struct Exposure {
+    pub problem: String,
+    pub advice: String,
+}
+
 /// If other users or hosts can connect to `signer`, returns the problem and its fix.
-pub fn diagnose_exposure(signer: &SignerAddress) -> Option<(String, String)> {
+pub fn diagnose_exposure(signer: &SignerAddress) -> Option<Exposure> {
     let exposed_to;
     let fix;
     if let SignerAddress::Unix(path) = signer {
@@ -118,13 +126,13 @@ pub fn diagnose_exposure(signer: &SignerAddress) -> Option<(String, String)> {
         );
     }
 
-    Some((
-        format!("The signer at {signer} is open to {exposed_to}"),
-        format!(
+    Some(Exposure {
+        problem: format!("The signer at {signer} is open to {exposed_to}"),
+        advice: format!(
             "A baker that connects to it directly bypasses Quorate and could get you slashed for \
              double signing. {fix}."
         ),
-    ))
+    })
 }
 
 /// Returns whether any user can write to `path` and traverse all of its parent directories.

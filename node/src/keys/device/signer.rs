@@ -38,12 +38,7 @@ impl DeviceSigner {
         // Read the state only at the front of the queue, because the request ahead of us may be
         // signing this very message.
         let guard = self.wait_in_queue().await?;
-        let is_outdated = device
-            .state
-            .borrow()
-            .keys
-            .get(&hash)
-            .is_some_and(|key| key.has_signed_after(request.position));
+        let is_outdated = self.has_signed_after(request.position);
         let cached = self.cached_signature(&request);
 
         let is_fresh = cached.is_none();
@@ -123,6 +118,14 @@ impl DeviceSigner {
                 message: format!("{} is not responding ({error})", self.device.name()),
                 restarting: true,
             })
+    }
+
+    fn has_signed_after(&self, position: Position) -> bool {
+        let state = self.device.state.borrow();
+        state
+            .keys
+            .get(&self.key.hash())
+            .is_some_and(|key| key.has_signed_after(position))
     }
 
     /// Returns the device's earlier signature for exactly this message. The cache can't bypass the

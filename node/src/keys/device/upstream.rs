@@ -88,24 +88,27 @@ impl Device {
     /// Describes what is wrong with a key and how to fix it, if anything is.
     pub(super) fn problem(&self, state: &DeviceState, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
-        // `restarting` tells the caller that the problem may be brief, so a retry could succeed.
-        let error = |problem: &str, restarting| SignError {
-            message: format!("{} {problem}", self.name()),
-            restarting,
-        };
-
         if let Some(outage) = &state.outage {
             let problem = format!(
                 "is not responding ({}); check that it is running and that its device is not slow \
                  or hung",
                 outage.reason
             );
-            return Some(error(&problem, outage.since.elapsed() < RESPONSE_TIME_MAX));
+            return Some(SignError {
+                message: format!("{} {problem}", self.name()),
+                restarting: outage.since.elapsed() < RESPONSE_TIME_MAX,
+            });
         }
 
         match &key.last_check {
-            None => Some(error("has not been checked yet", true)),
-            Some(Err(cause)) => Some(error(&describe_failed_check(hash, cause), false)),
+            None => Some(SignError {
+                message: format!("{} has not been checked yet", self.name()),
+                restarting: true,
+            }),
+            Some(Err(cause)) => {
+                let problem = describe_failed_check(hash, cause);
+                Some(SignError::new(format!("{} {problem}", self.name())))
+            }
             Some(Ok(_)) => key
                 .failure()
                 .map(|failure| SignError::new(&failure.description)),
@@ -231,7 +234,8 @@ impl Device {
         };
         let result = self.exchange(guard, request).await;
 
-        if previous.is_none_or(|previous| previous.is_ok() != result.is_ok()) {
+        let has_changed = previous.is_none_or(|previous| previous.is_ok() != result.is_ok());
+        if has_changed {
             match &result {
                 Ok(_) => tracing::info!(key = %hash, "{} is ready", self.name()),
                 Err(error) => {

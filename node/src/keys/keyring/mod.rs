@@ -191,13 +191,12 @@ impl Keyring {
     }
 
     /// Reopens every keystore to pick up new keys, waiting up to `timeout` for HSMs and devices.
-    /// With `retry_pins`, rejected PINs and failed devices get another try.
     ///
     /// # Errors
     /// If any key file can't be opened, reports all such files and leaves the keys unchanged.
     pub fn reload(
         &self,
-        retry_pins: bool,
+        failures: PastFailures,
         timeout: Duration,
     ) -> Result<KeystoreProblems, ExitError> {
         // Without a configuration, any shares exist only in memory, and reloading would drop them.
@@ -207,7 +206,7 @@ impl Keyring {
 
         // Reset every keystore before refreshing any. If two of them share a token, the second
         // reset could otherwise clear the record of a PIN that the token has just rejected again.
-        if retry_pins {
+        if failures == PastFailures::Retry {
             for store in self.stores() {
                 store
                     .clear_failures()
@@ -586,8 +585,8 @@ impl Keyring {
         for dir in self.config.iter().filter_map(KeystoreConfig::dir) {
             share_file::delete(dir, ids)?;
         }
-        // Drop the shares from memory, without retrying rejected PINs or failed devices.
-        self.reload(false, timeout)?;
+        // Drop the shares from memory.
+        self.reload(PastFailures::Keep, timeout)?;
         Ok(())
     }
 
@@ -656,6 +655,15 @@ impl std::fmt::Debug for Keyring {
             .entries(keys.iter().map(|key| key.hash().to_string()))
             .finish()
     }
+}
+
+/// What a reload does about rejected PINs and failed devices.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum PastFailures {
+    /// Keeps them on record, because repeating a wrong PIN can lock an HSM token.
+    Keep,
+    /// Gives them another try, at an operator's request.
+    Retry,
 }
 
 /// Whether one node can sign with one key.

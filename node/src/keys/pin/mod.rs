@@ -137,22 +137,41 @@ fn legacy_id(token: &Token) -> String {
 /// This omits the file size, which would reveal the PIN's length, and the device number, which can
 /// change after a reboot.
 fn file_version(source: &PasswordSource) -> Option<String> {
-    let stat = |path: PathBuf| {
-        let metadata = path.metadata().ok()?;
-        Some((metadata.ctime(), metadata.ctime_nsec(), metadata.ino()))
-    };
-    let mut version = stat(source.path()?)?;
+    let mut version = FileVersion::of(&source.path()?)?;
 
     // systemd makes a fresh copy of a credential at every start, so use the backing file's version,
     // unless that file has changed since the copy was made.
     if let PasswordSource::Credential(name) = source
         && source.path()?.starts_with("/run/credentials")
     {
-        version = version.min(stat(credential::backing_file(name).path)?);
+        version = version.min(FileVersion::of(&credential::backing_file(name).path)?);
     }
 
-    let (seconds, nanoseconds, inode) = version;
-    Some(format!("{inode} {seconds} {nanoseconds}"))
+    let FileVersion {
+        ctime_s,
+        ctime_ns,
+        inode,
+    } = version;
+    Some(format!("{inode} {ctime_s} {ctime_ns}"))
+}
+
+/// Ordered by change time, from oldest to newest.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct FileVersion {
+    ctime_s: i64,
+    ctime_ns: i64,
+    inode: u64,
+}
+
+impl FileVersion {
+    fn of(path: &Path) -> Option<Self> {
+        let metadata = path.metadata().ok()?;
+        Some(Self {
+            ctime_s: metadata.ctime(),
+            ctime_ns: metadata.ctime_nsec(),
+            inode: metadata.ino(),
+        })
+    }
 }
 
 impl PinStore for PinSource {

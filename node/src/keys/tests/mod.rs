@@ -232,11 +232,11 @@ fn a_failed_reload_keeps_the_loaded_keys() {
 
     let (second, path) = keys.key(Curve::P256, PASSWORD);
     set_mode(&path, 0o644);
-    assert!(keyring.reload(false, TIMEOUT).is_err());
+    assert!(keyring.reload(PastFailures::Keep, TIMEOUT).is_err());
     assert_eq!(keyring.public_keys(), std::slice::from_ref(&first));
 
     set_mode(&path, 0o600);
-    keyring.reload(false, TIMEOUT).unwrap();
+    keyring.reload(PastFailures::Keep, TIMEOUT).unwrap();
     assert_eq!(keyring.public_keys(), [first, second]);
 }
 

@@ -116,7 +116,7 @@ fn a_reload_decrypts_only_what_has_changed() {
         .unwrap()
         .with_default_authorized_keys(vec![secret.public_key().clone()]);
     let open = || {
-        keyring.reload(false, Duration::ZERO).unwrap();
+        keyring.reload(PastFailures::Keep, Duration::ZERO).unwrap();
         (
             keyring
                 .signer(&secret.public_key().hash(), SignatureMode::Recorded)

@@ -48,7 +48,7 @@ fn with_quiet_openraft(level: Targets) -> Targets {
 
 /// Installs the global logger. Dropping the result flushes the log.
 pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
-    let writer = Writer::start(std::io::stderr(), log.format == LogFormat::Json)?;
+    let writer = Writer::start(std::io::stderr(), log.format)?;
     let lines = fmt::layer().with_writer(writer.queue()).with_ansi(false);
     let lines = match log.format {
         LogFormat::Text => lines.boxed(),

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::config::LogFormat;
+
 /// Once this much is buffered, further lines are dropped.
-const BYTES_MAX: usize = 2 << 20;
+const BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The pause after each write. An isolated line is still written immediately, but a busy node's
 /// lines are batched instead of each waking the thread.
@@ -41,9 +43,9 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn start(out: impl Write + Send + 'static, is_json: bool) -> io::Result<Self> {
+    pub(super) fn start(out: impl Write + Send + 'static, format: LogFormat) -> io::Result<Self> {
         let queue = Arc::new(Queue {
-            is_json,
+            is_json: format == LogFormat::Json,
             ..Queue::default()
         });
         let shared = Arc::clone(&queue);
@@ -127,7 +129,7 @@ mod tests {
     #[test]
     fn a_stuck_reader_causes_whole_lines_to_be_dropped_without_blocking() {
         let (mut reader, out) = io::pipe().unwrap();
-        let writer = Writer::start(out, false).unwrap();
+        let writer = Writer::start(out, LogFormat::Text).unwrap();
         let line = format!("{}\n", "x".repeat(999));
         for _ in 0..10_000 {
             (&*writer.queue()).write_all(line.as_bytes()).unwrap();
