@@ -65,7 +65,7 @@ pub(super) struct LoginAttempts {
     was_accepted: bool,
     last_failure: Option<FailedLogin>,
     /// Whether the token started flagging a wrong PIN after one of our failures.
-    suspect: bool,
+    triggered_wrong_pin_flag: bool,
     strikes: u32,
     retry_at: Option<Instant>,
 }
@@ -82,7 +82,7 @@ impl LoginAttempts {
             pin,
             was_accepted,
             last_failure: None,
-            suspect: false,
+            triggered_wrong_pin_flag: false,
             strikes: 0,
             retry_at: None,
         }
@@ -104,7 +104,7 @@ impl LoginAttempts {
     ) -> Result<(), HsmError> {
         // Another process has logged in with this PIN, so it wasn't the cause of our failures.
         if was_accepted && !self.was_accepted {
-            *self = Self::new(self.pin.clone(), true);
+            *self = Self::new(self.pin.clone(), was_accepted);
         }
         let Some(FailedLogin {
             error,
@@ -117,7 +117,7 @@ impl LoginAttempts {
         // The token seems to have counted our last failure as a wrong PIN, whatever code it
         // returned. That failure may already have a strike, so don't count it twice.
         if *pin_state_before == PinState::Fine && token.pin == PinState::WrongTried {
-            self.suspect = true;
+            self.triggered_wrong_pin_flag = true;
             self.strikes = self.strikes.max(1);
         }
 
@@ -141,11 +141,7 @@ impl LoginAttempts {
 
     /// Records a login that failed without rejecting the PIN.
     pub(super) fn record_failure(&mut self, token: &Token, error: &HsmError) {
-        // Hangs and crashes are ambiguous too, because the token may already have seen the PIN.
-        let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
-        let may_be_wrong = !self.was_accepted || token.pin == PinState::WrongTried;
-        let looks_wrong = !self.was_accepted && token.pin == PinState::WrongTried;
-        if self.suspect || looks_wrong || (is_ambiguous && may_be_wrong) {
+        if self.is_strike(token, error) {
             self.strikes = self.strikes.saturating_add(1);
             self.retry_at = Instant::now().checked_add(BACKOFF_STEP.saturating_mul(self.strikes));
         }
@@ -154,6 +150,23 @@ impl LoginAttempts {
             error: error.clone(),
             pin_state_before: token.pin,
         });
+    }
+
+    /// Returns whether a failed login may have used up one of the token's attempts.
+    fn is_strike(&self, token: &Token, error: &HsmError) -> bool {
+        if self.triggered_wrong_pin_flag {
+            return true;
+        }
+
+        let is_untested = !self.was_accepted;
+        let is_flagged = token.pin == PinState::WrongTried;
+        // Hangs and crashes are ambiguous too, because the token may already have seen the PIN.
+        let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
+        if is_ambiguous {
+            is_untested || is_flagged
+        } else {
+            is_untested && is_flagged
+        }
     }
 }
 

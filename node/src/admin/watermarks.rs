@@ -99,7 +99,7 @@ impl WatermarkExport {
     pub fn with_threshold_records(mut self, records: &ThresholdKeys) -> Self {
         for key in &mut self.keys {
             key.splits = records
-                .0
+                .by_key
                 .get(&key.public_key_hash)
                 .map(|record| record.splits.clone());
             key.shared = key.splits.is_some();
@@ -224,8 +224,9 @@ fn back_up(admin: &Admin) {
     if !run_blocking(|| dir.is_dir()) {
         return;
     }
-    // `false`: the export is unconfirmed, because this backup doesn't wait for a quorum.
-    let Some(export) = admin.export(false) else {
+    // This backup doesn't wait for a quorum.
+    let confirmed = false;
+    let Some(export) = admin.export(confirmed) else {
         return;
     };
     if export.keys.is_empty() {

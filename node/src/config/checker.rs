@@ -73,7 +73,7 @@ impl<'a> Checker<'a> {
             };
 
             let field = match error.span() {
-                Some(span) => remove(settings.get_mut(), &span),
+                Some(span) => remove_setting_at(settings.get_mut(), &span),
                 None => None,
             };
             self.error_at(error.span(), field.as_deref().unwrap_or_default(), text);
@@ -87,9 +87,7 @@ impl<'a> Checker<'a> {
     /// Records an error for a dotted path such as `keystore.0.dir`. If the file doesn't contain
     /// that setting, the error points to the nearest enclosing table.
     pub(super) fn error(&mut self, field: &str, text: impl Into<String>) {
-        let span = std::iter::successors(Some(field), |path| Some(path.rsplit_once('.')?.0))
-            .find_map(|path| self.find(path))
-            .map(Spanned::span);
+        let span = self.nearest_span(field);
         self.error_at(span, field, text.into());
     }
 
@@ -116,6 +114,15 @@ impl<'a> Checker<'a> {
     /// Returns whether the file contains this setting, even if its value is invalid.
     pub(super) fn is_set(&self, field: &str) -> bool {
         self.find(field).is_some()
+    }
+
+    /// Locates `field`, or else the closest enclosing table that the file contains.
+    fn nearest_span(&self, field: &str) -> Option<Range<usize>> {
+        if let Some(setting) = self.find(field) {
+            return Some(setting.span());
+        }
+        let (table, _name) = field.rsplit_once('.')?;
+        self.nearest_span(table)
     }
 
     fn find(&self, field: &str) -> Option<&Spanned<DeValue<'a>>> {
@@ -180,7 +187,7 @@ fn misplaced_top_level_setting<T: DeserializeOwned>(error: &str) -> Option<&str>
 }
 
 /// Removes the setting whose name or value is at `span`, and returns its path.
-fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
+fn remove_setting_at(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
     match value {
         DeValue::Table(table) => {
             let found = table
@@ -192,7 +199,7 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
             }
 
             for (name, value) in table.iter_mut() {
-                if let Some(path) = remove(value.get_mut(), span) {
+                if let Some(path) = remove_setting_at(value.get_mut(), span) {
                     return Some(format!("{}.{path}", name.get_ref()));
                 }
             }
@@ -200,7 +207,7 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
         }
         DeValue::Array(array) => {
             for (index, value) in array.iter_mut().enumerate() {
-                if let Some(path) = remove(value.get_mut(), span) {
+                if let Some(path) = remove_setting_at(value.get_mut(), span) {
                     return Some(format!("{index}.{path}"));
                 }
             }

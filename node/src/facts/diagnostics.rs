@@ -199,7 +199,7 @@ impl Observer {
         let threshold_keys = self
             .keyring
             .trust_state()
-            .0
+            .by_key
             .into_iter()
             .take(KEYS_MAX)
             .map(|(key, record)| (key, record.splits.newest))

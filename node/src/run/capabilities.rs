@@ -31,7 +31,7 @@ pub async fn watch_capabilities(
         // Mark changes as seen before reading the keyring, so that a later one wakes us again.
         changes.borrow_and_update();
         let draining_now = *draining.borrow_and_update();
-        let mut capabilities = current(&cluster, &keyring, draining_now, health);
+        let mut capabilities = collect_capabilities(&cluster, &keyring, draining_now, health);
 
         disk.observe(&cluster.view().borrow(), interval);
         if disk.is_slow() && capabilities.disk != DiskHealth::Full {
@@ -98,7 +98,8 @@ impl DiskSpeed {
         }
         self.last_sample = sample;
 
-        if view.last_fsync.saturating_mul(2) > heartbeat {
+        let exceeds_half_heartbeat = view.last_fsync.saturating_mul(2) > heartbeat;
+        if exceeds_half_heartbeat {
             self.consecutive_slow = self.consecutive_slow.saturating_add(1);
         } else {
             self.consecutive_slow = 0;
@@ -115,7 +116,12 @@ impl DiskSpeed {
 /// `can_sign` gets an entry for every enabled key, usable or not. It must be filled in before
 /// `add_devices`, which relies on it to ignore the failures of disabled keys. Failed keys are
 /// withdrawn last, because that decision compares the result with the peers' capabilities.
-fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealth) -> Capabilities {
+fn collect_capabilities(
+    cluster: &Cluster,
+    keyring: &Keyring,
+    draining: bool,
+    disk: DiskHealth,
+) -> Capabilities {
     let view = cluster.view().borrow().clone();
     let mut capabilities = Capabilities {
         // The only voter keeps serving until another one takes its place.
@@ -148,21 +154,25 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
         }
     }
 
-    // Stop advertising the keys that our device failed to sign with, unless this node is the one
-    // that should try next.
     capabilities.add_devices(keyring);
+    withdraw_failed_keys(cluster, &mut capabilities);
+    capabilities
+}
+
+/// Stops advertising the keys that our device failed to sign with, unless this node is the one
+/// that should try next.
+fn withdraw_failed_keys(cluster: &Cluster, capabilities: &mut Capabilities) {
     let failed: Vec<_> = capabilities
         .device_keys
         .iter()
         .filter(|(_, failure)| failure.is_some())
         .map(|(key, _)| *key)
         .collect();
-    if !failed.is_empty() && cluster.should_withdraw_failed_keys(&capabilities) {
+    if !failed.is_empty() && cluster.should_withdraw_failed_keys(capabilities) {
         for key in failed {
             capabilities.can_sign.insert(key, false);
         }
     }
-    capabilities
 }
 
 #[cfg(test)]

@@ -44,7 +44,8 @@ pub enum KeystoreConfig {
 /// A `[[keystore]]` table before validation, with the settings of every backend.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Table {
+#[serde(expecting = "struct Table")]
+pub(super) struct RawKeystore {
     backend: Option<Backend>,
     #[serde(alias = "folder")]
     dir: Option<PathBuf>,
@@ -52,7 +53,7 @@ pub(super) struct Table {
     password_credential: Option<String>,
     password_variable: Option<String>,
     module: Option<PathBuf>,
-    #[serde(deserialize_with = "token::uri")]
+    #[serde(deserialize_with = "token::deserialize_uri")]
     uri: Uri,
     token: Option<String>,
     serial: Option<String>,
@@ -61,7 +62,7 @@ pub(super) struct Table {
     pin_credential: Option<String>,
     pin_variable: Option<String>,
     #[serde(
-        default = "token::sessions",
+        default = "token::default_sessions",
         deserialize_with = "number::<1, 64, _, _>"
     )]
     sessions: usize,
@@ -88,6 +89,25 @@ impl Backend {
             Self::Pkcs11 => "pkcs11",
             Self::Sealed => "sealed",
             Self::Signer => "signer",
+        }
+    }
+
+    fn reject_unsupported_settings(self, prefix: &str, checker: &mut Checker<'_>) {
+        // Released versions ignore another backend's settings in a legacy table, so rejecting them
+        // would keep a node from starting after an upgrade.
+        if checker.is_set(LEGACY_TABLE) {
+            return;
+        }
+
+        let name = self.name();
+        for setting in self.unsupported_settings() {
+            let field = format!("{prefix}.{setting}");
+            if checker.is_set(&field) {
+                let text = format!(
+                    "is not a setting of backend {name:?}; remove it, or change the backend"
+                );
+                checker.error(&field, text);
+            }
         }
     }
 
@@ -156,7 +176,7 @@ impl KeystoreConfig {
 /// Validates all keystores. Their directories default to ones under `data_dir`, and `timeout`
 /// applies to upstream signers.
 pub(super) fn check(
-    tables: Vec<Table>,
+    tables: Vec<RawKeystore>,
     data_dir: &Path,
     timeout: Duration,
     checker: &mut Checker<'_>,
@@ -191,7 +211,7 @@ pub(super) fn check(
     keystores
 }
 
-impl Table {
+impl RawKeystore {
     /// `prefix` is this table's dotted path in error messages, such as `keystore.0`.
     fn check(
         self,
@@ -208,19 +228,7 @@ impl Table {
             return None;
         };
 
-        // Released versions ignore another backend's settings in a legacy table, so rejecting them
-        // would keep a node from starting after an upgrade.
-        let is_legacy = checker.is_set(LEGACY_TABLE);
-        let name = backend.name();
-        for setting in backend.unsupported_settings() {
-            let field = format!("{prefix}.{setting}");
-            if !is_legacy && checker.is_set(&field) {
-                let text = format!(
-                    "is not a setting of backend {name:?}; remove it, or change the backend"
-                );
-                checker.error(&field, text);
-            }
-        }
+        backend.reject_unsupported_settings(prefix, checker);
 
         let dir = self.dir.as_ref().map(|dir| checker.path(dir));
         match backend {

@@ -38,12 +38,7 @@ impl DeviceSigner {
         // Read the state only at the front of the queue, because the request ahead of us may be
         // signing this very message.
         let guard = self.wait_in_queue().await?;
-        let is_outdated = device
-            .state
-            .borrow()
-            .keys
-            .get(&hash)
-            .is_some_and(|key| key.has_signed_after(request.position));
+        let is_outdated = self.has_signed_after(request.position);
         let cached = self.cached_signature(&request);
 
         let is_fresh = cached.is_none();
@@ -80,7 +75,7 @@ impl DeviceSigner {
             Err(invalid) => {
                 // Evict the signature first, because no failure is recorded for a cached message.
                 device.update_and_notify(|state| {
-                    state.key(hash).cache.remove(&request.kind);
+                    state.key_mut(hash).cache.remove(&request.kind);
                 });
                 Err(self.record_failure(&request, &invalid.to_string()))
             }
@@ -123,6 +118,14 @@ impl DeviceSigner {
                 message: format!("{} is not responding ({error})", self.device.name()),
                 restarting: true,
             })
+    }
+
+    fn has_signed_after(&self, position: Position) -> bool {
+        let state = self.device.state.borrow();
+        state
+            .keys
+            .get(&self.key.hash())
+            .is_some_and(|key| key.has_signed_after(position))
     }
 
     /// Returns the device's earlier signature for exactly this message. The cache can't bypass the
@@ -190,7 +193,7 @@ impl DeviceSigner {
         };
         self.device.state.send_modify(|state| {
             state.timing.record_signature(started);
-            let key = state.key(self.key.hash());
+            let key = state.key_mut(self.key.hash());
             key.record_position(request.position);
             key.cache.insert(request.kind, cached);
         });
@@ -214,7 +217,7 @@ impl DeviceSigner {
         tracing::warn!(key = %hash, "{message}");
         self.device.update_and_notify(|state| {
             state
-                .key(hash)
+                .key_mut(hash)
                 .record_failure(request.attempt, message.clone());
         });
         SignError::new(message)
@@ -258,7 +261,7 @@ impl ConsensusRequest {
                 entry: grant.entry().index,
                 message: Digest::of(&[&key.hash().to_bytes(), grant.message()].concat()),
                 // A placeholder. `DeviceState::attempt` fills in the actual outcome.
-                answer: AttemptOutcome::Failed,
+                outcome: AttemptOutcome::Failed,
             },
         }
     }

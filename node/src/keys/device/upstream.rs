@@ -78,7 +78,7 @@ impl Device {
             .get(&hash)
             .is_some_and(|key| key.failure().is_some());
         self.state
-            .send_modify(|state| state.key(hash).record_signature());
+            .send_modify(|state| state.key_mut(hash).record_signature());
 
         if had_failed {
             tracing::info!(key = %hash, "{} is signing again", self.name());
@@ -88,24 +88,27 @@ impl Device {
     /// Describes what is wrong with a key and how to fix it, if anything is.
     pub(super) fn problem(&self, state: &DeviceState, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
-        // `restarting` tells the caller that the problem may be brief, so a retry could succeed.
-        let error = |problem: &str, restarting| SignError {
-            message: format!("{} {problem}", self.name()),
-            restarting,
-        };
-
         if let Some(outage) = &state.outage {
             let problem = format!(
                 "is not responding ({}); check that it is running and that its device is not slow \
                  or hung",
                 outage.reason
             );
-            return Some(error(&problem, outage.since.elapsed() < RESPONSE_TIME_MAX));
+            return Some(SignError {
+                message: format!("{} {problem}", self.name()),
+                restarting: outage.since.elapsed() < RESPONSE_TIME_MAX,
+            });
         }
 
         match &key.last_check {
-            None => Some(error("has not been checked yet", true)),
-            Some(Err(cause)) => Some(error(&describe_failed_check(hash, cause), false)),
+            None => Some(SignError {
+                message: format!("{} has not been checked yet", self.name()),
+                restarting: true,
+            }),
+            Some(Err(cause)) => {
+                let problem = describe_failed_check(hash, cause);
+                Some(SignError::new(format!("{} {problem}", self.name())))
+            }
             Some(Ok(_)) => key
                 .failure()
                 .map(|failure| SignError::new(&failure.description)),
@@ -221,7 +224,7 @@ impl Device {
             match self.transport.check(&key).await {
                 Ok(()) => self
                     .state
-                    .send_modify(|state| state.key(hash).has_passed_check = true),
+                    .send_modify(|state| state.key_mut(hash).has_passed_check = true),
                 // A policy would refuse the check every time. If the check used to pass, something
                 // has broken instead.
                 Err(error) if error.may_be_policy_refusal() && !has_passed_check => {}
@@ -231,7 +234,8 @@ impl Device {
         };
         let result = self.exchange(guard, request).await;
 
-        if previous.is_none_or(|previous| previous.is_ok() != result.is_ok()) {
+        let has_changed = previous.is_none_or(|previous| previous.is_ok() != result.is_ok());
+        if has_changed {
             match &result {
                 Ok(_) => tracing::info!(key = %hash, "{} is ready", self.name()),
                 Err(error) => {
@@ -239,7 +243,7 @@ impl Device {
                 }
             }
         }
-        self.update_and_notify(|state| state.key(hash).record_check(result));
+        self.update_and_notify(|state| state.key_mut(hash).record_check(result));
     }
 }
 
