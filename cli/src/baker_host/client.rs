@@ -54,7 +54,7 @@ impl<'a> WalletClient<'a> {
             .canonicalize()
             .ok()
             .filter(|dir| dir.is_dir())
-            .map(Wallet);
+            .map(Wallet::new);
         wallet
             .and_then(|wallet| Self::open(programs, wallet))
             .ok_or_else(|| {
@@ -68,11 +68,11 @@ impl<'a> WalletClient<'a> {
     /// Returns `None` if the wallet can't be read.
     pub(crate) fn open(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
         let all_bakers = || programs.iter().filter(|program| program.is_baker);
-        let mut bakers = Vec::from_iter(all_bakers().filter(|baker| uses(baker, &wallet.0)));
+        let mut bakers = Vec::from_iter(all_bakers().filter(|baker| uses(baker, &wallet.dir)));
         bakers.sort_by_key(|baker| (baker.pid.is_none(), !baker.is_enabled));
 
         // A baker's directory may not exist yet, in which case its user stands in for the owner.
-        let user = owner(&wallet.0).or_else(|| bakers.first().map(|baker| baker.user))?;
+        let user = owner(&wallet.dir).or_else(|| bakers.first().map(|baker| baker.user))?;
         // Any user can start a process that looks like a baker and names someone else's wallet.
         bakers.retain(|baker| {
             let is_system_service = baker
@@ -94,7 +94,7 @@ impl<'a> WalletClient<'a> {
 
         let unrunnable_reason = if bakers.iter().any(|baker| baker.container.is_some()) {
             Some("its baker runs in a container")
-        } else if !is_held_by(user, &wallet.0) {
+        } else if !is_held_by(user, &wallet.dir) {
             Some("a directory or link in its path belongs to another user")
         } else if user != Uid::effective() && account(user).is_none() {
             Some("its owner has no account on this host")
@@ -131,7 +131,7 @@ impl<'a> WalletClient<'a> {
             [] => "no baker or Octez wallet was found on this host".to_owned(),
             several => format!(
                 "this host has several wallets: {}",
-                join_with_and(several.iter().map(|client| client.wallet.0.display()))
+                join_with_and(several.iter().map(|client| client.wallet.dir.display()))
             ),
         };
         Err(ExitError::new(
@@ -163,10 +163,10 @@ impl<'a> WalletClient<'a> {
     /// Returns a harmless command that shows whether octez-client works. If the wallet's directory
     /// is missing, which octez-client rejects, the command creates it instead.
     pub(crate) fn probe_command(&self) -> ShellCommand {
-        if self.wallet.0.exists() {
+        if self.wallet.dir.exists() {
             self.command(["list", "known", "addresses"])
         } else {
-            self.as_owner(&["mkdir", "-m", "700", &self.wallet.0.to_string_lossy()])
+            self.as_owner(&["mkdir", "-m", "700", &self.wallet.dir.to_string_lossy()])
         }
     }
 
@@ -209,14 +209,14 @@ impl<'a> WalletClient<'a> {
         let dir = self.dir_in_commands();
         let files: Vec<_> = ["secret_keys", "public_keys", "public_key_hashs"]
             .into_iter()
-            .filter(|name| self.wallet.0.join(name).exists())
+            .filter(|name| self.wallet.dir.join(name).exists())
             .map(|name| dir.join(name).display().to_string())
             .collect();
         if files.is_empty() {
             return None;
         }
 
-        let on_host = disk::first_unused_path(&self.wallet.0.join(BACKUP_PREFIX));
+        let on_host = disk::first_unused_path(&self.wallet.dir.join(BACKUP_PREFIX));
         let destination = dir.join(on_host.file_name()?).display().to_string();
         let mut words = vec!["install", "-D", "-m", "600", "-t", &destination];
         words.extend(files.iter().map(String::as_str));
@@ -245,7 +245,7 @@ impl<'a> WalletClient<'a> {
     fn dir_in_commands(&self) -> &Path {
         self.container()
             .and_then(|container| container.wallet.as_deref())
-            .unwrap_or(&self.wallet.0)
+            .unwrap_or(&self.wallet.dir)
     }
 
     pub(crate) fn container(&self) -> Option<&Container> {
@@ -293,7 +293,7 @@ impl<'a> WalletClient<'a> {
         connection
             .record
             .wallets
-            .contains_key(&real_path(&self.wallet.0))
+            .contains_key(&real_path(&self.wallet.dir))
     }
 
     /// Returns those of the cluster's keys that it requests from a load balancer.
@@ -327,7 +327,7 @@ impl<'a> WalletClient<'a> {
     /// Returns whether the wallet's keys have changed since `baker` started. A baker reads them
     /// only at startup, so a newer wallet doesn't show how it signs.
     pub(crate) fn has_changed_since_start_of(&self, baker: &Program) -> bool {
-        let baker_age = baker.pid.and_then(|pid| Process(pid).age());
+        let baker_age = baker.pid.and_then(|pid| Process::new(pid).age());
         self.wallet
             .keys_age()
             .zip(baker_age)

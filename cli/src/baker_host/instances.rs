@@ -107,7 +107,7 @@ fn baking_processes<'a>(client: &WalletClient<'a>) -> Vec<(&'a Program, Process)
     // A fork has the same command line as its parent.
     let mut bakers: Vec<_> = client
         .running_bakers()
-        .filter_map(|baker| Some((baker, Process(baker.pid?))))
+        .filter_map(|baker| Some((baker, Process::new(baker.pid?))))
         .filter(|(baker, process)| {
             process
                 .parent()

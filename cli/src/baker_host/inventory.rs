@@ -54,7 +54,7 @@ impl HostInventory {
         let inspected: Vec<_> = self
             .clients()
             .into_iter()
-            .filter(|client| client.wallet.0.is_dir())
+            .filter(|client| client.wallet.dir.is_dir())
             .flat_map(|client| client.bakers)
             .collect();
         self.programs
@@ -71,8 +71,8 @@ impl HostInventory {
 
         for connection in &self.connections {
             for dir in connection.record.wallets.keys() {
-                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.0) == *dir) {
-                    wallets.insert(Wallet(dir.clone()));
+                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.dir) == *dir) {
+                    wallets.insert(Wallet::new(dir.clone()));
                 }
             }
         }
@@ -85,10 +85,10 @@ impl HostInventory {
         let users: Vec<_> = self
             .programs
             .iter()
-            .filter(|program| program.wallet.as_ref() == Some(&wallet.0))
+            .filter(|program| program.wallet.as_ref() == Some(&wallet.dir))
             .collect();
         if users.is_empty() {
-            return wallet.0.to_string_lossy().ends_with("signer");
+            return wallet.dir.to_string_lossy().ends_with("signer");
         }
         !users.iter().any(|program| program.is_baker)
     }

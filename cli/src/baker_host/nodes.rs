@@ -212,7 +212,7 @@ pub(crate) async fn signed_lists(record: &ConnectionRecord) -> Result<Responses>
     let mut pending = FuturesUnordered::new();
     for node in &record.nodes {
         responses
-            .0
+            .by_address
             .insert(node.ops_address(), Response::Unreachable);
         pending.push(ask(node.ops_address()));
     }
@@ -220,7 +220,7 @@ pub(crate) async fn signed_lists(record: &ConnectionRecord) -> Result<Responses>
     // Waiting for a dead node could make us miss the next membership change.
     let mut wait = Duration::MAX;
     while let Ok(Some((ops, response))) = timeout(wait, pending.next()).await {
-        responses.0.insert(ops, response);
+        responses.by_address.insert(ops, response);
         if record.cluster_id.is_some() && trust::decide(record, &responses).is_ok() {
             wait = GRACE;
         }
@@ -228,7 +228,7 @@ pub(crate) async fn signed_lists(record: &ConnectionRecord) -> Result<Responses>
 
     let new_addresses = responses.new_addresses(record);
     responses
-        .0
+        .by_address
         .extend(join_all(new_addresses.into_iter().map(ask)).await);
     Ok(responses)
 }

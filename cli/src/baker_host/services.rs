@@ -85,12 +85,12 @@ fn start_daemon(slot: &ConnectionSlot) -> Result<()> {
         // A master process hands its listening sockets to the new worker, so that no connection is
         // lost.
         if running.argv().iter().any(|word| word == "-W")
-            && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
+            && let Some(master) = running.pid.try_into().ok().and_then(Pid::from_raw)
         {
             return kill_process(master, Signal::USR2).map_err(ExitError::io);
         }
         // Version 0.7.0 started HAProxy without one.
-        haproxy.args(["-sf", &running.0.to_string()]);
+        haproxy.args(["-sf", &running.pid.to_string()]);
     }
 
     let status = haproxy.stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -181,7 +181,7 @@ pub(crate) fn how_to_disconnect(slot: &ConnectionSlot, machine: &Machine) -> Str
     if uses_systemd(machine) {
         command = format!("{command} && systemctl disable --now {}", slot.unit_name());
     } else if let Some(daemon) = haproxy_daemon(slot) {
-        command = format!("{command} && kill {}", daemon.0);
+        command = format!("{command} && kill {}", daemon.pid);
     }
     format!("If you have retired that cluster, disconnect it with `{command}`.")
 }

@@ -22,7 +22,9 @@ use super::record::{ConnectionRecord, Node};
 
 /// The responses to one round of requests, by the address of the monitoring API that was asked.
 #[derive(Default)]
-pub(crate) struct Responses(pub(super) BTreeMap<String, Response>);
+pub(crate) struct Responses {
+    pub(super) by_address: BTreeMap<String, Response>,
+}
 
 pub(super) enum Response {
     /// A list whose signature has been verified.
@@ -76,7 +78,7 @@ pub(crate) fn decide(
 
     let has_old_nodes = record.nodes.iter().any(|node| {
         matches!(
-            responses.0.get(&node.ops_address()),
+            responses.by_address.get(&node.ops_address()),
             Some(Response::Unsupported)
         )
     });
@@ -136,7 +138,7 @@ impl Responses {
                 );
             }
         }
-        new_addresses.retain(|address| !self.0.contains_key(address));
+        new_addresses.retain(|address| !self.by_address.contains_key(address));
         new_addresses
     }
 
@@ -150,7 +152,7 @@ impl Responses {
             // The signature identifies the node, so one that has moved can vote from its new
             // address.
             Some(pinned) => self
-                .0
+                .by_address
                 .values()
                 .filter_map(Response::signed)
                 .find(|(signer, _)| *signer == pinned),
@@ -158,11 +160,12 @@ impl Responses {
             // trusted.
             None => self.signed_at(node),
         };
-        let (signer, list) = signed.ok_or_else(|| match self.0.get(&node.ops_address()) {
-            Some(Response::Signed(..)) => "has a different identity key",
-            Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
-            Some(Response::Unreachable) | None => "is unreachable",
-        })?;
+        let (signer, list) =
+            signed.ok_or_else(|| match self.by_address.get(&node.ops_address()) {
+                Some(Response::Signed(..)) => "has a different identity key",
+                Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
+                Some(Response::Unreachable) | None => "is unreachable",
+            })?;
 
         if record
             .cluster_id
@@ -180,7 +183,7 @@ impl Responses {
     }
 
     fn signed_at(&self, node: &Node) -> Option<(Fingerprint, &NodeList)> {
-        self.0.get(&node.ops_address())?.signed()
+        self.by_address.get(&node.ops_address())?.signed()
     }
 }
 
@@ -245,7 +248,9 @@ mod tests {
                 Response::Signed(Fingerprint([id; 32]), list.clone()),
             )
         };
-        Responses(signers.iter().map(response).collect())
+        Responses {
+            by_address: signers.iter().map(response).collect(),
+        }
     }
 
     #[test]
@@ -274,7 +279,9 @@ mod tests {
     #[test]
     fn signatures_on_different_lists_do_not_add_up() {
         let mut responses = signed(&[(1, 1)], &list(&[1, 2, 4]));
-        responses.0.extend(signed(&[(2, 2)], &list(&[1, 2, 5])).0);
+        responses
+            .by_address
+            .extend(signed(&[(2, 2)], &list(&[1, 2, 5])).by_address);
         let refusal = decide(&record(), &responses).unwrap_err().to_string();
         assert!(
             refusal.contains("n3 is unreachable and the nodes report different lists"),
@@ -330,8 +337,8 @@ mod tests {
         };
         let mut responses = signed(&[(1, 1)], &guessed);
         responses
-            .0
-            .extend(signed(&[(2, 2)], &list(&[1, 2, 3, 4])).0);
+            .by_address
+            .extend(signed(&[(2, 2)], &list(&[1, 2, 3, 4])).by_address);
         assert_eq!(decide(&record(), &responses), Ok(list(&[1, 2, 3, 4])));
     }
 
@@ -346,11 +353,13 @@ mod tests {
 
         let mut responses = signed(&[(1, 1)], &current);
         responses
-            .0
+            .by_address
             .extend([2, 3].map(|id| (node_at(id, id).ops_address(), Response::Unsupported)));
         assert_eq!(decide(&adopted, &responses), Err(Refusal::OldVersion));
 
-        responses.0.extend(signed(&[(2, 2)], &current).0);
+        responses
+            .by_address
+            .extend(signed(&[(2, 2)], &current).by_address);
         assert_eq!(decide(&adopted, &responses), Ok(current));
     }
 }

@@ -15,19 +15,25 @@ const TICK_MS: u64 = 10;
 
 /// A process, by its ID. It can exit at any time, so every lookup can come back empty.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Process(pub(crate) u32);
+pub(crate) struct Process {
+    pub(crate) pid: u32,
+}
 
 impl Process {
+    pub(crate) const fn new(pid: u32) -> Self {
+        Self { pid }
+    }
+
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         entries
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-            .map(Self)
+            .map(Self::new)
     }
 
     /// Reads a PID file. IDs are reused, so the process must also have this command-line argument.
     pub(crate) fn from_pid_file(path: &Path, argument: &str) -> Option<Self> {
-        let process = Self(fs::read_to_string(path).ok()?.trim().parse().ok()?);
+        let process = Self::new(fs::read_to_string(path).ok()?.trim().parse().ok()?);
         process
             .argv()
             .iter()
@@ -54,7 +60,7 @@ impl Process {
     }
 
     pub(crate) fn parent(self) -> Option<Self> {
-        self.status("PPid:").map(Self)
+        self.status("PPid:").map(Self::new)
     }
 
     pub(crate) fn ancestors(self) -> impl Iterator<Item = Self> {
@@ -146,7 +152,7 @@ impl Process {
     }
 
     fn path(self, entry: &str) -> PathBuf {
-        format!("/proc/{}/{entry}", self.0).into()
+        format!("/proc/{}/{entry}", self.pid).into()
     }
 }
 

@@ -215,7 +215,7 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
     }
 
     let group = service.unit.property("ControlGroup");
-    let lineage = Vec::from_iter(successors(program.pid.map(Process), |process| {
+    let lineage = Vec::from_iter(successors(program.pid.map(Process::new), |process| {
         process.parent()
     }));
     let is_launcher = |process: &Process| {
@@ -238,7 +238,7 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
         .filter(|process| {
             !program
                 .pid
-                .is_some_and(|pid| process.reads_output_of(Process(pid)))
+                .is_some_and(|pid| process.reads_output_of(Process::new(pid)))
         })
         .filter_map(|process| Some((process, process.name()?)))
         .filter(|(process, name)| {
@@ -253,7 +253,7 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
 fn is_brief_subprocess(process: Process, program: &Program) -> bool {
     let is_descendant = process
         .ancestors()
-        .any(|ancestor| Some(ancestor.0) == program.pid);
+        .any(|ancestor| Some(ancestor.pid) == program.pid);
     let has_exited = || process.argv().is_empty();
 
     while is_descendant

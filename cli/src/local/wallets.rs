@@ -24,7 +24,9 @@ pub(crate) const BACKUP_PREFIX: &str = "before-quorate-";
 
 /// The base directory of octez-client, octez-baker or octez-signer.
 #[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Wallet(pub(crate) PathBuf);
+pub(crate) struct Wallet {
+    pub(crate) dir: PathBuf,
+}
 
 /// An entry in one of a wallet's key files.
 #[derive(Deserialize)]
@@ -62,13 +64,17 @@ impl SigningMethod {
 }
 
 impl Wallet {
+    pub(crate) const fn new(dir: PathBuf) -> Self {
+        Self { dir }
+    }
+
     /// Returns the wallets of `programs`, and any others in the usual locations.
     pub(crate) fn all(programs: &[Program]) -> BTreeSet<Self> {
         usual_locations()
             .into_iter()
             .filter(|dir| dir.join("public_key_hashs").exists())
             .chain(programs.iter().filter_map(|program| program.wallet.clone()))
-            .map(Self)
+            .map(Self::new)
             .collect()
     }
 
@@ -79,17 +85,17 @@ impl Wallet {
 
     /// Returns the backups that `quorate connect` has made of it.
     pub(crate) fn backups(&self) -> impl Iterator<Item = Self> {
-        dir_entries(&self.0)
+        dir_entries(&self.dir)
             .filter(|dir| {
                 dir.file_name()
                     .is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
             })
-            .map(Self)
+            .map(Self::new)
     }
 
     /// Reads one of the wallet's files, which can contain secret keys.
     pub(crate) fn read_file(&self, name: &str) -> Option<Zeroizing<String>> {
-        let path = self.0.join(name);
+        let path = self.dir.join(name);
         if !path.is_file() {
             return None;
         }
@@ -101,7 +107,7 @@ impl Wallet {
     /// Parses one of the wallet's files. A missing file counts as empty, but an unreadable one
     /// yields `None`.
     fn json<T: DeserializeOwned + Default>(&self, name: &str) -> Option<T> {
-        if !self.0.join(name).try_exists().ok()? {
+        if !self.dir.join(name).try_exists().ok()? {
             return Some(T::default());
         }
         serde_json::from_str(&self.read_file(name)?).ok()
@@ -109,7 +115,7 @@ impl Wallet {
 
     /// Returns the time since its keys last changed.
     pub(crate) fn keys_age(&self) -> Option<Duration> {
-        fs::metadata(self.0.join("secret_keys"))
+        fs::metadata(self.dir.join("secret_keys"))
             .ok()?
             .modified()
             .ok()?
@@ -170,7 +176,7 @@ impl Wallet {
 
     /// Returns the highest level that this wallet's baker has requested for a key, on any chain.
     pub(crate) fn highest_requested_level(&self, key: PublicKeyHash) -> Option<Level> {
-        let files = dir_entries(&self.0).filter_map(|path| {
+        let files = dir_entries(&self.dir).filter_map(|path| {
             let name = path.file_name()?.to_str()?;
             octez_baker::watermarks(name, octez_baker::chain_of(name)?, &self.read_file(name)?).ok()
         });

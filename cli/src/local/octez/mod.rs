@@ -174,7 +174,7 @@ impl Program {
             working_dir: process.working_dir(),
         };
         let mut program = Self::from_invocation(kind, invocation);
-        program.pid = Some(process.0);
+        program.pid = Some(process.pid);
 
         let wallet = program.wallet.take();
         if process.is_in_container() {

@@ -212,7 +212,7 @@ pub(crate) fn active_signers<'a>(
 
 /// Returns the keys that a program's wallet can sign with, if it has a readable wallet.
 pub(crate) fn stored_keys(program: &Program) -> Option<Vec<PublicKeyHash>> {
-    let aliases = Wallet(program.wallet.clone()?).aliases()?;
+    let aliases = Wallet::new(program.wallet.clone()?).aliases()?;
     Some(
         aliases
             .iter()

@@ -39,7 +39,7 @@ pub(super) async fn check(
     if let Some(key) = used {
         report.note(format!(
             "The authorized key of {} is {key}.",
-            wallet.0.display()
+            wallet.dir.display()
         ));
     }
 
@@ -70,12 +70,12 @@ pub(super) async fn check(
 fn no_authorized_key(wallet: &Wallet, is_threshold: bool) -> Finding {
     let diagnosis = format!(
         "The wallet {} has no authorized key, so its requests will be refused",
-        wallet.0.display()
+        wallet.dir.display()
     );
     let fix = format!(
         "To create one, run `quorate connect --request-key --base-dir {}`.\n\
          Then run this on a node for each key",
-        shell_quote(&wallet.0)
+        shell_quote(&wallet.dir)
     );
     // A threshold key must have only one baker, so its authorized key is replaced.
     let option = if is_threshold {
@@ -90,7 +90,7 @@ fn no_authorized_key(wallet: &Wallet, is_threshold: bool) -> Finding {
 fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) -> Finding {
     let diagnosis = format!(
         "The wallet {} is not authorized for {} yet",
-        wallet.0.display(),
+        wallet.dir.display(),
         join_with_and(keys.iter().map(|key| key.key))
     );
 

@@ -246,7 +246,7 @@ impl BakerCheck<'_> {
         if !expects_baker && !self.is_named(client) && !client.may_bake(self.clients) {
             report.note(format!(
                 "Not checked: whether {} can bake, because no baker was found for it.",
-                client.wallet.0.display()
+                client.wallet.dir.display()
             ));
             return;
         }
@@ -279,7 +279,7 @@ impl BakerCheck<'_> {
 
     fn is_named(&self, client: &WalletClient<'_>) -> bool {
         self.named_wallet
-            .is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0))
+            .is_some_and(|dir| real_path(dir) == real_path(&client.wallet.dir))
     }
 
     fn intended_baker(&self) -> IntendedBaker {

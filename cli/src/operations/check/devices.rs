@@ -93,7 +93,10 @@ fn used_directly(signer: &SignerAddress) -> Option<Finding> {
 
 fn uses_signer(baker: &Program, signer: &SignerAddress) -> bool {
     let mut urls = Vec::from_iter(baker.option(["--remote-signer", "-R"]));
-    let aliases = baker.wallet.clone().and_then(|dir| Wallet(dir).aliases());
+    let aliases = baker
+        .wallet
+        .clone()
+        .and_then(|dir| Wallet::new(dir).aliases());
     for alias in aliases.unwrap_or_default() {
         if let SigningMethod::Remote(url) = alias.signing_method {
             urls.push(url);

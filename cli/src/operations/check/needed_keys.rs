@@ -23,7 +23,7 @@ pub(super) fn check(report: &mut Report, client: &WalletClient<'_>, keys: &[&Ros
         check_command_line(report, baker, client, keys);
     }
 
-    let dir = client.wallet.0.display();
+    let dir = client.wallet.dir.display();
     if client.needed_keys.is_empty() {
         report.note(format!(
             "Not checked: whether {dir} has all of its baker's active and pending keys."
@@ -148,7 +148,7 @@ mod tests {
             started_by: BTreeSet::new(),
             argv: command.split(' ').map(str::to_owned).collect(),
         });
-        let mut client = WalletClient::open(&bakers, Wallet(dir.path().to_owned())).unwrap();
+        let mut client = WalletClient::open(&bakers, Wallet::new(dir.path().to_owned())).unwrap();
 
         let mut keys: Vec<RosterKey> = Vec::new();
         for (name, hash) in [

@@ -137,8 +137,8 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
         let dirs: Vec<_> = self
             .clients
             .iter()
-            .filter(|client| client.wallet.0.is_dir())
-            .map(|client| client.wallet.0.display())
+            .filter(|client| client.wallet.dir.is_dir())
+            .map(|client| client.wallet.dir.display())
             .collect();
         if dirs.is_empty() {
             report.note("No Octez wallet was found on this host.");
@@ -174,7 +174,7 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
 }
 
 fn unreadable(wallet: &Wallet) -> Finding {
-    let diagnosis = format!("The wallet {} cannot be read", wallet.0.display());
+    let diagnosis = format!("The wallet {} cannot be read", wallet.dir.display());
     Finding::new(LocalCode::WalletUnreadable, Severity::Later, diagnosis).with_fix(
         "It may contain your secret key. Run this command as root, and check that the wallet \
          works with octez-client.",
@@ -190,7 +190,7 @@ fn lookup_failed(key: &PublicKeyHash) -> Finding {
 fn bypass(wallet: &Wallet, alias: &Alias) -> Finding {
     let diagnosis = format!(
         "The wallet {} can sign with {} without Quorate, under the alias {:?}",
-        wallet.0.display(),
+        wallet.dir.display(),
         alias.key,
         alias.name
     );
@@ -211,7 +211,7 @@ fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<F
     let diagnosis = format!(
         "{:?} in {} has the address {}, but requests a different key, {requested}",
         alias.name,
-        wallet.0.display(),
+        wallet.dir.display(),
         alias.key
     );
     Some(
@@ -225,15 +225,15 @@ fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<F
 }
 
 fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
-    let file = backup.0.join("secret_keys");
+    let file = backup.dir.join("secret_keys");
     let shred = ShellCommand::for_user(
-        owner(backup.0.parent()?)?,
+        owner(backup.dir.parent()?)?,
         ["shred", "-u", &file.to_string_lossy()],
     );
 
     let diagnosis = format!(
         "The backup {} contains your baker's secret key",
-        backup.0.display()
+        backup.dir.display()
     );
     Some(
         Finding::new(LocalCode::SecretInBackup, Severity::Nothing, diagnosis).with_command(

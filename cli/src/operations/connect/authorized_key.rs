@@ -36,7 +36,7 @@ pub(crate) async fn run(
     let key = public_key(client)?;
     output::paragraph(&format!(
         "The public key of {AUTHORIZED_KEY_ALIAS} in {} is:",
-        client.wallet.0.display()
+        client.wallet.dir.display()
     ));
     output::line(&key.to_string());
     Ok(())
@@ -50,7 +50,7 @@ async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
     drop(progress);
 
     let mut commands = Vec::new();
-    if !client.wallet.0.exists() {
+    if !client.wallet.dir.exists() {
         commands.push(client.probe_command());
     }
     commands.push(generate);
@@ -60,7 +60,7 @@ async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
             "cannot change {}, because {reason}.\n\
              Run this {}, and then repeat this command:\n\n\
              {}",
-            client.wallet.0.display(),
+            client.wallet.dir.display(),
             client.where_to_run(),
             script::listing(&commands)
         )));

@@ -208,7 +208,7 @@ async fn inspect(
     let knows_all_users = !recorded.is_empty()
         && recorded
             .keys()
-            .all(|dir| Wallet(dir.clone()).aliases().is_some());
+            .all(|dir| Wallet::new(dir.clone()).aliases().is_some());
     // A cluster that has merely lost its quorum may be back in a moment.
     let is_gone = matches!(response, Err(NoRoster::Unreachable));
     let state = if is_gone && knows_all_users && requested.is_empty() {
@@ -264,7 +264,7 @@ fn with_listen(
                 "{} uses the load balancer at {}, so nothing was changed.\n\
                  To listen on both addresses, add `bind {listen}` to the frontend in {}, and run \
                  this again.",
-                client.wallet.0.display(),
+                client.wallet.dir.display(),
                 old.record.listen,
                 old.slot.haproxy_file("cfg").display()
             )));

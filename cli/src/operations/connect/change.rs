@@ -131,7 +131,7 @@ impl<'a> Change<'a> {
             cost,
             format!(
                 "The wallet {} is not connected yet",
-                client.wallet.0.display()
+                client.wallet.dir.display()
             ),
         );
 

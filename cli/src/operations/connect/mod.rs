@@ -325,7 +325,7 @@ fn leaves_baker_behind(
     let is_selected = |dir: &Path| {
         selected
             .iter()
-            .any(|client| real_path(&client.wallet.0) == real_path(dir))
+            .any(|client| real_path(&client.wallet.dir) == real_path(dir))
     };
     if inventory
         .uninspected_bakers()
@@ -351,7 +351,7 @@ fn leaves_baker_behind(
     inventory
         .clients()
         .iter()
-        .filter(|client| client.is_in_use() && !is_selected(&client.wallet.0))
+        .filter(|client| client.is_in_use() && !is_selected(&client.wallet.dir))
         .any(may_use_other_signer)
 }
 
@@ -436,7 +436,7 @@ async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Ros
             output::paragraph(&format!(
                 "Skipping the wallet {}: its octez-node is on another network. Use a separate \
                  key for that baker.",
-                client.wallet.0.display()
+                client.wallet.dir.display()
             ));
         } else {
             clients.push(client);
@@ -454,7 +454,7 @@ fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
             .first()
             .and_then(|baker| baker.service.clone())
             .map(|service| service.unit);
-        wallets.insert(real_path(&client.wallet.0), unit);
+        wallets.insert(real_path(&client.wallet.dir), unit);
     }
 }
 

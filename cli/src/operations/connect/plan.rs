@@ -190,7 +190,7 @@ impl Plan {
                     "{name:?} in {} is no longer {key}, so no baker was started.\n\
                      A node, or something on the network path to it, returned a different key. \
                      Keep the baker stopped, and run `quorate check` for details.",
-                    wallet.0.display()
+                    wallet.dir.display()
                 )));
             }
         }
@@ -220,7 +220,7 @@ fn failed_test(test: &ShellCommand) -> Option<Finding> {
 }
 
 fn introduce(client: &WalletClient<'_>) -> String {
-    let dir = client.wallet.0.display();
+    let dir = client.wallet.dir.display();
     let user = account(client.user)
         .map(|account| account.name)
         .unwrap_or_default();

@@ -73,7 +73,7 @@ pub(super) async fn check(
                      Nothing was changed. If you have just retired the other baker, wait a minute \
                      instead, and try again.",
                     key.key,
-                    client.wallet.0.display()
+                    client.wallet.dir.display()
                 );
                 return Err(ExitError::new(Exit::Config, message));
             }

@@ -113,7 +113,7 @@ fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
 /// A missing file is normal, because only a signer that uses authentication has one. A damaged or
 /// unreadable file is an error, because skipping it could turn authentication off.
 fn read_from_wallet(wallet: &Wallet) -> Result<Vec<PublicKey>> {
-    let file = wallet.0.join("authorized_keys");
+    let file = wallet.dir.join("authorized_keys");
     if matches!(file.try_exists(), Ok(false)) {
         return Ok(Vec::new());
     }

@@ -167,7 +167,7 @@ fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
     // We only suggest these addresses, so a promising name is reason enough to try a process.
     let by_name = Process::all()
         .filter(|process| process.name().is_some_and(|name| name.contains("sign")))
-        .flat_map(|process| Listener::for_process(process.0));
+        .flat_map(|process| Listener::for_process(process.pid));
     let by_port = Listener::all().into_iter().filter(|listener| {
         let port = listener.address.port();
         port == SignerAddress::RECOMMENDED_PORT

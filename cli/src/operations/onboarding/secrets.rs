@@ -183,7 +183,7 @@ impl KeySources {
                 continue;
             };
 
-            let question = format!("{label} is in {}. Use it?", wallet.0.display());
+            let question = format!("{label} is in {}. Use it?", wallet.dir.display());
             if Prompt::interactive_only().ask_yes_no(&question)? {
                 match self.find(&text, Some(&alias), key) {
                     Ok(secret) => return Ok(Some(secret)),
