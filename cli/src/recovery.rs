@@ -48,13 +48,13 @@ pub struct OldCluster {
     /// Each key with its newest policy.
     pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
     /// The highest watermarks in any export.
-    signed: HighestLevels,
+    signed_levels: HighestLevels,
     /// The highest watermarks or configured first levels in any export.
     ///
     /// The new first level builds on this, because an old first level may be all that protects a
-    /// previous signer's levels. The new watermarks build on `signed` instead, so that a first
+    /// previous signer's levels. The new watermarks build on `signed_levels` instead, so that a first
     /// level that was set too high doesn't become permanent.
-    known: HighestLevels,
+    signed_or_first_levels: HighestLevels,
 }
 
 impl OldCluster {
@@ -84,8 +84,8 @@ impl OldCluster {
             lost: lost_clusters(newest)?,
             surviving_disks,
             keys: BTreeMap::new(),
-            signed: HighestLevels::default(),
-            known: HighestLevels::default(),
+            signed_levels: HighestLevels::default(),
+            signed_or_first_levels: HighestLevels::default(),
         };
         for key in exports.into_iter().flat_map(|export| export.keys) {
             old.merge_key(key);
@@ -108,12 +108,15 @@ impl OldCluster {
         }
 
         for watermark in &key.enrolled.watermarks {
-            self.signed.raise(hash, watermark.chain, watermark.level);
-            self.known.raise(hash, watermark.chain, watermark.level);
+            self.signed_levels
+                .raise(hash, watermark.chain, watermark.level);
+            self.signed_or_first_levels
+                .raise(hash, watermark.chain, watermark.level);
         }
         if let Chains::Listed(listed) = &key.enrolled.policy.chains {
             for (chain, first_level) in listed {
-                self.known.raise(hash, *chain, *first_level);
+                self.signed_or_first_levels
+                    .raise(hash, *chain, *first_level);
             }
         }
 
@@ -189,7 +192,11 @@ impl OldCluster {
         let hash = key.public_key_hash;
         let chains = match &key.enrolled.policy.chains {
             Chains::Any { .. } => {
-                let known = self.known.for_key(hash).map(|(_, level)| level).max();
+                let known = self
+                    .signed_or_first_levels
+                    .for_key(hash)
+                    .map(|(_, level)| level)
+                    .max();
                 Chains::Any {
                     first_level: first_levels.for_any_chain(known)?,
                 }
@@ -197,7 +204,7 @@ impl OldCluster {
             Chains::Listed(listed) => {
                 let mut levels = BTreeMap::new();
                 for &chain in listed.keys() {
-                    let known = self.known.get(hash, chain);
+                    let known = self.signed_or_first_levels.get(hash, chain);
                     levels.insert(chain, first_levels.for_chain(chain, known)?);
                 }
                 Chains::Listed(levels)
@@ -237,7 +244,7 @@ impl OldCluster {
         chains: &Chains,
         heads: &BTreeMap<ChainId, Level>,
     ) -> BTreeMap<ChainId, Level> {
-        let mut watermarks = migrate::highest(self.signed.for_key(key).chain(heads.clone()));
+        let mut watermarks = migrate::highest(self.signed_levels.for_key(key).chain(heads.clone()));
         watermarks.retain(|chain, _| {
             chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
         });

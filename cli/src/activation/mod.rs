@@ -187,7 +187,7 @@ impl Preflight {
         let _progress = Progress::start("Checking for other signers");
         let scan = old_signer::scan(&self.named_signers, keys, node).await;
         let doubts = scan
-            .unidentified_listeners
+            .possible_signers
             .into_iter()
             .map(Hazard::UnknownListener);
         scan.conflicting_signers

@@ -21,7 +21,7 @@ use super::connection::Connection;
 use super::frontend::Frontend;
 use crate::Result;
 use crate::local::http::get;
-use crate::local::octez::{Container, Program, is_held_by, owner};
+use crate::local::octez::{Container, Program, is_owned_by_root_or, owner};
 use crate::local::process::Process;
 use crate::local::shell_command::{ShellCommand, account};
 use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet};
@@ -68,7 +68,8 @@ impl<'a> WalletClient<'a> {
     /// Returns `None` if the wallet can't be read.
     pub(crate) fn open(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
         let all_bakers = || programs.iter().filter(|program| program.is_baker);
-        let mut bakers = Vec::from_iter(all_bakers().filter(|baker| uses(baker, &wallet.dir)));
+        let mut bakers =
+            Vec::from_iter(all_bakers().filter(|baker| has_base_dir(baker, &wallet.dir)));
         bakers.sort_by_key(|baker| (baker.pid.is_none(), !baker.is_enabled));
 
         // A baker's directory may not exist yet, in which case its user stands in for the owner.
@@ -94,7 +95,7 @@ impl<'a> WalletClient<'a> {
 
         let unrunnable_reason = if bakers.iter().any(|baker| baker.container.is_some()) {
             Some("its baker runs in a container")
-        } else if !is_held_by(user, &wallet.dir) {
+        } else if !is_owned_by_root_or(user, &wallet.dir) {
             Some("a directory or link in its path belongs to another user")
         } else if user != Uid::effective() && account(user).is_none() {
             Some("its owner has no account on this host")
@@ -171,7 +172,7 @@ impl<'a> WalletClient<'a> {
     }
 
     /// Returns the command that creates its authorized key, unless it has one.
-    pub(crate) async fn create_authorized_key(&self) -> Option<ShellCommand> {
+    pub(crate) async fn authorized_key_command(&self) -> Option<ShellCommand> {
         if self
             .aliases
             .iter()
@@ -413,7 +414,7 @@ fn is_in_path(program: &str) -> bool {
 }
 
 /// Returns whether `wallet` is the program's base directory.
-pub(super) fn uses(program: &Program, wallet: &Path) -> bool {
+pub(super) fn has_base_dir(program: &Program, wallet: &Path) -> bool {
     program
         .wallet
         .as_deref()

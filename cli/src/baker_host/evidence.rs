@@ -41,7 +41,7 @@ pub(crate) enum Signatures {
     Lapsed,
     /// The key has never attested, so it may have no rights yet. The cluster itself reports missed
     /// attestations.
-    None,
+    NeverAttested,
 }
 
 /// If a baker's keys have different verdicts, the first one in this order applies.
@@ -88,7 +88,7 @@ pub(crate) fn judge(baker: BakerState, keys: &[Signatures]) -> Verdict {
     }
 
     // No key is expected to attest yet, but a stopped, cut-off or stale baker still needs fixing.
-    let verdict = judge_key(baker, Signatures::None);
+    let verdict = judge_key(baker, Signatures::NeverAttested);
     if matches!(
         verdict,
         Verdict::WaitingForBaker | Verdict::WaitingForRequest
@@ -189,10 +189,14 @@ mod tests {
             ),
             (
                 running(60, true, false),
-                Signatures::None,
+                Signatures::NeverAttested,
                 Verdict::NeedsRestart,
             ),
-            (running(60, false, true), Signatures::None, Verdict::CutOff),
+            (
+                running(60, false, true),
+                Signatures::NeverAttested,
+                Verdict::CutOff,
+            ),
             (
                 running(60, false, false),
                 Signatures::ForSomeHost,
@@ -210,7 +214,7 @@ mod tests {
             ),
             (
                 running(9000, false, false),
-                Signatures::None,
+                Signatures::NeverAttested,
                 Verdict::WaitingForRequest,
             ),
             (
@@ -230,7 +234,7 @@ mod tests {
             ),
             (
                 BakerState::NotFound,
-                Signatures::None,
+                Signatures::NeverAttested,
                 Verdict::WaitingForBaker,
             ),
         ] {
@@ -245,7 +249,7 @@ mod tests {
             judge(running(60, false, false), &[]),
             Verdict::WaitingForActivation
         );
-        let one_of_two = [signed(5), Signatures::None];
+        let one_of_two = [signed(5), Signatures::NeverAttested];
         assert_eq!(
             judge(running(60, true, false), &one_of_two),
             Verdict::NeedsRestart

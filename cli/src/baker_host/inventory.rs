@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::ptr;
 
-use super::client::{WalletClient, real_path, uses};
+use super::client::{WalletClient, has_base_dir, real_path};
 use super::connection::Connection;
 use crate::local::octez::Program;
 use crate::local::wallets::Wallet;
@@ -36,7 +36,7 @@ impl HostInventory {
                 let was_found = programs
                     .iter()
                     .filter(|program| program.is_baker)
-                    .any(|baker| baker.belongs_to(unit) || uses(baker, wallet));
+                    .any(|baker| baker.belongs_to(unit) || has_base_dir(baker, wallet));
                 if !was_found {
                     programs.extend(Program::from_recorded_unit(wallet, unit));
                 }

@@ -104,7 +104,7 @@ pub(crate) async fn best_roster(record: &ConnectionRecord) -> Result<Roster, NoR
             has_quorum(roster),
             roster.cluster_id == record.cluster_id,
             agreeing,
-            responding(roster),
+            count_responding(roster),
         )
     };
     rosters
@@ -162,10 +162,10 @@ pub(crate) fn set_nodes(roster: &mut Roster, nodes: &BTreeSet<Node>) {
 }
 
 pub(crate) fn has_quorum(roster: &Roster) -> bool {
-    responding(roster) > roster.nodes.len() / 2
+    count_responding(roster) > roster.nodes.len() / 2
 }
 
-fn responding(roster: &Roster) -> usize {
+fn count_responding(roster: &Roster) -> usize {
     roster.nodes.iter().filter(|node| node.answers).count()
 }
 

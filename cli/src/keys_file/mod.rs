@@ -23,7 +23,7 @@ pub struct DeclaredKey {
     pub enabled: bool,
     pub enrollment: Enrollment,
     /// Whether the file sets `signatures`. If not, the mode depends on the cluster.
-    pub names_signature_mode: bool,
+    pub has_explicit_signature_mode: bool,
 }
 
 #[derive(Deserialize)]
@@ -67,7 +67,7 @@ impl RawKey {
         };
 
         Ok(DeclaredKey {
-            names_signature_mode: self.signatures.is_some(),
+            has_explicit_signature_mode: self.signatures.is_some(),
             enabled: self.enabled.unwrap_or(true),
             enrollment: enrollment(self.public_key, chains, policy),
         })

@@ -56,11 +56,11 @@ impl Process {
 
     /// Returns the real user rather than the effective one, because anyone can start `su`.
     pub(super) fn user(self) -> Option<Uid> {
-        self.status("Uid:").map(Uid::from_raw)
+        self.status_number("Uid:").map(Uid::from_raw)
     }
 
     pub(crate) fn parent(self) -> Option<Self> {
-        self.status("PPid:").map(Self::new)
+        self.status_number("PPid:").map(Self::new)
     }
 
     pub(crate) fn ancestors(self) -> impl Iterator<Item = Self> {
@@ -137,7 +137,7 @@ impl Process {
         Some(String::from_utf8_lossy(&fs::read(self.path(entry)).ok()?).into_owned())
     }
 
-    fn status(self, field: &str) -> Option<u32> {
+    fn status_number(self, field: &str) -> Option<u32> {
         self.read("status")?.lines().find_map(|line| {
             line.strip_prefix(field)?
                 .split_whitespace()

@@ -196,10 +196,10 @@ pub(crate) fn read_line(question: &str) -> Result<String> {
 /// Asks for a pasted secret, which may have several lines.
 pub(crate) fn read_pasted_secret(
     question: &str,
-    continues: impl Fn(&str) -> bool,
+    is_incomplete: impl Fn(&str) -> bool,
 ) -> Result<Zeroizing<String>> {
     HAS_ASKED.store(true, Ordering::Relaxed);
-    suspend(|| terminal::secret(question, continues))
+    suspend(|| terminal::read_secret(question, is_incomplete))
         .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))
 }
 

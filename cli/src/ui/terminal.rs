@@ -77,14 +77,14 @@ impl Drop for SilentTerminal {
     }
 }
 
-/// Prompts for a secret, and reads until the input pauses at the end of a line. If `continues` says
-/// that the text is incomplete, this prompts for the rest.
+/// Prompts for a secret, and reads until the input pauses at the end of a line. While the text
+/// `is_incomplete`, this prompts for the rest.
 ///
 /// A newline alone can't end the input, because a pasted file has several. An empty answer to the
 /// second prompt returns the text as it is, so that the operator can get out of the loop.
-pub(crate) fn secret(
+pub(crate) fn read_secret(
     question: &str,
-    continues: impl Fn(&str) -> bool,
+    is_incomplete: impl Fn(&str) -> bool,
 ) -> io::Result<Zeroizing<String>> {
     let terminal = SilentTerminal::open()?;
     terminal.write(question)?;
@@ -114,7 +114,7 @@ pub(crate) fn secret(
                 if bytes.len() == SECRET_BYTES_MAX {
                     return Err(io::Error::other("the input is too long"));
                 }
-                if has_nothing_to_add || !continues(&text) {
+                if has_nothing_to_add || !is_incomplete(&text) {
                     return Ok(text);
                 }
 

@@ -345,7 +345,7 @@ impl Program {
         ["octez-client", "client"]
             .into_iter()
             .map(|name| Path::new(executable).with_file_name(name))
-            .find(|path| path.is_file() && is_held_by(self.user, path))
+            .find(|path| path.is_file() && is_owned_by_root_or(self.user, path))
             .map(|path| path.display().to_string())
     }
 
@@ -500,7 +500,7 @@ pub(crate) fn starts_baker(unit: &Unit) -> bool {
 
 /// Returns whether root or `user` owns every existing component of a path, both before and after
 /// resolving links.
-pub(crate) fn is_held_by(user: Uid, path: &Path) -> bool {
+pub(crate) fn is_owned_by_root_or(user: Uid, path: &Path) -> bool {
     let real = path.canonicalize().unwrap_or_default();
     path.ancestors()
         .chain(real.ancestors())

@@ -29,23 +29,23 @@ use crate::ui::Progress;
 /// A signer that has, or might have, one of the keys.
 pub(crate) enum DetectedSigner<'a> {
     /// It responds with the key at this address.
-    Serves(OldSigner, PublicKeyHash, Option<&'a Program>),
+    ServesKey(OldSigner, PublicKeyHash, Option<&'a Program>),
     /// It has the key in its wallet, and is running or will start again.
-    Stores(&'a Program, PublicKeyHash),
+    HasKeyInWallet(&'a Program, PublicKeyHash),
     /// It is running or will start again, and its keys can't be read.
-    Opaque(&'a Program),
+    KeysUnreadable(&'a Program),
     /// Something listens at a signer's address, but denies having the keys.
-    Listens(OldSigner),
+    ListensWithoutKey(OldSigner),
     /// An address gave no clear answer, for this reason.
-    Unclear(OldSigner, String),
+    UnclearResponse(OldSigner, String),
 }
 
 impl<'a> DetectedSigner<'a> {
     pub(crate) const fn program(&self) -> Option<&'a Program> {
         match self {
-            Self::Serves(_, _, program) => *program,
-            Self::Stores(program, _) | Self::Opaque(program) => Some(*program),
-            Self::Listens(_) | Self::Unclear(..) => None,
+            Self::ServesKey(_, _, program) => *program,
+            Self::HasKeyInWallet(program, _) | Self::KeysUnreadable(program) => Some(*program),
+            Self::ListensWithoutKey(_) | Self::UnclearResponse(..) => None,
         }
     }
 }
@@ -59,7 +59,7 @@ pub(crate) struct Scan {
     pub(crate) conflicting_signers: Vec<String>,
     /// Listeners that could be signers but don't report any of the keys, and signer programs that
     /// have or may have a key but weren't seen serving it.
-    pub(crate) unidentified_listeners: Vec<String>,
+    pub(crate) possible_signers: Vec<String>,
 }
 
 /// What belongs to the local node, and must not be mistaken for an old signer.
@@ -165,13 +165,15 @@ pub(crate) async fn search<'a>(
 
         match address.probe(keys, &node.keys).await {
             Ok(Probe::HasKey(key)) => {
-                detected_signers.push(DetectedSigner::Serves(address, key, owner))
+                detected_signers.push(DetectedSigner::ServesKey(address, key, owner))
             }
             Ok(Probe::Harmless) => {}
             // A signer without a wallet is reported once below, instead of once for each port.
             _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
-            Ok(Probe::LacksKeys) => detected_signers.push(DetectedSigner::Listens(address)),
-            Err(reason) => detected_signers.push(DetectedSigner::Unclear(address, reason)),
+            Ok(Probe::LacksKeys) => {
+                detected_signers.push(DetectedSigner::ListensWithoutKey(address))
+            }
+            Err(reason) => detected_signers.push(DetectedSigner::UnclearResponse(address, reason)),
         }
     }
 
@@ -181,11 +183,11 @@ pub(crate) async fn search<'a>(
             continue;
         }
         let Some(stored) = stored_keys(signer) else {
-            detected_signers.push(DetectedSigner::Opaque(signer));
+            detected_signers.push(DetectedSigner::KeysUnreadable(signer));
             continue;
         };
         if let Some(key) = stored.into_iter().find(|key| keys.contains(key)) {
-            detected_signers.push(DetectedSigner::Stores(signer, key));
+            detected_signers.push(DetectedSigner::HasKeyInWallet(signer, key));
         }
     }
     detected_signers
@@ -247,42 +249,42 @@ impl Scan {
         named: &[OldSigner],
     ) -> Self {
         let mut conflicting_signers = Vec::new();
-        let mut unidentified_listeners = Vec::new();
+        let mut possible_signers = Vec::new();
         for detected in detected_signers {
             match detected {
-                DetectedSigner::Serves(address, key, signer) => {
+                DetectedSigner::ServesKey(address, key, signer) => {
                     conflicting_signers.push(still_serving(address, *key, *signer));
                 }
-                DetectedSigner::Unclear(address, reason) if named.contains(address) => {
+                DetectedSigner::UnclearResponse(address, reason) if named.contains(address) => {
                     conflicting_signers.push(format!(
                         "cannot tell whether the old signer is stopped: {address} {reason}. \
                          Correct the address or stop that signer. If you are sure that it is \
                          stopped, omit `--old-signer`"
                     ));
                 }
-                DetectedSigner::Unclear(address, reason) => {
-                    unidentified_listeners.push(format!(
+                DetectedSigner::UnclearResponse(address, reason) => {
+                    possible_signers.push(format!(
                         "{address} {reason}; if that is your old signer, stop it"
                     ));
                 }
-                DetectedSigner::Listens(address) => unidentified_listeners.push(format!(
+                DetectedSigner::ListensWithoutKey(address) => possible_signers.push(format!(
                     "something is listening at {address} but did not report the key. If it is a \
                      signer whose device is unplugged, stop it"
                 )),
-                DetectedSigner::Stores(signer, key) => {
-                    unidentified_listeners.push(format!(
+                DetectedSigner::HasKeyInWallet(signer, key) => {
+                    possible_signers.push(format!(
                         "the signer {} has {key}, and has not been stopped permanently",
                         signer.name()
                     ));
                 }
                 // It may only be hiding the key behind TLS or authentication.
-                DetectedSigner::Opaque(signer) if signer.pid.is_some() => unidentified_listeners
+                DetectedSigner::KeysUnreadable(signer) if signer.pid.is_some() => possible_signers
                     .push(format!(
                         "the signer {} is running, but did not report the key; if that is your old \
                      signer, stop it",
                         signer.name()
                     )),
-                DetectedSigner::Opaque(signer) => unidentified_listeners.push(format!(
+                DetectedSigner::KeysUnreadable(signer) => possible_signers.push(format!(
                     "the signer {} will start again; if that is your old signer, see \
                      `quorate connect --show`",
                     signer.name()
@@ -291,7 +293,7 @@ impl Scan {
         }
         Self {
             conflicting_signers,
-            unidentified_listeners,
+            possible_signers,
         }
     }
 }

@@ -222,7 +222,7 @@ impl Cluster<'_> {
             old_signer::search(&programs, named_signers, &self.keys.enabled(), &local_node).await;
 
         let scan = Scan::from_detected(&detected_signers, named_signers);
-        for doubt in &scan.unidentified_listeners {
+        for doubt in &scan.possible_signers {
             report.note(format!("Note: {doubt}."));
         }
         let finding = match scan.conflicting_signers.first() {

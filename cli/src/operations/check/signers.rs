@@ -9,14 +9,16 @@ use crate::local::stopping::{how_to_unbind, stop_command};
 
 pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
     let diagnosis = match detected {
-        DetectedSigner::Serves(address, key, signer) => {
+        DetectedSigner::ServesKey(address, key, signer) => {
             let name = signer.map_or_else(|| format!("at {address}"), Program::name);
             format!("The signer {name} is serving {key} on this host")
         }
-        DetectedSigner::Stores(signer, key) => format!("{}, and has {key}", describe(signer)),
+        DetectedSigner::HasKeyInWallet(signer, key) => {
+            format!("{}, and has {key}", describe(signer))
+        }
         // Signatory has no wallet that we could read, and often serves unrelated keys such as a
         // payout key. It only fails the check if it responds for one of our keys.
-        DetectedSigner::Opaque(signer) => {
+        DetectedSigner::KeysUnreadable(signer) => {
             let diagnosis = format!("{}, and its keys are unknown", describe(signer));
             let finding = Finding::new(LocalCode::UnknownSigner, Severity::Nothing, diagnosis);
             return Some(with_stop_command(
@@ -26,7 +28,7 @@ pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
             ));
         }
         // These addresses denied having the keys, or gave no clear answer.
-        DetectedSigner::Listens(_) | DetectedSigner::Unclear(..) => return None,
+        DetectedSigner::ListensWithoutKey(_) | DetectedSigner::UnclearResponse(..) => return None,
     };
 
     Some(with_stop_command(

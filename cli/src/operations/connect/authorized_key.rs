@@ -44,7 +44,7 @@ pub(crate) async fn run(
 
 async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
     let progress = Progress::start("Contacting octez-node");
-    let Some(generate) = client.create_authorized_key().await else {
+    let Some(generate) = client.authorized_key_command().await else {
         return Ok(());
     };
     drop(progress);

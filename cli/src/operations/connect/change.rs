@@ -71,7 +71,7 @@ impl<'a> Change<'a> {
                 .iter()
                 .any(|key| key.shared || client.is_authorized_for(key))
         {
-            create_authorized_key = client.create_authorized_key().await;
+            create_authorized_key = client.authorized_key_command().await;
         }
 
         Self {

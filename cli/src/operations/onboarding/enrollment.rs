@@ -298,7 +298,7 @@ impl<'a> PendingEnrollment<'a> {
         let detected_signers = old_signer::search(&programs, &[], &keys, &node).await;
         let signers = detected_signers
             .iter()
-            .filter(|detected| !matches!(detected, DetectedSigner::Opaque(_)))
+            .filter(|detected| !matches!(detected, DetectedSigner::KeysUnreadable(_)))
             .filter_map(DetectedSigner::program);
         let bakers = programs
             .iter()
