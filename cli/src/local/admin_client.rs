@@ -133,9 +133,20 @@ impl AdminClient {
         self.post("/outstanding", &entry).await
     }
 
-    /// Makes the node reload key files and reconnect to HSMs. `retry_pins` tries rejected PINs
-    /// once more.
-    pub async fn reload(&self, retry_pins: bool) -> Result<ReloadResponse> {
+    /// Makes the node reload key files and reconnect to HSMs. It doesn't retry a rejected PIN,
+    /// because that could lock the HSM.
+    pub async fn reload(&self) -> Result<ReloadResponse> {
+        let retry_pins = false;
+        self.post_reload(retry_pins).await
+    }
+
+    /// Like [`Self::reload`], but tries each rejected PIN once more.
+    pub async fn reload_and_retry_pins(&self) -> Result<ReloadResponse> {
+        let retry_pins = true;
+        self.post_reload(retry_pins).await
+    }
+
+    async fn post_reload(&self, retry_pins: bool) -> Result<ReloadResponse> {
         let _progress = Progress::start("Reloading the keystores");
         self.post("/keys/reload", &retry_pins).await
     }
@@ -153,12 +164,15 @@ impl AdminClient {
         self.post("/keys/status", keys).await
     }
 
-    /// Returns the shares of each node, or the reason why they couldn't be listed. With
-    /// `delete_old`, each node first deletes the shares that are no longer needed.
-    pub async fn shares(
-        &self,
-        delete_old: bool,
-    ) -> Result<BTreeMap<NodeId, Result<NodeShares, String>>> {
+    /// Returns the shares of each node, or the reason why they couldn't be listed.
+    pub async fn shares(&self) -> Result<BTreeMap<NodeId, Result<NodeShares, String>>> {
+        let delete_old = false;
+        self.post("/keys/shares", &delete_old).await
+    }
+
+    /// Makes each node delete the shares that are no longer needed, and returns the remaining ones.
+    pub async fn delete_old_shares(&self) -> Result<BTreeMap<NodeId, Result<NodeShares, String>>> {
+        let delete_old = true;
         self.post("/keys/shares", &delete_old).await
     }
 

@@ -207,7 +207,7 @@ impl Machine {
         let mut child = self.spawn_node()?;
         while node.status().await.is_err() {
             if let Some(status) = child.try_wait().map_err(ExitError::io)? {
-                let (reason, _) = self.last_exit_error();
+                let reason = self.last_exit_error().message;
                 return Err(ExitError::new(exit_from_code(status.code()), reason));
             }
             sleep(POLL_INTERVAL).await;
@@ -219,8 +219,7 @@ impl Machine {
         systemctl("enable quorate")?;
         let started = systemctl("start quorate");
         if started.is_err() {
-            let (reason, exit) = self.last_exit_error();
-            return Err(ExitError::new(exit, reason));
+            return Err(self.last_exit_error());
         }
 
         systemctl("enable --now quorate-backup.timer")?;
@@ -287,25 +286,30 @@ impl Machine {
     }
 
     /// Returns the error that a stopped node last logged, and its exit code.
-    pub(crate) fn last_exit_error(&self) -> (String, Exit) {
+    pub(crate) fn last_exit_error(&self) -> ExitError {
         if !self.is_service() {
             let log = fs::read_to_string(self.path_in_config_dir("node.log")).unwrap_or_default();
-            let (reason, code) = final_error(&log);
-            return (reason, exit_from_code(code));
+            let logged = final_error(&log);
+            return ExitError::new(exit_from_code(logged.exit_code), logged.message);
         }
 
         let options = ["--identifier=quorate", "--output=cat", "--lines=10"];
         let log = run(Command::new("journalctl").args(options)).unwrap_or_default();
-        let (reason, _) = final_error(&log);
+        let logged = final_error(&log);
         let code = systemctl("show --value -p ExecMainStatus quorate")
             .ok()
             .and_then(|code| code.parse().ok());
-        (reason, exit_from_code(code))
+        ExitError::new(exit_from_code(code), logged.message)
     }
 }
 
+struct LoggedError {
+    message: String,
+    exit_code: Option<i32>,
+}
+
 /// Extracts the error message and exit code from the end of a node's log.
-fn final_error(log: &str) -> (String, Option<i32>) {
+fn final_error(log: &str) -> LoggedError {
     let error_lines = log
         .lines()
         .rev()
@@ -326,7 +330,10 @@ fn final_error(log: &str) -> (String, Option<i32>) {
     if lines.is_empty() {
         lines.push("it was stopped, or exited without logging an error");
     }
-    (lines.join("\n"), code)
+    LoggedError {
+        message: lines.join("\n"),
+        exit_code: code,
+    }
 }
 
 fn has_exited(pid: Pid) -> bool {

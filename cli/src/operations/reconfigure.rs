@@ -43,9 +43,8 @@ pub(crate) async fn add_keystore(machine: &Machine, keystore: Table) -> Result<(
 
 async fn restart_and_load_keys(machine: &Machine) -> Result<()> {
     machine.restart().await?;
-    // The reload is how we learn of keystore errors. `false` doesn't retry rejected PINs, which
-    // could lock an HSM.
-    let errors = machine.admin_client()?.reload(false).await?.errors;
+    // The reload is how we learn of keystore errors.
+    let errors = machine.admin_client()?.reload().await?.errors;
     if !errors.is_empty() {
         return Err(ExitError::failed(errors.join("\n")));
     }

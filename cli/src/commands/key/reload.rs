@@ -11,8 +11,7 @@ use crate::ui::{Progress, output};
 pub(super) fn run(file: &Path) -> Result<()> {
     let loaded = with_node(file, async |node| {
         let _progress = Progress::start("Reloading the keystores");
-        let retry_pins = true;
-        node.reload(retry_pins).await
+        node.reload_and_retry_pins().await
     })?;
 
     output::line(&format!("keys loaded: {}", loaded.keys.len()));

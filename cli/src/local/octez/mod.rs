@@ -79,17 +79,18 @@ pub(crate) struct Container {
 impl Program {
     /// Like `find`, but leaves out the programs whose container hides their wallet and ports.
     pub(crate) fn all() -> Vec<Self> {
-        Self::find(false)
+        let include_opaque = false;
+        Self::find(include_opaque)
     }
 
     /// Returns the running programs, and the stopped ones that a unit can start. Those whose
     /// container hides both their wallet and their ports are included only with
-    /// `opaque_containers`.
-    pub(crate) fn find(opaque_containers: bool) -> Vec<Self> {
+    /// `include_opaque`.
+    pub(crate) fn find(include_opaque: bool) -> Vec<Self> {
         let _progress = Progress::start("Looking for bakers and signers on this machine");
         let mut programs: Vec<Self> = Process::all()
             .filter_map(Self::running)
-            .filter(|program| opaque_containers || !program.is_opaque())
+            .filter(|program| include_opaque || !program.is_opaque())
             .collect();
 
         for unit in Unit::matching(&UNIT_PATTERNS) {
@@ -107,8 +108,8 @@ impl Program {
     /// Describes a stopped baker whose unit doesn't reveal its command line, but which was seen
     /// running earlier.
     pub(crate) fn from_recorded_unit(wallet: &Path, unit: &Unit) -> Option<Self> {
-        // `true` marks it as a baker. We assume that it runs as the wallet's owner.
-        let mut baker = Self::new(true, owner(wallet)?, Vec::new());
+        // We assume that it runs as the wallet's owner.
+        let mut baker = Self::new(Kind::Baker, owner(wallet)?, Vec::new());
         if !unit.exists() {
             return None;
         }
@@ -117,9 +118,9 @@ impl Program {
         Some(baker.in_unit(unit.clone()))
     }
 
-    const fn new(is_baker: bool, user: Uid, argv: Vec<String>) -> Self {
+    const fn new(kind: Kind, user: Uid, argv: Vec<String>) -> Self {
         Self {
-            is_baker,
+            is_baker: matches!(kind, Kind::Baker),
             user,
             wallet: None,
             service: None,
@@ -241,7 +242,7 @@ impl Program {
             user,
             working_dir,
         } = invocation;
-        let mut program = Self::new(kind == Kind::Baker, user, argv);
+        let mut program = Self::new(kind, user, argv);
 
         let (from_variable, default) = match kind {
             Kind::Baker => (

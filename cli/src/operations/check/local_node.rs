@@ -137,11 +137,12 @@ pub(crate) fn diagnose_outage(
         );
     }
 
-    let (reason, exit) = machine.last_exit_error();
+    let error = machine.last_exit_error();
+    let reason = error.message;
     if is_data_too_new(&reason) {
         return downgraded(machine, &reason);
     }
-    if !PERMANENT_EXIT_CODES.contains(&exit) || !is_setup_verified {
+    if !PERMANENT_EXIT_CODES.contains(&error.exit) || !is_setup_verified {
         return stopped(machine, config, &reason);
     }
     let diagnosis = format!("This node cannot start: {reason}");

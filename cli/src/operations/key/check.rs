@@ -103,8 +103,7 @@ pub(crate) async fn availability(
 
     // A node that has just started may not have connected to its peers yet.
     let status = wait_for_settled_status(node).await?;
-    let delete_old = false;
-    let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(delete_old));
+    let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares());
     let mut shares = match shares {
         Ok(shares) => responding_nodes(shares),
         // The node hasn't restarted since an upgrade, and may predate threshold keys.
@@ -126,8 +125,7 @@ pub(crate) async fn availability(
                 keys.push(key);
             }
         }
-        let delete_old = true;
-        shares = responding_nodes(node.shares(delete_old).await?);
+        shares = responding_nodes(node.delete_old_shares().await?);
         statuses = node.key_status(&keys).await;
     }
     let statuses = statuses?;

@@ -92,8 +92,7 @@ async fn check_shares_can_sign(
     own_id: NodeId,
     key: PublicKeyHash,
 ) -> Result<()> {
-    // `false` only lists the shares, without deleting old ones.
-    let shares = responding_nodes(node.shares(false).await?);
+    let shares = responding_nodes(node.shares().await?);
     let statuses = node.key_status(&[key]).await?;
 
     // Any split that can sign will do, whether or not it matches the membership.
@@ -125,8 +124,7 @@ async fn check_shares_can_sign(
 /// Makes the running node drop the deleted keys, and verifies that it has.
 async fn unload(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<()> {
     let _progress = Progress::start("Reloading the keystores");
-    // `false` doesn't retry rejected PINs, which could lock an HSM.
-    node.reload(false).await?;
+    node.reload().await?;
 
     let reports = node.keys().await?;
     let remaining = join_with_and(

@@ -120,8 +120,7 @@ pub(crate) fn reload(config: &Config) -> Result<()> {
 
     let _progress = Progress::start("Reloading the keystores");
     let node = AdminClient::new(&socket, config.times.operator_deadline)?;
-    // `false` doesn't retry rejected PINs, which could lock an HSM.
-    match runtime()?.block_on(node.reload(false)) {
+    match runtime()?.block_on(node.reload()) {
         Ok(loaded) => {
             for problem in loaded.errors.iter().chain(&loaded.warnings) {
                 output::warning(&format!("the running node reports: {problem}"));

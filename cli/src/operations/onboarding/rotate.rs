@@ -110,9 +110,7 @@ impl Rotate {
                 for new in unenrolled {
                     secrets::store_key(machine, &new.secret)?;
                 }
-                // Retrying a rejected PIN could lock an HSM.
-                let retry_pins = false;
-                machine.admin_client()?.reload(retry_pins).await?;
+                machine.admin_client()?.reload().await?;
                 enrollment.enroll().await
             };
             enroll.await.map_err(with_resume_advice)?;

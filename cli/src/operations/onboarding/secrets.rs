@@ -263,8 +263,7 @@ async fn offer_hsm(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
 
 /// Reloads the node's keystores, and returns whether one of them has the key.
 async fn try_load(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
-    // `false` doesn't retry rejected PINs, which could lock an HSM.
-    let response = machine.admin_client()?.reload(false).await?;
+    let response = machine.admin_client()?.reload().await?;
     if response.keys.iter().any(|loaded| loaded.hash() == key) {
         return Ok(true);
     }

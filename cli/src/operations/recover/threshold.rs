@@ -30,8 +30,7 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
     let _progress = Progress::start("Checking the key shares");
     for key in old.threshold_keys() {
         let hash = key.public_key_hash;
-        let delete_old = false;
-        let shares = node.shares(delete_old).await?;
+        let shares = node.shares().await?;
         let resplit = format!(
             "run `{}` on the offline computer, and import the new shares",
             resplit_command(shares.keys().copied())
@@ -127,8 +126,7 @@ pub(super) async fn restore_records(
         })
     })?;
 
-    // The node picks up the file when it reloads. Retrying a rejected PIN could lock an HSM.
-    let retry_pins = false;
-    node.reload(retry_pins).await?;
+    // The node picks up the file when it reloads.
+    node.reload().await?;
     Ok(())
 }
