@@ -52,8 +52,8 @@ pub struct OldCluster {
     /// The highest watermarks or configured first levels in any export.
     ///
     /// The new first level builds on this, because an old first level may be all that protects a
-    /// previous signer's levels. The new watermarks build on `signed_levels` instead, so that a first
-    /// level that was set too high doesn't become permanent.
+    /// previous signer's levels. The new watermarks build on `signed_levels` instead, so that a
+    /// first level that was set too high doesn't become permanent.
     signed_or_first_levels: HighestLevels,
 }
 

@@ -62,10 +62,10 @@ async fn old_node(
         .cluster_id
         .as_ref()
         .filter(|cluster| **cluster != old.id);
-    let is_new_member = new_cluster.is_some()
-        && announcement.cluster.map(|id| id.to_string()).as_ref() == new_cluster;
-    // `stopped` is empty unless the node has been fenced, after which it can never sign.
-    if is_this_node || is_new_member || !announcement.stopped.is_empty() {
+    let announced_cluster = announcement.cluster.map(|id| id.to_string());
+    let is_new_member = new_cluster.is_some() && announced_cluster.as_ref() == new_cluster;
+    let is_fenced = !announcement.stopped.is_empty();
+    if is_this_node || is_new_member || is_fenced {
         return None;
     }
 
@@ -74,11 +74,11 @@ async fn old_node(
     } else {
         "that cluster still has a quorum, so run `quorate invite` there to add this machine"
     };
-    if old
+    let is_old_voter = old
         .voters
         .values()
-        .any(|voter| voter.fingerprint == fingerprint)
-    {
+        .any(|voter| voter.fingerprint == fingerprint);
+    if is_old_voter {
         return Some(Hazard::OldNodeRunning(format!(
             "node {id} of the old cluster is still running at {address}; {advice}"
         )));

@@ -47,20 +47,17 @@ pub(crate) fn choose(
     new: &ClusterProfile,
     listen: Option<SocketAddr>,
 ) -> Choice {
-    let ranked = candidates
+    // In a tie, the first candidate wins.
+    let best = candidates
         .iter()
         .enumerate()
-        .filter_map(|(index, old)| Some((old.affinity(new, listen)?, index, old)));
-    let Some((_, index, old)) = ranked.min_by_key(|(affinity, index, _)| (*affinity, *index))
-    else {
+        .filter_map(|(index, old)| Some((old.affinity(new, listen)?, index, old)))
+        .min_by_key(|(affinity, ..)| *affinity);
+    let Some((_, index, old)) = best else {
         return Choice::Create;
     };
 
-    // The cluster looks different if it has none of the old addresses, or if it lacks some of them
-    // and has none of the old keys.
-    let addresses = &old.cluster.addresses;
-    let loses_keys = old.cluster.has_other_keys(new) && !addresses.is_subset(&new.addresses);
-    if addresses.is_disjoint(&new.addresses) || loses_keys {
+    if old.cluster.looks_different_from(new) {
         Choice::Replace(index)
     } else {
         Choice::Update(index)
@@ -93,10 +90,7 @@ impl Candidate {
         if old.id.is_some() && old.id == new.id {
             return Some(Affinity::SameCluster);
         }
-        // A running cluster reports its own chains, so there an empty set means all of them.
-        let loses_chain =
-            !new.chains.is_empty() && (old.chains.is_empty() || !old.chains.is_subset(&new.chains));
-        if self.is_running && (loses_chain || !old.keys.is_subset(&new.keys)) {
+        if self.is_running && !old.is_covered_by(new) {
             return None;
         }
 
@@ -136,6 +130,29 @@ impl ClusterProfile {
             keys: roster.keys.iter().map(|key| key.key).collect(),
             chains: chains.into_iter().flatten().flatten().collect(),
         }
+    }
+
+    /// Returns whether `new` has all of this running cluster's keys, and isn't known to lack any of
+    /// its chains.
+    fn is_covered_by(&self, new: &Self) -> bool {
+        if !self.keys.is_subset(&new.keys) {
+            return false;
+        }
+        if new.chains.is_empty() {
+            return true;
+        }
+
+        // A running cluster reports its own chains, so there an empty set means all of them.
+        !self.chains.is_empty() && self.chains.is_subset(&new.chains)
+    }
+
+    fn looks_different_from(&self, new: &Self) -> bool {
+        if self.addresses.is_disjoint(&new.addresses) {
+            return true;
+        }
+
+        let keeps_all_addresses = self.addresses.is_subset(&new.addresses);
+        !keeps_all_addresses && self.has_other_keys(new)
     }
 
     /// Returns whether this cluster's keys are known, and `new` has none of them.

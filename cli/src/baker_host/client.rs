@@ -74,17 +74,7 @@ impl<'a> WalletClient<'a> {
 
         // A baker's directory may not exist yet, in which case its user stands in for the owner.
         let user = owner(&wallet.dir).or_else(|| bakers.first().map(|baker| baker.user))?;
-        // Any user can start a process that looks like a baker and names someone else's wallet.
-        bakers.retain(|baker| {
-            let is_system_service = baker
-                .service
-                .as_ref()
-                .is_some_and(|service| service.unit.user().is_none());
-            baker.user == user
-                || baker.user.is_root()
-                || is_system_service
-                || baker.container.is_some()
-        });
+        bakers.retain(|baker| is_credible_baker(baker, user));
 
         // Take the executable only from the owner's bakers. Otherwise, one user could make us run a
         // program as another.
@@ -93,17 +83,7 @@ impl<'a> WalletClient<'a> {
             .filter(|baker| baker.user == user && baker.container.is_none())
             .find_map(Program::octez_client_path);
 
-        let unrunnable_reason = if bakers.iter().any(|baker| baker.container.is_some()) {
-            Some("its baker runs in a container")
-        } else if !is_owned_by_root_or(user, &wallet.dir) {
-            Some("a directory or link in its path belongs to another user")
-        } else if user != Uid::effective() && account(user).is_none() {
-            Some("its owner has no account on this host")
-        } else if program.is_none() && !is_in_path(OCTEZ_CLIENT) {
-            Some("this host has no octez-client")
-        } else {
-            None
-        };
+        let unrunnable_reason = why_unrunnable(&wallet, user, &bakers, program.as_deref());
 
         Some(Self {
             aliases: wallet.aliases()?,
@@ -388,6 +368,40 @@ impl<'a> WalletClient<'a> {
         let known = self.aliases.iter().find(|alias| alias.key == key);
         known.map_or_else(|| format!("quorate-{key}"), |alias| alias.name.clone())
     }
+}
+
+/// Any user can start a process that looks like a baker and names someone else's wallet.
+fn is_credible_baker(baker: &Program, wallet_owner: Uid) -> bool {
+    let is_system_service = baker
+        .service
+        .as_ref()
+        .is_some_and(|service| service.unit.user().is_none());
+    baker.user == wallet_owner
+        || baker.user.is_root()
+        || is_system_service
+        || baker.container.is_some()
+}
+
+/// Returns the reason, if any, why this host can't run octez-client as a wallet's owner.
+fn why_unrunnable(
+    wallet: &Wallet,
+    wallet_owner: Uid,
+    bakers: &[&Program],
+    octez_client: Option<&str>,
+) -> Option<&'static str> {
+    if bakers.iter().any(|baker| baker.container.is_some()) {
+        return Some("its baker runs in a container");
+    }
+    if !is_owned_by_root_or(wallet_owner, &wallet.dir) {
+        return Some("a directory or link in its path belongs to another user");
+    }
+    if wallet_owner != Uid::effective() && account(wallet_owner).is_none() {
+        return Some("its owner has no account on this host");
+    }
+    if octez_client.is_none() && !is_in_path(OCTEZ_CLIENT) {
+        return Some("this host has no octez-client");
+    }
+    None
 }
 
 fn endpoint(baker: Option<&Program>, wallet: &Wallet) -> String {

@@ -98,11 +98,11 @@ pub(crate) fn judge(baker: BakerState, keys: &[Signatures]) -> Verdict {
     verdict
 }
 
-/// Judges a baker by one key. The arms go from the strongest evidence to the weakest.
+/// Judges a baker by one key. The tests go from the strongest evidence to the weakest.
 ///
 /// A signature that only this process can have requested comes first, because it disproves what we
 /// infer from its wallet and container. Those inferences come next, so that a signature that may be
-/// another baker's can't hide a broken one. The remaining arms say why there is no proof. Only
+/// another baker's can't hide a broken one. The remaining cases say why there is no proof. Only
 /// `Lapsed` can become `Overdue`, because the other cases have innocent explanations.
 fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
     let age_s_max = match baker {
@@ -112,23 +112,26 @@ fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
         BakerState::NotFound => AGE_S_MAX,
     };
 
-    match (signatures, baker) {
-        (Signatures::ForThisHost { age_s }, BakerState::Running { .. }) if age_s <= age_s_max => {
-            Verdict::Connected { age_s }
+    if let BakerState::Running {
+        is_cut_off,
+        has_stale_keys,
+        ..
+    } = baker
+    {
+        if let Signatures::ForThisHost { age_s } = signatures
+            && age_s <= age_s_max
+        {
+            return Verdict::Connected { age_s };
         }
-        (
-            _,
-            BakerState::Running {
-                is_cut_off: true, ..
-            },
-        ) => Verdict::CutOff,
-        (
-            _,
-            BakerState::Running {
-                has_stale_keys: true,
-                ..
-            },
-        ) => Verdict::NeedsRestart,
+        if is_cut_off {
+            return Verdict::CutOff;
+        }
+        if has_stale_keys {
+            return Verdict::NeedsRestart;
+        }
+    }
+
+    match (signatures, baker) {
         (Signatures::ForThisHost { age_s }, BakerState::NotFound) if age_s <= age_s_max => {
             Verdict::NotRunning { age_s }
         }

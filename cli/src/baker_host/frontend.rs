@@ -18,6 +18,8 @@ pub(crate) const DEFAULT_ADDRESS: SocketAddr =
 /// What Podman and Docker call the host. These names resolve only inside a container.
 const HOST_NAMES: [&str; 2] = ["host.containers.internal", "host.docker.internal"];
 
+const LOOPBACK_URL_PARTS: [&str; 4] = ["//127.", "//[::1]:", "//localhost:", "//0.0.0.0:"];
+
 pub(crate) struct Frontend {
     /// The URL for programs on this host.
     pub(crate) url: String,
@@ -47,20 +49,23 @@ impl Frontend {
 
     /// Lets `--listen` choose the external URL among the addresses that a wildcard covers.
     pub(crate) fn preferring(mut self, address: Option<SocketAddr>) -> Self {
-        self.binds.splice(..0, address);
+        if let Some(address) = address {
+            self.binds.insert(0, address);
+        }
         self
     }
 
     /// Returns whether a container with its own network can't reach the load balancer with this
     /// wallet entry.
     pub(crate) fn is_host_only(&self, alias: &Alias) -> bool {
-        let is_loopback = |url: &str| {
-            ["//127.", "//[::1]:", "//localhost:", "//0.0.0.0:"]
-                .iter()
-                .any(|host| url.contains(host))
+        if self.binds.iter().all(|bind| bind.ip().is_loopback()) {
+            return true;
+        }
+
+        let SigningMethod::Remote(url) = &alias.signing_method else {
+            return false;
         };
-        self.binds.iter().all(|bind| bind.ip().is_loopback())
-            || matches!(&alias.signing_method, SigningMethod::Remote(url) if is_loopback(url))
+        LOOPBACK_URL_PARTS.iter().any(|part| url.contains(part))
     }
 
     /// Returns a URL that also works in a container with its own network.
@@ -106,8 +111,14 @@ impl Frontend {
     }
 
     pub(crate) fn accepts(&self, target: SocketAddr) -> bool {
-        let is_wildcard =
-            |bind: &SocketAddr| bind.ip().is_unspecified() && bind.port() == target.port();
-        self.binds.contains(&target) || self.binds.iter().any(is_wildcard) && is_own(target.ip())
+        if self.binds.contains(&target) {
+            return true;
+        }
+
+        let has_wildcard_bind = self
+            .binds
+            .iter()
+            .any(|bind| bind.ip().is_unspecified() && bind.port() == target.port());
+        has_wildcard_bind && is_own(target.ip())
     }
 }

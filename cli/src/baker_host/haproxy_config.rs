@@ -38,7 +38,7 @@ impl HaproxyConfig {
     pub(super) fn binds(&self) -> Vec<SocketAddr> {
         self.bind_lines()
             .into_iter()
-            .flat_map(|(_, addresses)| addresses.split(','))
+            .flat_map(|bind| bind.addresses.split(','))
             .filter_map(parse_bind)
             .collect()
     }
@@ -46,42 +46,20 @@ impl HaproxyConfig {
     /// Replaces the first address in [`Self::binds`].
     pub(super) fn with_listen(&self, listen: SocketAddr) -> Self {
         let mut lines = Vec::from_iter(self.0.lines().map(|line| format!("{line}\n")));
-        if let Some((index, old)) = self.bind_lines().first()
-            && let Some(line) = lines.get_mut(*index)
+        if let Some(bind) = self.bind_lines().first()
+            && let Some(line) = lines.get_mut(bind.index)
         {
-            *line = line.replacen(
-                old.split(',').next().unwrap_or_default(),
-                &listen.to_string(),
-                1,
-            );
+            let first_address = bind.addresses.split(',').next().unwrap_or_default();
+            *line = line.replacen(first_address, &listen.to_string(), 1);
         }
         Self(lines.concat())
     }
 
     /// Returns the nodes in the order in which HAProxy prefers them.
     pub(crate) fn servers(&self) -> Vec<Node> {
-        let parse = |setting: &Setting<'_>| {
-            let ["server", name, signer, options @ ..] = setting.words.as_slice() else {
-                return None;
-            };
-            let ops_port = options
-                .iter()
-                .skip_while(|word| **word != "port")
-                .nth(1)?
-                .parse()
-                .ok()?;
-            Some(Node {
-                name: name.parse().ok()?,
-                signer: signer.parse().ok()?,
-                ops_port,
-                fingerprint: None,
-            })
-        };
-
         self.settings()
             .iter()
-            .filter(|setting| setting.section == "backend quorate")
-            .filter_map(parse)
+            .filter_map(|setting| ServerLine::parse(setting)?.to_node())
             .collect()
     }
 
@@ -111,11 +89,11 @@ impl HaproxyConfig {
                 continue;
             }
 
-            let end = words
+            let comment_start = words
                 .iter()
                 .take_while(|word| !word.starts_with('#'))
                 .count();
-            words.splice(end..end, ["init-addr", &address]);
+            words.splice(comment_start..comment_start, ["init-addr", &address]);
             text.push_str(&format!("    {}\n", words.join(" ")));
         }
         Self(text)
@@ -125,17 +103,15 @@ impl HaproxyConfig {
     fn server_line(&self, node: &Node) -> String {
         let port = node.ops_port.to_string();
         let mut options = vec!["check", "port", &port];
-        for setting in self.settings() {
-            if setting.section == "backend quorate"
-                && let ["server", name, old_signer, old @ ..] = setting.words.as_slice()
-                && **name == *node.name
-                && let Some(index) = old.iter().position(|word| *word == "port")
-                && let (before, [_, _, after @ ..]) = old.split_at(index)
-            {
-                options = [before, &["port", &port], after].concat();
-                if **old_signer != *node.signer {
-                    remove_initial_address(&mut options);
-                }
+        for old in self.settings().iter().filter_map(ServerLine::parse) {
+            if *old.name != *node.name {
+                continue;
+            }
+            options = old.options_before_port;
+            options.extend(["port", port.as_str()]);
+            options.extend(old.options_after_port);
+            if *old.signer != *node.signer {
+                remove_initial_address(&mut options);
             }
         }
 
@@ -147,8 +123,8 @@ impl HaproxyConfig {
         )
     }
 
-    /// Returns the line index and the addresses of each `bind` that leads to the cluster.
-    fn bind_lines(&self) -> Vec<(usize, &str)> {
+    /// Returns each `bind` that leads to the cluster.
+    fn bind_lines(&self) -> Vec<BindLine<'_>> {
         let settings = self.settings();
         let routes = settings.iter().filter(|line| {
             matches!(
@@ -163,7 +139,7 @@ impl HaproxyConfig {
             if let ["bind", addresses, ..] = *setting.words
                 && frontends.contains(&setting.section)
             {
-                lines.push((index, addresses));
+                lines.push(BindLine { index, addresses });
             }
         }
         lines
@@ -193,6 +169,54 @@ impl HaproxyConfig {
 struct Setting<'a> {
     section: &'a str,
     words: Vec<&'a str>,
+}
+
+struct BindLine<'a> {
+    /// The line's position in the file.
+    index: usize,
+    /// Separated by commas.
+    addresses: &'a str,
+}
+
+/// A line of the form `server NAME SIGNER [OPTIONS] port OPS_PORT [OPTIONS]` in our backend.
+struct ServerLine<'a> {
+    name: &'a str,
+    signer: &'a str,
+    options_before_port: Vec<&'a str>,
+    ops_port: &'a str,
+    options_after_port: Vec<&'a str>,
+}
+
+impl<'a> ServerLine<'a> {
+    fn parse(setting: &Setting<'a>) -> Option<Self> {
+        if setting.section != "backend quorate" {
+            return None;
+        }
+        let ["server", name, signer, options @ ..] = setting.words.as_slice() else {
+            return None;
+        };
+
+        let port_index = options.iter().position(|word| *word == "port")?;
+        let (before, ["port", ops_port, after @ ..]) = options.split_at(port_index) else {
+            return None;
+        };
+        Some(Self {
+            name,
+            signer,
+            options_before_port: before.to_vec(),
+            ops_port,
+            options_after_port: after.to_vec(),
+        })
+    }
+
+    fn to_node(&self) -> Option<Node> {
+        Some(Node {
+            name: self.name.parse().ok()?,
+            signer: self.signer.parse().ok()?,
+            ops_port: self.ops_port.parse().ok()?,
+            fingerprint: None,
+        })
+    }
 }
 
 /// Removes `init-addr IP` from a server's options, and returns that address.

@@ -26,6 +26,9 @@ use crate::local::http::get;
 /// keep switching to whichever node was fastest.
 const GRACE: Duration = Duration::from_millis(500);
 
+/// After three levels without an attestation, the headline reports a gap.
+const RECENT_ATTESTATION_S: u64 = 3 * BLOCK_TIME_S;
+
 pub(crate) struct Health {
     pub(crate) source: Node,
     pub(crate) view: View,
@@ -133,40 +136,33 @@ impl Health {
 impl LegacyView {
     /// The outlook is never good, because we can't see missed attestations or lesser problems.
     pub(crate) fn headline(&self) -> Headline {
-        let attested_s = self
-            .roster
-            .keys
-            .iter()
-            .filter_map(|key| key.attested_s)
-            .min();
-        let (outlook, title) = match attested_s {
-            _ if !nodes::has_quorum(&self.roster) => {
-                (Outlook::Bad, "no reachable node has a quorum".to_owned())
-            }
-            _ if self.is_alerting => (
+        let (outlook, title) = if !nodes::has_quorum(&self.roster) {
+            (Outlook::Bad, "no reachable node has a quorum".to_owned())
+        } else if self.is_alerting {
+            (
                 Outlook::Bad,
                 "the cluster reports an urgent problem".to_owned(),
-            ),
-            Some(age_s) if age_s < 3 * BLOCK_TIME_S => (
-                Outlook::Warning,
-                format!("last attestation signed {} ago", duration(age_s)),
-            ),
-            Some(age_s) => (
-                Outlook::Warning,
-                format!("no attestation for {}", duration(age_s)),
-            ),
-            None => (
-                Outlook::Warning,
-                "no attestation has been signed yet".to_owned(),
-            ),
+            )
+        } else {
+            (Outlook::Warning, self.describe_last_attestation())
         };
-
         Headline::new(
             outlook,
             &title,
             "the nodes run a different version of Quorate, so see their status page for problems \
              and missed attestations",
         )
+    }
+
+    fn describe_last_attestation(&self) -> String {
+        let ages_s = self.roster.keys.iter().filter_map(|key| key.attested_s);
+        match ages_s.min() {
+            Some(age_s) if age_s < RECENT_ATTESTATION_S => {
+                format!("last attestation signed {} ago", duration(age_s))
+            }
+            Some(age_s) => format!("no attestation for {}", duration(age_s)),
+            None => "no attestation has been signed yet".to_owned(),
+        }
     }
 }
 

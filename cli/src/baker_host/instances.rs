@@ -35,7 +35,7 @@ impl<'a> BakerInstance<'a> {
     ) -> Vec<Self> {
         let mut instances = Vec::new();
         for client in clients {
-            for (program, process) in baking_processes(client) {
+            for BakerProcess { program, process } in baking_processes(client) {
                 let Some(age) = process.age() else { continue };
                 // A baker that names no keys on its command line uses the whole wallet.
                 let named = client.keys_named_by(program);
@@ -103,33 +103,45 @@ fn act_as_one(baker: &Program, other: &Program, loaded_same_wallet: bool) -> boo
 }
 
 /// Leaves out a baker's forks and launchers, which repeat its command line.
-fn baking_processes<'a>(client: &WalletClient<'a>) -> Vec<(&'a Program, Process)> {
-    // A fork has the same command line as its parent.
-    let mut bakers: Vec<_> = client
-        .running_bakers()
-        .filter_map(|baker| Some((baker, Process::new(baker.pid?))))
-        .filter(|(baker, process)| {
-            process
-                .parent()
-                .is_some_and(|parent| parent.argv() != baker.argv)
-        })
-        .collect();
+fn baking_processes<'a>(client: &WalletClient<'a>) -> Vec<BakerProcess<'a>> {
+    let mut bakers = Vec::new();
+    for program in client.running_bakers() {
+        let Some(process) = program.pid.map(Process::new) else {
+            continue;
+        };
+        let Some(parent) = process.parent() else {
+            continue;
+        };
+        let is_fork = parent.argv() == program.argv;
+        if !is_fork {
+            bakers.push(BakerProcess { program, process });
+        }
+    }
 
-    // A launcher is an ancestor of another baker that doesn't bake itself.
-    let launchers: Vec<_> = bakers
-        .iter()
-        .filter(|(candidate, candidate_process)| {
-            bakers.iter().any(|(baker, process)| {
-                !candidate.bakes_alongside(baker)
-                    && process
-                        .ancestors()
-                        .any(|ancestor| ancestor == *candidate_process)
-            })
-        })
-        .map(|(_, process)| *process)
-        .collect();
-    bakers.retain(|(_, process)| !launchers.contains(process));
     bakers
+        .iter()
+        .filter(|candidate| !bakers.iter().any(|baker| candidate.only_launches(baker)))
+        .copied()
+        .collect()
+}
+
+#[derive(Clone, Copy)]
+struct BakerProcess<'a> {
+    program: &'a Program,
+    process: Process,
+}
+
+impl BakerProcess<'_> {
+    /// Returns whether this is an ancestor of `baker` that doesn't bake itself.
+    fn only_launches(&self, baker: &Self) -> bool {
+        if self.program.bakes_alongside(baker.program) {
+            return false;
+        }
+        baker
+            .process
+            .ancestors()
+            .any(|ancestor| ancestor == self.process)
+    }
 }
 
 #[cfg(test)]

@@ -109,14 +109,18 @@ impl HostInventory {
 
         let mut clients = self.clients();
         clients.retain(|client| {
+            if client.uses(connection) {
+                return true;
+            }
+
             let shares_key = cluster.keys.iter().any(|key| client.can_sign_with(*key));
             let is_unrelated =
                 |other: &Connection| !shares_key || other.profile().has_other_chains(&cluster);
-            client.uses(connection)
-                || !self
-                    .connections
-                    .iter()
-                    .any(|other| client.uses(other) && is_unrelated(other))
+            let uses_unrelated_cluster = self
+                .connections
+                .iter()
+                .any(|other| client.uses(other) && is_unrelated(other));
+            !uses_unrelated_cluster
         });
         clients
     }

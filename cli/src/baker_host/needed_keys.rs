@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use node::facts::Roster;
+use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use status::{Delegate, DelegateKey};
 use tezos::PublicKeyHash;
@@ -56,20 +56,8 @@ async fn needed_by(
     let mut delegates = merge(roster.keys.iter().filter_map(|key| key.delegate.as_ref()));
 
     // The cluster can take minutes to notice a registration, so prefer the baker's own octez-node.
-    if chain.is_some()
-        && let Ok(octez_node) = client.endpoint.parse::<OctezNode>()
-    {
-        let addresses: BTreeSet<_> = own_keys
-            .iter()
-            .filter_map(|key| Some(key.delegate.as_ref()?.address))
-            .chain(client.aliases.iter().map(|alias| alias.key))
-            .take(DELEGATE_LOOKUPS_MAX)
-            .collect();
-        for address in addresses {
-            if let Ok(keys) = octez_node.delegate_keys(address).await {
-                delegates.insert(address, keys);
-            }
-        }
+    if chain.is_some() {
+        delegates.extend(look_up_delegates(client, &own_keys).await);
     }
 
     let bakes_on_chain =
@@ -77,14 +65,7 @@ async fn needed_by(
     // Keep the delegates that this wallet bakes for.
     delegates.retain(|address, keys| {
         let has_current_key = keys.iter().any(|key| client.can_sign_with(key.hash));
-        // After a key rotation, the wallet may hold only the replaced key. The roster still links
-        // that key to its delegate, which is how the wallet gets the successor.
-        let has_former_key = own_keys
-            .iter()
-            .filter(|key| key.key != *address)
-            .filter_map(|key| key.delegate.as_ref())
-            .any(|delegate| delegate.address == *address);
-        if has_current_key || has_former_key {
+        if has_current_key || has_former_key(&own_keys, *address) {
             return true;
         }
 
@@ -99,6 +80,40 @@ async fn needed_by(
         .flatten()
         .filter(|needed| roster.keys.iter().any(|key| key.key == needed.hash))
         .collect()
+}
+
+/// Asks the wallet's octez-node for the keys of each delegate that the wallet may bake for.
+async fn look_up_delegates(
+    client: &WalletClient<'_>,
+    own_keys: &[&RosterKey],
+) -> BTreeMap<PublicKeyHash, Vec<DelegateKey>> {
+    let mut delegates = BTreeMap::new();
+    let Ok(octez_node) = client.endpoint.parse::<OctezNode>() else {
+        return delegates;
+    };
+
+    let addresses: BTreeSet<_> = own_keys
+        .iter()
+        .filter_map(|key| Some(key.delegate.as_ref()?.address))
+        .chain(client.aliases.iter().map(|alias| alias.key))
+        .take(DELEGATE_LOOKUPS_MAX)
+        .collect();
+    for address in addresses {
+        if let Ok(keys) = octez_node.delegate_keys(address).await {
+            delegates.insert(address, keys);
+        }
+    }
+    delegates
+}
+
+/// After a key rotation, the wallet may hold only the replaced key. The roster still links that key
+/// to its delegate, which is how the wallet gets the successor.
+fn has_former_key(own_keys: &[&RosterKey], manager_key: PublicKeyHash) -> bool {
+    own_keys
+        .iter()
+        .filter(|key| key.key != manager_key)
+        .filter_map(|key| key.delegate.as_ref())
+        .any(|delegate| delegate.address == manager_key)
 }
 
 /// Returns the keys of each delegate. The cluster refreshes each key's report separately, so some

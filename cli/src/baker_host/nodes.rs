@@ -90,28 +90,41 @@ pub(crate) async fn best_roster(record: &ConnectionRecord) -> Result<Roster, NoR
         }
     }
 
-    let addresses =
-        |roster: &Roster| BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()));
-    // A quorum ranks first, because a replaced node can't reach one. The ID comparison doesn't
-    // repeat the filter above, which lets a roster through if either side has no ID (version
-    // 0.7.0).
-    let credibility = |roster: &&Roster| {
-        let agreeing = rosters
+    rosters
+        .iter()
+        .max_by_key(|roster| Credibility::of(roster, &rosters, record))
+        .cloned()
+        .ok_or(failure)
+}
+
+/// How far to believe a roster. The fields are compared in order.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct Credibility {
+    /// This ranks first, because a replaced node can't reach a quorum.
+    has_quorum: bool,
+    /// [`is_other_cluster`] doesn't settle this, because it lets a roster through if either side
+    /// has no ID (version 0.7.0).
+    has_recorded_id: bool,
+    agreeing_rosters: usize,
+    responding_nodes: usize,
+}
+
+impl Credibility {
+    fn of(roster: &Roster, all: &[Roster], record: &ConnectionRecord) -> Self {
+        let addresses = |roster: &Roster| {
+            BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()))
+        };
+        let agreeing_rosters = all
             .iter()
             .filter(|other| addresses(other) == addresses(roster))
             .count();
-        (
-            has_quorum(roster),
-            roster.cluster_id == record.cluster_id,
-            agreeing,
-            count_responding(roster),
-        )
-    };
-    rosters
-        .iter()
-        .max_by_key(credibility)
-        .cloned()
-        .ok_or(failure)
+        Self {
+            has_quorum: has_quorum(roster),
+            has_recorded_id: roster.cluster_id == record.cluster_id,
+            agreeing_rosters,
+            responding_nodes: count_responding(roster),
+        }
+    }
 }
 
 pub(super) fn is_other_cluster(record: &ConnectionRecord, roster: &Roster) -> bool {

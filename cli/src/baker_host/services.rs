@@ -143,10 +143,18 @@ fn installed_program() -> Result<PathBuf> {
 /// Returns whether only root and its group can write to a path. Rejecting world-writable
 /// directories also rules out those that a reboot empties, such as `/tmp`.
 fn is_protected(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| {
-        let forbidden = if metadata.gid() == 0 { 0o002 } else { 0o022 };
-        metadata.uid() == 0 && metadata.mode() & forbidden == 0
-    })
+    const GROUP_WRITE: u32 = 0o020;
+    const OTHERS_WRITE: u32 = 0o002;
+
+    let Ok(metadata) = path.metadata() else {
+        return false;
+    };
+    let forbidden = if metadata.gid() == 0 {
+        OTHERS_WRITE
+    } else {
+        GROUP_WRITE | OTHERS_WRITE
+    };
+    metadata.uid() == 0 && metadata.mode() & forbidden == 0
 }
 
 /// Lets other commands find this process with [`is_follower_running`].

@@ -2,7 +2,7 @@
 //!
 //! The *trusted* nodes are those in the `ConnectionRecord`, which this host stores for the cluster.
 //! The record *pins* each node by the fingerprint of the identity key with which the node signs its
-//! list. In `Node`, `signer` is unrelated to that signature: it is the signer API's address.
+//! list.
 //!
 //! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed
 //! it. A trusted node keeps its address until it has responded at the new one.
@@ -41,6 +41,12 @@ pub(crate) struct NodeList {
     pub(crate) nodes: BTreeSet<Node>,
 }
 
+/// A list, and the identity key that has signed it.
+struct Vote<'a> {
+    voter: Fingerprint,
+    list: &'a NodeList,
+}
+
 /// Why the current list stays.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum Refusal {
@@ -58,20 +64,20 @@ pub(crate) fn decide(
     record: &ConnectionRecord,
     responses: &Responses,
 ) -> Result<NodeList, Refusal> {
-    let mut signers: BTreeMap<NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
+    let mut voters_by_list: BTreeMap<NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
     let mut reasons = Vec::new();
     for node in &record.nodes {
         match responses.vote_of(node, record) {
-            Ok((signer, list)) => {
+            Ok(Vote { voter, list }) => {
                 let list = responses.without_unproven_moves(list, record);
-                signers.entry(list).or_default().insert(signer);
+                voters_by_list.entry(list).or_default().insert(voter);
             }
             Err(reason) => reasons.push(format!("{} {reason}", node.name)),
         }
     }
 
-    for (list, keys) in &signers {
-        if keys.len() > record.nodes.len() / 2 {
+    for (list, voters) in &voters_by_list {
+        if voters.len() > record.nodes.len() / 2 {
             return Ok(list.clone());
         }
     }
@@ -85,7 +91,7 @@ pub(crate) fn decide(
     if has_old_nodes {
         return Err(Refusal::OldVersion);
     }
-    if signers.len() > 1 {
+    if voters_by_list.len() > 1 {
         reasons.push("the nodes report different lists".to_owned());
     }
     Err(Refusal::NoMajority(reasons))
@@ -97,14 +103,13 @@ impl Responses {
     /// its peers have guessed its ports. That must neither cost us the node nor block other
     /// changes.
     fn without_unproven_moves(&self, list: &NodeList, record: &ConnectionRecord) -> NodeList {
-        let key_at = |node: &Node| self.signed_at(node).map(|(key, _)| key);
+        let key_at = |node: &Node| self.signed_at(node).map(|vote| vote.voter);
 
         let mut nodes = BTreeSet::new();
         for mut node in list.nodes.iter().cloned() {
             let is_same = |old: &&Node| old.fingerprint.or_else(|| key_at(old)) == node.fingerprint;
-            if key_at(&node) != node.fingerprint
-                && let Some(old) = record.nodes.iter().find(is_same)
-            {
+            let responds_at_listed_address = key_at(&node) == node.fingerprint;
+            if !responds_at_listed_address && let Some(old) = record.nodes.iter().find(is_same) {
                 node.signer = old.signer.clone();
                 node.ops_port = old.ops_port;
             }
@@ -128,14 +133,14 @@ impl Responses {
         let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
 
         let mut new_addresses = BTreeSet::new();
-        for trusted in pinned.chain(votes.iter().map(|(signer, _)| *signer)) {
-            for (_, list) in &votes {
-                new_addresses.extend(
-                    list.nodes
-                        .iter()
-                        .find(|node| node.fingerprint == Some(trusted))
-                        .map(Node::ops_address),
-                );
+        for trusted in pinned.chain(votes.iter().map(|vote| vote.voter)) {
+            for vote in &votes {
+                let listed = vote
+                    .list
+                    .nodes
+                    .iter()
+                    .find(|node| node.fingerprint == Some(trusted));
+                new_addresses.extend(listed.map(Node::ops_address));
             }
         }
         new_addresses.retain(|address| !self.by_address.contains_key(address));
@@ -143,11 +148,7 @@ impl Responses {
     }
 
     /// Returns the list that a trusted node has signed. The error follows the node's name.
-    fn vote_of(
-        &self,
-        node: &Node,
-        record: &ConnectionRecord,
-    ) -> Result<(Fingerprint, &NodeList), &'static str> {
+    fn vote_of(&self, node: &Node, record: &ConnectionRecord) -> Result<Vote<'_>, &'static str> {
         let signed = match node.fingerprint {
             // The signature identifies the node, so one that has moved can vote from its new
             // address.
@@ -155,17 +156,12 @@ impl Responses {
                 .by_address
                 .values()
                 .filter_map(Response::signed)
-                .find(|(signer, _)| *signer == pinned),
+                .find(|vote| vote.voter == pinned),
             // Version 0.7.0 stored only addresses, so the first key that we see at each of them is
             // trusted.
             None => self.signed_at(node),
         };
-        let (signer, list) =
-            signed.ok_or_else(|| match self.by_address.get(&node.ops_address()) {
-                Some(Response::Signed(..)) => "has a different identity key",
-                Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
-                Some(Response::Unreachable) | None => "is unreachable",
-            })?;
+        let Vote { voter, list } = signed.ok_or_else(|| self.why_no_vote(node))?;
 
         if record
             .cluster_id
@@ -179,18 +175,29 @@ impl Responses {
         if list.nodes.is_empty() || list.nodes.iter().any(|node| node.fingerprint.is_none()) {
             return Err("sent an incomplete list");
         }
-        Ok((signer, list))
+        Ok(Vote { voter, list })
     }
 
-    fn signed_at(&self, node: &Node) -> Option<(Fingerprint, &NodeList)> {
+    fn why_no_vote(&self, node: &Node) -> &'static str {
+        match self.by_address.get(&node.ops_address()) {
+            Some(Response::Signed(..)) => "has a different identity key",
+            Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
+            Some(Response::Unreachable) | None => "is unreachable",
+        }
+    }
+
+    fn signed_at(&self, node: &Node) -> Option<Vote<'_>> {
         self.by_address.get(&node.ops_address())?.signed()
     }
 }
 
 impl Response {
-    const fn signed(&self) -> Option<(Fingerprint, &NodeList)> {
+    const fn signed(&self) -> Option<Vote<'_>> {
         match self {
-            Self::Signed(signer, list) => Some((*signer, list)),
+            Self::Signed(voter, list) => Some(Vote {
+                voter: *voter,
+                list,
+            }),
             Self::Unsupported | Self::Invalid | Self::Unreachable => None,
         }
     }

@@ -69,10 +69,16 @@ impl Process {
 
     pub(crate) fn age(self) -> Option<Duration> {
         // The start time is field 22. Field 2 is the name, which is in parentheses and can contain
-        // anything.
+        // anything, so we count from field 3.
+        const START_TIME_INDEX: usize = 22 - 3;
+
         let stat = self.read("stat")?;
         let (_, after_name) = stat.rsplit_once(')')?;
-        let ticks: u64 = after_name.split_whitespace().nth(19)?.parse().ok()?;
+        let ticks: u64 = after_name
+            .split_whitespace()
+            .nth(START_TIME_INDEX)?
+            .parse()
+            .ok()?;
 
         let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
         Some(uptime.saturating_sub(Duration::from_millis(ticks.saturating_mul(TICK_MS))))
@@ -85,7 +91,9 @@ impl Process {
             .lines()
             .rev()
             .find(|line| line.ends_with(".service"))?;
-        line.splitn(3, ':').nth(2).map(str::to_owned)
+        let (_hierarchy, rest) = line.split_once(':')?;
+        let (_controllers, path) = rest.split_once(':')?;
+        Some(path.to_owned())
     }
 
     /// Returns whether its standard input is a pipe from the standard output of `writer`.
@@ -124,13 +132,18 @@ impl Process {
             &self.read("mountinfo")?,
             &fs::read_to_string("/proc/self/mountinfo").ok()?,
         );
-        inside
-            .ancestors()
-            .filter_map(|prefix| inside.strip_prefix(prefix).ok())
-            .flat_map(|suffix| sources.iter().map(move |source| source.join(suffix)))
-            .find(|path| inode(path) == Some((metadata.dev(), metadata.ino())))?
-            .canonicalize()
-            .ok()
+        for prefix in inside.ancestors() {
+            let Ok(suffix) = inside.strip_prefix(prefix) else {
+                continue;
+            };
+            for source in &sources {
+                let candidate = source.join(suffix);
+                if inode(&candidate) == Some((metadata.dev(), metadata.ino())) {
+                    return candidate.canonicalize().ok();
+                }
+            }
+        }
+        None
     }
 
     pub(super) fn read(self, entry: &str) -> Option<String> {
@@ -187,6 +200,7 @@ struct Mount {
 }
 
 impl Mount {
+    /// Parses `ID PARENT_ID DEVICE ROOT MOUNT_POINT ...`, in which paths escape spaces in octal.
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line
             .split(' ')

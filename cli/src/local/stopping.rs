@@ -170,11 +170,11 @@ fn starts_only_signer(unit: &Unit) -> bool {
 
     match Program::from_unit(unit) {
         Some(program) => {
-            !program.is_baker
-                && !program
-                    .argv
-                    .iter()
-                    .any(|word| word.ends_with('&') && !word.ends_with("&&"))
+            let has_background_job = program
+                .argv
+                .iter()
+                .any(|word| word.ends_with('&') && !word.ends_with("&&"));
+            !program.is_baker && !has_background_job
         }
         None => {
             unit.locate_in_script(SIGNER_PATTERN).is_some()
@@ -218,34 +218,48 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
     let lineage = Vec::from_iter(successors(program.pid.map(Process::new), |process| {
         process.parent()
     }));
-    let is_launcher = |process: &Process| {
-        let is_parent = lineage.contains(process) || process.argv() == program.argv;
-        is_parent
-            && process
-                .argv()
-                .first()
-                .is_some_and(|executable| LAUNCHERS.contains(&file_name(executable)))
-    };
 
-    // Take the live processes in the unit's control group, and leave out those that belong to the
-    // program: its launchers, its own instances, readers of its output, plumbing and short-lived
-    // children. A process that has exited has an empty command line.
-    Process::all()
-        .filter(|process| {
-            process.service_group().as_ref() == Some(&group) && !process.argv().is_empty()
-        })
-        .filter(|process| !is_launcher(process) && !program.is_same_as(*process))
-        .filter(|process| {
-            !program
-                .pid
-                .is_some_and(|pid| process.reads_output_of(Process::new(pid)))
-        })
-        .filter_map(|process| Some((process, process.name()?)))
-        .filter(|(process, name)| {
-            !PLUMBING.contains(&name.as_str()) && !is_brief_subprocess(*process, program)
-        })
-        .map(|(_, name)| name)
-        .collect()
+    let mut names = BTreeSet::new();
+    for process in Process::all() {
+        let is_in_unit = process.service_group().as_ref() == Some(&group);
+        if !is_in_unit || has_exited(process) || is_part_of(process, program, &lineage) {
+            continue;
+        }
+        let Some(name) = process.name() else {
+            continue;
+        };
+        if !PLUMBING.contains(&name.as_str()) && !is_brief_subprocess(process, program) {
+            names.insert(name);
+        }
+    }
+    names
+}
+
+/// Returns whether a process launches the program, is an instance of it, or reads its output.
+/// `lineage` contains the program's own process and its ancestors.
+fn is_part_of(process: Process, program: &Program, lineage: &[Process]) -> bool {
+    let is_parent = lineage.contains(&process) || process.argv() == program.argv;
+    if is_parent && is_launcher(process) {
+        return true;
+    }
+    if program.is_same_as(process) {
+        return true;
+    }
+    program
+        .pid
+        .is_some_and(|pid| process.reads_output_of(Process::new(pid)))
+}
+
+fn is_launcher(process: Process) -> bool {
+    process
+        .argv()
+        .first()
+        .is_some_and(|executable| LAUNCHERS.contains(&file_name(executable)))
+}
+
+/// A process that has exited has an empty command line, even before it is reaped.
+fn has_exited(process: Process) -> bool {
+    process.argv().is_empty()
 }
 
 /// Waits to see whether one of a program's descendants exits promptly. Ancestry alone proves
@@ -254,15 +268,11 @@ fn is_brief_subprocess(process: Process, program: &Program) -> bool {
     let is_descendant = process
         .ancestors()
         .any(|ancestor| Some(ancestor.pid) == program.pid);
-    let has_exited = || process.argv().is_empty();
-
-    while is_descendant
-        && !has_exited()
-        && process.age().is_some_and(|age| age < SUBPROCESS_LIFETIME)
-    {
+    let is_young = || process.age().is_some_and(|age| age < SUBPROCESS_LIFETIME);
+    while is_descendant && !has_exited(process) && is_young() {
         thread::sleep(POLL_INTERVAL);
     }
-    has_exited()
+    has_exited(process)
 }
 
 /// Returns the units that would stop along with a program, or that would start a signer again.

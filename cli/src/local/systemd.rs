@@ -61,23 +61,34 @@ impl Unit {
             return units;
         }
 
-        let sessions = fs::read_dir("/run/user").into_iter().flatten().flatten();
-        let uids = sessions.filter_map(|dir| dir.file_name().to_str()?.parse::<u32>().ok());
-        for uid in [None].into_iter().chain(uids.map(Some)) {
-            for verb in ["list-units --all", "list-unit-files"] {
-                let words = verb
-                    .split(' ')
-                    .chain(["--type=service", "--plain", "--no-legend"]);
-                let list = systemctl(uid, words.chain(patterns.iter().copied())).query();
-                let names = list
-                    .lines()
-                    .filter_map(|line| line.split_whitespace().next());
+        units.extend(Self::matching_in_manager(None, patterns));
+        for session in fs::read_dir("/run/user").into_iter().flatten().flatten() {
+            if let Ok(uid) = session.file_name().to_string_lossy().parse::<u32>() {
+                units.extend(Self::matching_in_manager(Some(uid), patterns));
+            }
+        }
+        units
+    }
 
+    /// Asks one user's service manager, or the system's, for both its loaded and installed units.
+    fn matching_in_manager(uid: Option<u32>, patterns: &[&str]) -> Vec<Self> {
+        let mut units = Vec::new();
+        for verb in ["list-units --all", "list-unit-files"] {
+            let words = verb
+                .split(' ')
+                .chain(["--type=service", "--plain", "--no-legend"]);
+            let list = systemctl(uid, words.chain(patterns.iter().copied())).query();
+
+            for line in list.lines() {
                 // Skip templates such as `baker@.service`, which can't run themselves.
-                units.extend(names.filter(|name| !name.contains("@.")).map(|name| Self {
-                    name: name.to_owned(),
-                    uid,
-                }));
+                if let Some(name) = line.split_whitespace().next()
+                    && !name.contains("@.")
+                {
+                    units.push(Self {
+                        name: name.to_owned(),
+                        uid,
+                    });
+                }
             }
         }
         units
@@ -222,6 +233,8 @@ fn find_dependency(files: &str, dependency: &str) -> Option<String> {
         .split_once('@')
         .map(|(template, _)| format!("{template}@%i.service"));
 
+    let is_dependency = |unit: &str| unit == dependency || Some(unit) == from_template.as_deref();
+
     let mut file = "";
     let mut places = Vec::new();
     for line in files.lines().map(str::trim) {
@@ -229,9 +242,7 @@ fn find_dependency(files: &str, dependency: &str) -> Option<String> {
             file = line.trim_start_matches("# ");
         } else if let Some((directive, units)) = line.split_once('=')
             && DIRECTIVES.contains(&directive.trim())
-            && units
-                .split_whitespace()
-                .any(|unit| unit == dependency || Some(unit) == from_template.as_deref())
+            && units.split_whitespace().any(is_dependency)
         {
             places.push(format!("the line `{line}` in {file}"));
         }

@@ -28,7 +28,14 @@ static IS_WAITING: AtomicBool = AtomicBool::new(false);
 #[derive(Debug)]
 #[must_use = "the wait ends when the guard is dropped"]
 pub struct Progress {
-    display: Option<(Sender<Wait>, JoinHandle<()>)>,
+    /// `None` for a nested guard.
+    display: Option<DisplayThread>,
+}
+
+#[derive(Debug)]
+struct DisplayThread {
+    updates: Sender<Wait>,
+    thread: JoinHandle<()>,
 }
 
 impl Progress {
@@ -44,7 +51,7 @@ impl Progress {
 
     /// Replaces the message and the countdown.
     pub fn update(&self, message: &str, remaining: Option<Duration>) {
-        if let Some((updates, _)) = &self.display {
+        if let Some(DisplayThread { updates, .. }) = &self.display {
             updates.send(Wait::new(message, remaining)).ok();
         }
     }
@@ -57,14 +64,17 @@ impl Progress {
         let (sender, updates) = mpsc::channel();
         let thread = thread::Builder::new().spawn(move || display(wait, &updates));
         Self {
-            display: thread.ok().map(|thread| (sender, thread)),
+            display: thread.ok().map(|thread| DisplayThread {
+                updates: sender,
+                thread,
+            }),
         }
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if let Some((updates, thread)) = self.display.take() {
+        if let Some(DisplayThread { updates, thread }) = self.display.take() {
             // Closing the channel ends the thread. Join it before `suspend` erases the spinner, or
             // it could draw another one.
             drop(updates);

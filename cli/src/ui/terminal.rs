@@ -22,6 +22,8 @@ const NO_TIMEOUT: u8 = 0;
 const PAUSE: u8 = 3;
 /// The pause after an empty line in an incomplete secret, where more input is likely.
 const LONG_PAUSE: u8 = 10;
+/// The pause after which there is no more input to discard.
+const DISCARD_PAUSE: u8 = 1;
 
 const CTRL_C: u8 = 0x03;
 const CTRL_D: u8 = 0x04;
@@ -109,11 +111,7 @@ pub(crate) fn read_secret(
         match terminal.read_byte()? {
             None if has_line => {
                 terminal.write("\n")?;
-                let text = node::input::decode_text(&bytes)
-                    .map_err(|reason| io::Error::other(format!("the input {reason}")))?;
-                if bytes.len() == SECRET_BYTES_MAX {
-                    return Err(io::Error::other("the input is too long"));
-                }
+                let text = decode_secret(&bytes)?;
                 if has_nothing_to_add || !is_incomplete(&text) {
                     return Ok(text);
                 }
@@ -134,15 +132,26 @@ pub(crate) fn read_secret(
             }
             Some(BACKSPACE | DELETE) => pop_character(&mut bytes),
             Some(CTRL_U) => bytes.clear(),
-            Some(byte) => {
-                // Once the buffer is full, keep overwriting its last byte. Failing now would leave
-                // the rest of the paste to the shell, and we still need to see its final newline.
-                bytes.truncate(SECRET_BYTES_MAX - 1);
-                bytes.push(if byte == b'\r' { b'\n' } else { byte });
-            }
+            Some(byte) => push_within_limit(&mut bytes, byte),
         }
         prompted_at = prompted_at.min(bytes.len());
     }
+}
+
+fn decode_secret(bytes: &[u8]) -> io::Result<Zeroizing<String>> {
+    let text = node::input::decode_text(bytes)
+        .map_err(|reason| io::Error::other(format!("the input {reason}")))?;
+    if bytes.len() == SECRET_BYTES_MAX {
+        return Err(io::Error::other("the input is too long"));
+    }
+    Ok(text)
+}
+
+/// Once the buffer is full, this keeps overwriting its last byte. Failing instead would leave the
+/// rest of the paste to the shell, and we still need to see its final newline.
+fn push_within_limit(bytes: &mut Vec<u8>, byte: u8) {
+    bytes.truncate(SECRET_BYTES_MAX - 1);
+    bytes.push(if byte == b'\r' { b'\n' } else { byte });
 }
 
 fn pop_character(utf8: &mut Vec<u8>) {
@@ -157,7 +166,7 @@ fn pop_character(utf8: &mut Vec<u8>) {
 /// Discards any pending input, including the rest of a paste that is still arriving.
 pub(crate) fn discard_input() {
     if let Ok(terminal) = SilentTerminal::open()
-        && terminal.set_timeout(1).is_ok()
+        && terminal.set_timeout(DISCARD_PAUSE).is_ok()
     {
         while terminal.read_byte().is_ok_and(|byte| byte.is_some()) {}
     }

@@ -122,8 +122,14 @@ fn glue_commands(line: &str) -> String {
     let mut in_backticks = false;
     let mut in_command = false;
     for word in line.split_inclusive(' ') {
-        in_command |= !in_backticks && COMMAND_STARTS.contains(&word);
-        in_backticks ^= word.matches('`').count() % 2 == 1;
+        if !in_backticks && COMMAND_STARTS.contains(&word) {
+            in_command = true;
+        }
+        let has_unpaired_backtick = word.matches('`').count() % 2 == 1;
+        if has_unpaired_backtick {
+            in_backticks = !in_backticks;
+        }
+
         if in_backticks || in_command {
             glued.push_str(&word.replace(' ', GLUE));
         } else {

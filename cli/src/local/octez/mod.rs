@@ -215,16 +215,7 @@ impl Program {
 
     /// Records the unit that runs this program, and the unit that controls it.
     fn in_unit(self, unit: Unit) -> Self {
-        // Octez's packages control the baker through a wrapper unit. Use the wrapper, unless the
-        // operator bypasses it and runs the inner unit directly.
-        let is_in_use = self.pid.is_some() || unit.is_enabled();
-        let wrapper = unit
-            .related("PartOf")
-            .into_iter()
-            .find(|wrapper| wrapper.name == "octez-baker.service")
-            .filter(|wrapper| {
-                self.is_baker && (!is_in_use || wrapper.is_enabled() || wrapper.is_active())
-            });
+        let wrapper = self.wrapper_of(&unit);
 
         let is_enabled = wrapper.iter().chain([&unit]).any(Unit::starts_at_boot);
         let control_unit = wrapper.unwrap_or_else(|| unit.clone());
@@ -233,6 +224,22 @@ impl Program {
             service: Some(Service { unit, control_unit }),
             ..self
         }
+    }
+
+    /// Returns the unit through which Octez's packages control the baker, unless the operator
+    /// bypasses it and runs the `inner` unit directly.
+    fn wrapper_of(&self, inner: &Unit) -> Option<Unit> {
+        let is_in_use = self.pid.is_some() || inner.is_enabled();
+        let wrapper = inner
+            .related("PartOf")
+            .into_iter()
+            .find(|wrapper| wrapper.name == "octez-baker.service")?;
+        if !self.is_baker {
+            return None;
+        }
+
+        let is_bypassed = is_in_use && !wrapper.is_enabled() && !wrapper.is_active();
+        if is_bypassed { None } else { Some(wrapper) }
     }
 
     fn from_invocation(kind: Kind, invocation: Invocation) -> Self {

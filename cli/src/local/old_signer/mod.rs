@@ -130,15 +130,39 @@ pub(crate) async fn search<'a>(
     keys: &[PublicKeyHash],
     node: &LocalNode,
 ) -> Vec<DetectedSigner<'a>> {
-    let mut detected_signers = Vec::new();
     if keys.is_empty() {
-        return detected_signers;
+        return Vec::new();
     }
 
     let _progress = Progress::start("Checking for other signers");
     let signers: Vec<&Program> = active_signers(programs, &node.signers).collect();
+    let mut detected_signers = probe_addresses(&signers, named, keys, node).await;
+
+    // A signer that didn't serve a key just now can still have one in its wallet.
+    for signer in signers {
+        if is_detected(&detected_signers, signer) {
+            continue;
+        }
+        let Some(stored) = stored_keys(signer) else {
+            detected_signers.push(DetectedSigner::KeysUnreadable(signer));
+            continue;
+        };
+        if let Some(key) = stored.into_iter().find(|key| keys.contains(key)) {
+            detected_signers.push(DetectedSigner::HasKeyInWallet(signer, key));
+        }
+    }
+    detected_signers
+}
+
+/// Probes the `named` addresses, then those of `signers`, and then the usual signer ports.
+async fn probe_addresses<'a>(
+    signers: &[&'a Program],
+    named: &[OldSigner],
+    keys: &[PublicKeyHash],
+    node: &LocalNode,
+) -> Vec<DetectedSigner<'a>> {
     let mut listeners = Vec::new();
-    for &signer in &signers {
+    for &signer in signers {
         for address in addresses_of(signer) {
             listeners.push((address, signer));
         }
@@ -152,6 +176,7 @@ pub(crate) async fn search<'a>(
         }
     }
 
+    let mut detected_signers = Vec::new();
     for address in candidates {
         let owner = listeners
             .iter()
@@ -174,20 +199,6 @@ pub(crate) async fn search<'a>(
                 detected_signers.push(DetectedSigner::ListensWithoutKey(address))
             }
             Err(reason) => detected_signers.push(DetectedSigner::UnclearResponse(address, reason)),
-        }
-    }
-
-    // A signer that didn't serve a key just now can still have one in its wallet.
-    for signer in signers {
-        if is_detected(&detected_signers, signer) {
-            continue;
-        }
-        let Some(stored) = stored_keys(signer) else {
-            detected_signers.push(DetectedSigner::KeysUnreadable(signer));
-            continue;
-        };
-        if let Some(key) = stored.into_iter().find(|key| keys.contains(key)) {
-            detected_signers.push(DetectedSigner::HasKeyInWallet(signer, key));
         }
     }
     detected_signers
