@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::ptr;
 
-use super::client::{WalletClient, real_path, uses};
+use super::client::{WalletClient, has_base_dir, real_path};
 use super::connection::Connection;
 use crate::local::octez::Program;
 use crate::local::wallets::Wallet;
@@ -36,7 +36,7 @@ impl HostInventory {
                 let was_found = programs
                     .iter()
                     .filter(|program| program.is_baker)
-                    .any(|baker| baker.belongs_to(unit) || uses(baker, wallet));
+                    .any(|baker| baker.belongs_to(unit) || has_base_dir(baker, wallet));
                 if !was_found {
                     programs.extend(Program::from_recorded_unit(wallet, unit));
                 }
@@ -54,7 +54,7 @@ impl HostInventory {
         let inspected: Vec<_> = self
             .clients()
             .into_iter()
-            .filter(|client| client.wallet.0.is_dir())
+            .filter(|client| client.wallet.dir.is_dir())
             .flat_map(|client| client.bakers)
             .collect();
         self.programs
@@ -71,8 +71,8 @@ impl HostInventory {
 
         for connection in &self.connections {
             for dir in connection.record.wallets.keys() {
-                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.0) == *dir) {
-                    wallets.insert(Wallet(dir.clone()));
+                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.dir) == *dir) {
+                    wallets.insert(Wallet::new(dir.clone()));
                 }
             }
         }
@@ -85,10 +85,10 @@ impl HostInventory {
         let users: Vec<_> = self
             .programs
             .iter()
-            .filter(|program| program.wallet.as_ref() == Some(&wallet.0))
+            .filter(|program| program.wallet.as_ref() == Some(&wallet.dir))
             .collect();
         if users.is_empty() {
-            return wallet.0.to_string_lossy().ends_with("signer");
+            return wallet.dir.to_string_lossy().ends_with("signer");
         }
         !users.iter().any(|program| program.is_baker)
     }
@@ -109,14 +109,18 @@ impl HostInventory {
 
         let mut clients = self.clients();
         clients.retain(|client| {
+            if client.uses(connection) {
+                return true;
+            }
+
             let shares_key = cluster.keys.iter().any(|key| client.can_sign_with(*key));
             let is_unrelated =
                 |other: &Connection| !shares_key || other.profile().has_other_chains(&cluster);
-            client.uses(connection)
-                || !self
-                    .connections
-                    .iter()
-                    .any(|other| client.uses(other) && is_unrelated(other))
+            let uses_unrelated_cluster = self
+                .connections
+                .iter()
+                .any(|other| client.uses(other) && is_unrelated(other));
+            !uses_unrelated_cluster
         });
         clients
     }

@@ -85,12 +85,12 @@ fn start_daemon(slot: &ConnectionSlot) -> Result<()> {
         // A master process hands its listening sockets to the new worker, so that no connection is
         // lost.
         if running.argv().iter().any(|word| word == "-W")
-            && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
+            && let Some(master) = running.pid.try_into().ok().and_then(Pid::from_raw)
         {
             return kill_process(master, Signal::USR2).map_err(ExitError::io);
         }
         // Version 0.7.0 started HAProxy without one.
-        haproxy.args(["-sf", &running.0.to_string()]);
+        haproxy.args(["-sf", &running.pid.to_string()]);
     }
 
     let status = haproxy.stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -143,10 +143,18 @@ fn installed_program() -> Result<PathBuf> {
 /// Returns whether only root and its group can write to a path. Rejecting world-writable
 /// directories also rules out those that a reboot empties, such as `/tmp`.
 fn is_protected(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| {
-        let forbidden = if metadata.gid() == 0 { 0o002 } else { 0o022 };
-        metadata.uid() == 0 && metadata.mode() & forbidden == 0
-    })
+    const GROUP_WRITE: u32 = 0o020;
+    const OTHERS_WRITE: u32 = 0o002;
+
+    let Ok(metadata) = path.metadata() else {
+        return false;
+    };
+    let forbidden = if metadata.gid() == 0 {
+        OTHERS_WRITE
+    } else {
+        GROUP_WRITE | OTHERS_WRITE
+    };
+    metadata.uid() == 0 && metadata.mode() & forbidden == 0
 }
 
 /// Lets other commands find this process with [`is_follower_running`].
@@ -181,7 +189,7 @@ pub(crate) fn how_to_disconnect(slot: &ConnectionSlot, machine: &Machine) -> Str
     if uses_systemd(machine) {
         command = format!("{command} && systemctl disable --now {}", slot.unit_name());
     } else if let Some(daemon) = haproxy_daemon(slot) {
-        command = format!("{command} && kill {}", daemon.0);
+        command = format!("{command} && kill {}", daemon.pid);
     }
     format!("If you have retired that cluster, disconnect it with `{command}`.")
 }

@@ -15,19 +15,25 @@ const TICK_MS: u64 = 10;
 
 /// A process, by its ID. It can exit at any time, so every lookup can come back empty.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Process(pub(crate) u32);
+pub(crate) struct Process {
+    pub(crate) pid: u32,
+}
 
 impl Process {
+    pub(crate) const fn new(pid: u32) -> Self {
+        Self { pid }
+    }
+
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         entries
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-            .map(Self)
+            .map(Self::new)
     }
 
     /// Reads a PID file. IDs are reused, so the process must also have this command-line argument.
     pub(crate) fn from_pid_file(path: &Path, argument: &str) -> Option<Self> {
-        let process = Self(fs::read_to_string(path).ok()?.trim().parse().ok()?);
+        let process = Self::new(fs::read_to_string(path).ok()?.trim().parse().ok()?);
         process
             .argv()
             .iter()
@@ -50,11 +56,11 @@ impl Process {
 
     /// Returns the real user rather than the effective one, because anyone can start `su`.
     pub(super) fn user(self) -> Option<Uid> {
-        self.status("Uid:").map(Uid::from_raw)
+        self.status_number("Uid:").map(Uid::from_raw)
     }
 
     pub(crate) fn parent(self) -> Option<Self> {
-        self.status("PPid:").map(Self)
+        self.status_number("PPid:").map(Self::new)
     }
 
     pub(crate) fn ancestors(self) -> impl Iterator<Item = Self> {
@@ -63,10 +69,16 @@ impl Process {
 
     pub(crate) fn age(self) -> Option<Duration> {
         // The start time is field 22. Field 2 is the name, which is in parentheses and can contain
-        // anything.
+        // anything, so we count from field 3.
+        const START_TIME_INDEX: usize = 22 - 3;
+
         let stat = self.read("stat")?;
         let (_, after_name) = stat.rsplit_once(')')?;
-        let ticks: u64 = after_name.split_whitespace().nth(19)?.parse().ok()?;
+        let ticks: u64 = after_name
+            .split_whitespace()
+            .nth(START_TIME_INDEX)?
+            .parse()
+            .ok()?;
 
         let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
         Some(uptime.saturating_sub(Duration::from_millis(ticks.saturating_mul(TICK_MS))))
@@ -79,7 +91,9 @@ impl Process {
             .lines()
             .rev()
             .find(|line| line.ends_with(".service"))?;
-        line.splitn(3, ':').nth(2).map(str::to_owned)
+        let (_hierarchy, rest) = line.split_once(':')?;
+        let (_controllers, path) = rest.split_once(':')?;
+        Some(path.to_owned())
     }
 
     /// Returns whether its standard input is a pipe from the standard output of `writer`.
@@ -118,20 +132,25 @@ impl Process {
             &self.read("mountinfo")?,
             &fs::read_to_string("/proc/self/mountinfo").ok()?,
         );
-        inside
-            .ancestors()
-            .filter_map(|prefix| inside.strip_prefix(prefix).ok())
-            .flat_map(|suffix| sources.iter().map(move |source| source.join(suffix)))
-            .find(|path| inode(path) == Some((metadata.dev(), metadata.ino())))?
-            .canonicalize()
-            .ok()
+        for prefix in inside.ancestors() {
+            let Ok(suffix) = inside.strip_prefix(prefix) else {
+                continue;
+            };
+            for source in &sources {
+                let candidate = source.join(suffix);
+                if inode(&candidate) == Some((metadata.dev(), metadata.ino())) {
+                    return candidate.canonicalize().ok();
+                }
+            }
+        }
+        None
     }
 
     pub(super) fn read(self, entry: &str) -> Option<String> {
         Some(String::from_utf8_lossy(&fs::read(self.path(entry)).ok()?).into_owned())
     }
 
-    fn status(self, field: &str) -> Option<u32> {
+    fn status_number(self, field: &str) -> Option<u32> {
         self.read("status")?.lines().find_map(|line| {
             line.strip_prefix(field)?
                 .split_whitespace()
@@ -146,7 +165,7 @@ impl Process {
     }
 
     fn path(self, entry: &str) -> PathBuf {
-        format!("/proc/{}/{entry}", self.0).into()
+        format!("/proc/{}/{entry}", self.pid).into()
     }
 }
 
@@ -181,6 +200,7 @@ struct Mount {
 }
 
 impl Mount {
+    /// Parses `ID PARENT_ID DEVICE ROOT MOUNT_POINT ...`, in which paths escape spaces in octal.
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line
             .split(' ')

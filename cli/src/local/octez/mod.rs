@@ -79,17 +79,18 @@ pub(crate) struct Container {
 impl Program {
     /// Like `find`, but leaves out the programs whose container hides their wallet and ports.
     pub(crate) fn all() -> Vec<Self> {
-        Self::find(false)
+        let include_opaque = false;
+        Self::find(include_opaque)
     }
 
     /// Returns the running programs, and the stopped ones that a unit can start. Those whose
     /// container hides both their wallet and their ports are included only with
-    /// `opaque_containers`.
-    pub(crate) fn find(opaque_containers: bool) -> Vec<Self> {
+    /// `include_opaque`.
+    pub(crate) fn find(include_opaque: bool) -> Vec<Self> {
         let _progress = Progress::start("Looking for bakers and signers on this machine");
         let mut programs: Vec<Self> = Process::all()
             .filter_map(Self::running)
-            .filter(|program| opaque_containers || !program.is_opaque())
+            .filter(|program| include_opaque || !program.is_opaque())
             .collect();
 
         for unit in Unit::matching(&UNIT_PATTERNS) {
@@ -107,8 +108,8 @@ impl Program {
     /// Describes a stopped baker whose unit doesn't reveal its command line, but which was seen
     /// running earlier.
     pub(crate) fn from_recorded_unit(wallet: &Path, unit: &Unit) -> Option<Self> {
-        // `true` marks it as a baker. We assume that it runs as the wallet's owner.
-        let mut baker = Self::new(true, owner(wallet)?, Vec::new());
+        // We assume that it runs as the wallet's owner.
+        let mut baker = Self::new(Kind::Baker, owner(wallet)?, Vec::new());
         if !unit.exists() {
             return None;
         }
@@ -117,9 +118,9 @@ impl Program {
         Some(baker.in_unit(unit.clone()))
     }
 
-    const fn new(is_baker: bool, user: Uid, argv: Vec<String>) -> Self {
+    const fn new(kind: Kind, user: Uid, argv: Vec<String>) -> Self {
         Self {
-            is_baker,
+            is_baker: matches!(kind, Kind::Baker),
             user,
             wallet: None,
             service: None,
@@ -174,7 +175,7 @@ impl Program {
             working_dir: process.working_dir(),
         };
         let mut program = Self::from_invocation(kind, invocation);
-        program.pid = Some(process.0);
+        program.pid = Some(process.pid);
 
         let wallet = program.wallet.take();
         if process.is_in_container() {
@@ -214,16 +215,7 @@ impl Program {
 
     /// Records the unit that runs this program, and the unit that controls it.
     fn in_unit(self, unit: Unit) -> Self {
-        // Octez's packages control the baker through a wrapper unit. Use the wrapper, unless the
-        // operator bypasses it and runs the inner unit directly.
-        let is_in_use = self.pid.is_some() || unit.is_enabled();
-        let wrapper = unit
-            .related("PartOf")
-            .into_iter()
-            .find(|wrapper| wrapper.name == "octez-baker.service")
-            .filter(|wrapper| {
-                self.is_baker && (!is_in_use || wrapper.is_enabled() || wrapper.is_active())
-            });
+        let wrapper = self.wrapper_of(&unit);
 
         let is_enabled = wrapper.iter().chain([&unit]).any(Unit::starts_at_boot);
         let control_unit = wrapper.unwrap_or_else(|| unit.clone());
@@ -234,6 +226,22 @@ impl Program {
         }
     }
 
+    /// Returns the unit through which Octez's packages control the baker, unless the operator
+    /// bypasses it and runs the `inner` unit directly.
+    fn wrapper_of(&self, inner: &Unit) -> Option<Unit> {
+        let is_in_use = self.pid.is_some() || inner.is_enabled();
+        let wrapper = inner
+            .related("PartOf")
+            .into_iter()
+            .find(|wrapper| wrapper.name == "octez-baker.service")?;
+        if !self.is_baker {
+            return None;
+        }
+
+        let is_bypassed = is_in_use && !wrapper.is_enabled() && !wrapper.is_active();
+        if is_bypassed { None } else { Some(wrapper) }
+    }
+
     fn from_invocation(kind: Kind, invocation: Invocation) -> Self {
         let Invocation {
             argv,
@@ -241,7 +249,7 @@ impl Program {
             user,
             working_dir,
         } = invocation;
-        let mut program = Self::new(kind == Kind::Baker, user, argv);
+        let mut program = Self::new(kind, user, argv);
 
         let (from_variable, default) = match kind {
             Kind::Baker => (
@@ -345,7 +353,7 @@ impl Program {
         ["octez-client", "client"]
             .into_iter()
             .map(|name| Path::new(executable).with_file_name(name))
-            .find(|path| path.is_file() && is_held_by(self.user, path))
+            .find(|path| path.is_file() && is_owned_by_root_or(self.user, path))
             .map(|path| path.display().to_string())
     }
 
@@ -500,7 +508,7 @@ pub(crate) fn starts_baker(unit: &Unit) -> bool {
 
 /// Returns whether root or `user` owns every existing component of a path, both before and after
 /// resolving links.
-pub(crate) fn is_held_by(user: Uid, path: &Path) -> bool {
+pub(crate) fn is_owned_by_root_or(user: Uid, path: &Path) -> bool {
     let real = path.canonicalize().unwrap_or_default();
     path.ancestors()
         .chain(real.ancestors())

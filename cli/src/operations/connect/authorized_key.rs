@@ -36,7 +36,7 @@ pub(crate) async fn run(
     let key = public_key(client)?;
     output::paragraph(&format!(
         "The public key of {AUTHORIZED_KEY_ALIAS} in {} is:",
-        client.wallet.0.display()
+        client.wallet.dir.display()
     ));
     output::line(&key.to_string());
     Ok(())
@@ -44,13 +44,13 @@ pub(crate) async fn run(
 
 async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
     let progress = Progress::start("Contacting octez-node");
-    let Some(generate) = client.create_authorized_key().await else {
+    let Some(generate) = client.authorized_key_command().await else {
         return Ok(());
     };
     drop(progress);
 
     let mut commands = Vec::new();
-    if !client.wallet.0.exists() {
+    if !client.wallet.dir.exists() {
         commands.push(client.probe_command());
     }
     commands.push(generate);
@@ -60,7 +60,7 @@ async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
             "cannot change {}, because {reason}.\n\
              Run this {}, and then repeat this command:\n\n\
              {}",
-            client.wallet.0.display(),
+            client.wallet.dir.display(),
             client.where_to_run(),
             script::listing(&commands)
         )));
