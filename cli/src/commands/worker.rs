@@ -9,8 +9,8 @@ use crate::Result;
 use crate::local::worker::{Task, reply};
 use crate::operations::config::check_config;
 use crate::operations::init::{self, Init};
+use crate::operations::key::import::Import;
 use crate::operations::key::keystore::{self, KeystoreNumber};
-use crate::operations::key::secret::Import;
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::key::share_import::ShareImport;
 use crate::operations::watermarks::export_disk;
@@ -39,11 +39,11 @@ pub(super) fn run(file: &Path) -> Result<()> {
 fn import_key(file: &Path) -> Result<()> {
     let config = keystore::become_node_user(file)?;
     let import = Import {
-        secret: SecretInput::default(),
-        shares: ShareImport::default(),
+        input: SecretInput::default(),
+        share_import: ShareImport::default(),
         // The guided commands always use the first `[[keystore]]`, and numbering starts at 1.
         keystore: KeystoreNumber(1),
-        name: KeyName::default(),
+        name_in_hsm: KeyName::default(),
     };
     import.run(&config)?;
     keystore::reload(&config)

@@ -6,7 +6,7 @@ use crate::Result;
 use crate::commands::shared::keystore::{
     KeystoreArg, NameArgs, SecretKeyArgs, ShareArgs, report_stored,
 };
-use crate::operations::key::secret::Import;
+use crate::operations::key::import::Import;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct ImportArgs {
@@ -25,12 +25,12 @@ pub(in crate::commands) struct ImportArgs {
 
 impl ImportArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
-        let (secret, config) = self.secret.open_and_become_node_user(file)?;
+        let (input, config) = self.secret.open_and_become_node_user(file)?;
         let import = Import {
-            secret,
-            shares: self.shares.into(),
+            input,
+            share_import: self.shares.into(),
             keystore: self.keystore.number(),
-            name: self.name.key_name(),
+            name_in_hsm: self.name.key_name(),
         };
         report_stored(&config, &import.run(&config)?, self.json)
     }

@@ -23,10 +23,10 @@ pub(in crate::commands) struct SealArgs {
 
 impl SealArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
-        let (secret, config) = self.secret.open_and_become_node_user(file)?;
+        let (input, config) = self.secret.open_and_become_node_user(file)?;
         let seal = Seal {
-            secret,
-            shares: self.shares.into(),
+            input,
+            share_import: self.shares.into(),
             keystore: self.keystore,
         };
         report_stored(&config, &seal.run(&config)?, self.json)

@@ -62,7 +62,7 @@ pub(super) fn for_wallet(
         return is_registered(client, key).then_some(Signatures::ForThisHost { age_s });
     }
 
-    if !is_due(client, key) {
+    if !should_attest(client, key) {
         return None;
     }
     // Nothing recent was for us, so the question is whether the key attests for anyone.
@@ -87,7 +87,7 @@ fn is_registered(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
 }
 
 /// Returns whether a key is expected to attest.
-pub(super) fn is_due(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
+pub(super) fn should_attest(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
     // A companion key signs only when there is DAL content.
     if key.never_attests || key.role == KeyRole::Companion {
         return false;

@@ -270,7 +270,7 @@ impl BakerCheck<'_> {
             .iter()
             .filter(|key| client.has_or_needs_key(key.key))
             .map(|key| WantedKey {
-                is_due: attribution::is_due(Some(client), key),
+                should_attest: attribution::should_attest(Some(client), key),
                 has_successor: successors().any(|other| other.can_sign_with(key.key)),
             })
             .collect();
@@ -296,17 +296,18 @@ impl BakerCheck<'_> {
 
 /// A key that an idle wallet has or needs.
 struct WantedKey {
-    /// Whether the key is expected to attest.
-    is_due: bool,
+    should_attest: bool,
     /// Whether another baker on this host can sign with it.
     has_successor: bool,
 }
 
-/// Every key that is due must have a successor. So must at least one key, or a wallet whose keys
+/// Every attesting key must have a successor. So must at least one key, or a wallet whose keys
 /// are all still pending would count as superseded although nothing has replaced it.
 fn are_taken_over(keys: &[WantedKey]) -> bool {
     keys.iter().any(|key| key.has_successor)
-        && keys.iter().all(|key| key.has_successor || !key.is_due)
+        && keys
+            .iter()
+            .all(|key| key.has_successor || !key.should_attest)
 }
 
 /// Returns whether a wallet is meant to get its signatures through this connection.
@@ -364,11 +365,11 @@ mod tests {
     #[test]
     fn an_unrelated_baker_does_not_supersede_a_wallet_with_only_a_pending_key() {
         let active = |has_successor| WantedKey {
-            is_due: true,
+            should_attest: true,
             has_successor,
         };
         let pending = |has_successor| WantedKey {
-            is_due: false,
+            should_attest: false,
             has_successor,
         };
 

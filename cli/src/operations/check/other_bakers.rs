@@ -7,7 +7,7 @@
 use status::Severity;
 use status::phrasing::join_with_and;
 
-use super::attribution::is_due;
+use super::attribution::should_attest;
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::instances::BakerInstance;
@@ -29,7 +29,8 @@ pub(super) async fn check_duplicates(report: &mut Report, instances: &[BakerInst
     for (index, later) in instances.iter().enumerate() {
         for earlier in instances.iter().take(index) {
             let shares_key = earlier.keys.iter().any(|key| {
-                is_due(Some(earlier.client), key) && earlier.shares_credentials_with(later, key)
+                should_attest(Some(earlier.client), key)
+                    && earlier.shares_credentials_with(later, key)
             });
             if shares_key && earlier.competes_with(later).await {
                 report.add(duplicate([earlier, later]));

@@ -142,7 +142,7 @@ pub(super) async fn start(
 }
 
 /// What has become of the cluster behind an existing load balancer.
-enum OldCluster {
+enum OldClusterState {
     /// It has a quorum and keys on nodes of its own, so only a cluster with all of those keys may
     /// take its load balancer.
     Running,
@@ -157,8 +157,8 @@ async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterPro
     Candidate {
         cluster,
         listen: old.record.listen,
-        is_running: matches!(state, OldCluster::Running),
-        is_unused: matches!(state, OldCluster::Unused),
+        is_running: matches!(state, OldClusterState::Running),
+        is_unused: matches!(state, OldClusterState::Unused),
     }
 }
 
@@ -168,7 +168,7 @@ async fn inspect(
     inventory: &HostInventory,
     old: &Connection,
     new: &ClusterProfile,
-) -> (OldCluster, ClusterProfile) {
+) -> (OldClusterState, ClusterProfile) {
     // Ask only at the addresses that the new cluster hasn't taken over.
     let mut remaining = old.record.clone();
     remaining
@@ -188,7 +188,7 @@ async fn inspect(
                 chains: live.chains,
                 ..old.profile()
             };
-            return (OldCluster::Running, cluster);
+            return (OldClusterState::Running, cluster);
         }
     }
 
@@ -212,9 +212,9 @@ async fn inspect(
     // A cluster that has merely lost its quorum may be back in a moment.
     let is_gone = matches!(response, Err(NoRoster::Unreachable));
     let state = if is_gone && knows_all_users && requested.is_empty() {
-        OldCluster::Unused
+        OldClusterState::Unused
     } else {
-        OldCluster::Uncertain
+        OldClusterState::Uncertain
     };
 
     let mut cluster = old.profile();

@@ -146,7 +146,7 @@ impl Connect {
 
             errors.extend(match roster {
                 Ok(roster) => self.connect(machine, inventory, &roster).await.err(),
-                Err(reason) => Some(cluster_lost(machine, connection, &reason).await),
+                Err(reason) => Some(lost_cluster_error(machine, connection, &reason).await),
             });
         }
 
@@ -190,7 +190,7 @@ impl Connect {
         if let Ok(targets) = &targets
             && !wallets.is_guess
         {
-            remember(&mut connection, targets);
+            record_wallets(&mut connection, targets);
         }
 
         let mut report = Report::for_connect();
@@ -355,7 +355,11 @@ fn leaves_baker_behind(
         .any(may_use_other_signer)
 }
 
-async fn cluster_lost(machine: &Machine, connection: &Connection, reason: &NoRoster) -> ExitError {
+async fn lost_cluster_error(
+    machine: &Machine,
+    connection: &Connection,
+    reason: &NoRoster,
+) -> ExitError {
     if let NoRoster::OtherCluster(address) = reason {
         let message = format!(
             "{address} now belongs to another cluster. After a recovery, run: quorate connect \
@@ -446,7 +450,7 @@ async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Ros
 }
 
 /// Adds the bakers' wallets to the record.
-fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
+fn record_wallets(connection: &mut Connection, targets: &[Target<'_>]) {
     let wallets = &mut connection.record.wallets;
     for Target { client, .. } in targets.iter().filter(|target| target.bakes) {
         let unit = client

@@ -39,11 +39,11 @@ pub(super) struct Tally {
     unobserved: Vec<(PublicKeyHash, u32)>,
     attested_levels: BTreeSet<u32>,
     signatures: usize,
-    slowest: Duration,
+    slowest_request: Duration,
     /// The time between the last attestation and the start of the drill.
-    head_start: Duration,
-    /// The longest time between attestations of consecutive levels. Unlike `slowest`, this includes
-    /// any time that a request spent at the paused node before the load balancer retried it.
+    gap_before_pause: Duration,
+    /// The longest time between attestations of consecutive levels. Unlike `slowest_request`, this
+    /// includes any time that a request spent at the paused node before it was retried.
     longest_gap: Option<Duration>,
 }
 
@@ -54,7 +54,7 @@ struct LastAttestation {
 }
 
 impl Tally {
-    pub(super) fn new(roster: &Roster, head_start: Duration) -> Self {
+    pub(super) fn new(roster: &Roster, gap_before_pause: Duration) -> Self {
         let mut regular_keys = BTreeMap::new();
         for key in &roster.keys {
             if attests_every_level(key)
@@ -74,8 +74,8 @@ impl Tally {
             unobserved: Vec::new(),
             attested_levels: BTreeSet::new(),
             signatures: 0,
-            slowest: Duration::ZERO,
-            head_start,
+            slowest_request: Duration::ZERO,
+            gap_before_pause,
             longest_gap: None,
         }
     }
@@ -112,7 +112,7 @@ impl Tally {
         }
 
         self.signatures = self.signatures.saturating_add(1);
-        self.slowest = self.slowest.max(reply.took);
+        self.slowest_request = self.slowest_request.max(reply.took);
         if kind == Kind::Attestation {
             self.record_attestation(reply.key, level.get(), now)?;
         }
@@ -137,7 +137,7 @@ impl Tally {
             0 => return Ok(()),
             1 => {
                 let gap = if is_first {
-                    now.saturating_add(self.head_start)
+                    now.saturating_add(self.gap_before_pause)
                 } else {
                     now.saturating_sub(last.at)
                 };
@@ -225,7 +225,7 @@ impl fmt::Display for Tally {
         write!(
             out,
             "The slowest request took {} ms inside the cluster.",
-            self.slowest.as_millis()
+            self.slowest_request.as_millis()
         )?;
 
         if self.regular_keys.is_empty() {

@@ -23,8 +23,8 @@ const BYTES_MAX: usize = 16_384;
 #[derive(Deserialize, Serialize)]
 pub(crate) struct FullKeyFile {
     whole_key_format: u32,
-    /// The number of the last split.
-    pub(crate) splits: u64,
+    #[serde(rename = "splits")]
+    pub(crate) last_split_number: u64,
     /// Whether it was created without `--whole-key`. Scripts that do so expect all shares in one
     /// directory.
     pub(crate) chosen_password: bool,
@@ -35,7 +35,8 @@ pub(crate) struct FullKeyFile {
 #[derive(Deserialize, Serialize)]
 struct Key {
     public_key: PublicKey,
-    locked: EncryptedSecretKey,
+    #[serde(rename = "locked")]
+    encrypted_secret: EncryptedSecretKey,
 }
 
 impl FullKeyFile {
@@ -43,19 +44,19 @@ impl FullKeyFile {
         keys: &[SecretKey],
         password: &[u8],
         chosen_password: bool,
-        splits: u64,
+        last_split_number: u64,
     ) -> Result<Self> {
         let password = SecretKind::FullKey.cipher_password(password);
         let keys = keys.iter().map(|key| {
             Ok(Key {
                 public_key: key.public_key().clone(),
-                locked: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
+                encrypted_secret: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
             })
         });
 
         Ok(Self {
             whole_key_format: FORMAT,
-            splits,
+            last_split_number,
             chosen_password,
             keys: keys.collect::<Result<_>>()?,
         })
@@ -82,7 +83,7 @@ impl FullKeyFile {
     pub(crate) fn decrypt(&self, passwords: &Passwords) -> Result<Vec<SecretKey>> {
         self.keys
             .iter()
-            .map(|key| passwords.decrypt(&key.locked, None, SecretKind::FullKey))
+            .map(|key| passwords.decrypt(&key.encrypted_secret, None, SecretKind::FullKey))
             .collect()
     }
 
@@ -102,7 +103,7 @@ impl FullKeyFile {
             output::warning(&format!(
                 "cannot record this split in {}; next time, add `--number {}`",
                 path.display(),
-                self.splits.saturating_add(1)
+                self.last_split_number.saturating_add(1)
             ));
         }
     }

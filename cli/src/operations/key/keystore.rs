@@ -135,7 +135,7 @@ pub(crate) fn reload(config: &Config) -> Result<()> {
 }
 
 /// Returns the running node's view of the cluster, which is empty if the node is unreachable.
-pub(super) fn node_facts(config: &Config) -> Result<Facts> {
+pub(super) fn facts_or_empty(config: &Config) -> Result<Facts> {
     let _progress = Progress::start("Contacting the local node");
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)

@@ -23,8 +23,8 @@ use crate::ui::output;
 
 /// Which secret to seal, and where. The default is the first sealed keystore.
 pub(crate) struct Seal {
-    pub(crate) secret: SecretInput,
-    pub(crate) shares: ShareImport,
+    pub(crate) input: SecretInput,
+    pub(crate) share_import: ShareImport,
     pub(crate) keystore: Option<usize>,
 }
 
@@ -51,11 +51,11 @@ impl Seal {
         };
         check_dir_exists(dir)?;
 
-        let secret = match self.secret.read(None)? {
-            Input::Key(secret) => secret,
+        let secret = match self.input.read(None)? {
+            Input::FullKey(secret) => secret,
             Input::Shares(shares) => {
-                return self.shares.store(config, dir, shares, None, |share| {
-                    let secret = self.secret.decrypt_share(share, None)?;
+                return self.share_import.store(config, dir, shares, None, |share| {
+                    let secret = self.input.decrypt_share(share, None)?;
                     with_token(config, source, async |token| {
                         seal(dir, token, sealing_key, &secret).await
                     })
@@ -64,7 +64,8 @@ impl Seal {
             }
         };
 
-        self.shares.check_full_key(config, &secret)?;
+        self.share_import
+            .check_full_key_is_allowed(config, &secret)?;
         with_token(config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;

@@ -32,7 +32,7 @@ pub(crate) struct SecretInput {
 }
 
 pub(crate) enum Input {
-    Key(SecretKey),
+    FullKey(SecretKey),
     /// Still encrypted, so that they can be checked before anyone is asked for a password.
     Shares(Vec<ShareFile>),
 }
@@ -72,7 +72,7 @@ impl SecretInput {
         if let [text] = texts.as_slice()
             && !ShareFile::is_recognized(text)
         {
-            return self.parse_key(text, keystore_password).map(Input::Key);
+            return self.parse_key(text, keystore_password).map(Input::FullKey);
         }
 
         texts

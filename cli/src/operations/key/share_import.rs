@@ -20,7 +20,7 @@ use rules::state::KeyRole;
 use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
-use super::keystore::{StoredKey, StoredSecrets, full_key_files, node_facts};
+use super::keystore::{StoredKey, StoredSecrets, facts_or_empty, full_key_files};
 use super::shares::{EXPERIMENTAL, UNEXPECTED_SHARE};
 use crate::Result;
 use crate::local::{AdminClient, runtime};
@@ -78,7 +78,7 @@ impl ShareImport {
             stored.keys.push((key, note));
         }
         let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();
-        self.trust(config, &keys)?;
+        self.record_authorized_keys(config, &keys)?;
 
         let next_step = if is_reimport {
             "The share is now encrypted with this keystore's password."
@@ -91,7 +91,11 @@ impl ShareImport {
     }
 
     /// Checks that a secret that didn't come in a share file can be stored as a full key.
-    pub(super) fn check_full_key(&self, config: &Config, secret: &SecretKey) -> Result<()> {
+    pub(super) fn check_full_key_is_allowed(
+        &self,
+        config: &Config,
+        secret: &SecretKey,
+    ) -> Result<()> {
         if !self.authorized_keys.is_empty() {
             return Err(ExitError::new(
                 Exit::Config,
@@ -111,10 +115,10 @@ impl ShareImport {
                 )));
             }
         }
-        self.trust(config, keys)
+        self.record_authorized_keys(config, keys)
     }
 
-    fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
+    fn record_authorized_keys(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
         // Update even without new authorized keys, because that also records the stored splits.
         ThresholdKeys::update(config, |records| {
             if self.authorized_keys.is_empty() {
@@ -150,7 +154,7 @@ impl ShareImport {
         }
 
         // A stopped node provides no facts, but it notices a wrong share when it starts.
-        let facts = node_facts(config)?;
+        let facts = facts_or_empty(config)?;
         check_holder(share, &facts)?;
 
         let existing = stored_shares(config, key);
@@ -304,7 +308,7 @@ fn check_not_threshold_key(config: &Config, public_key: &PublicKey) -> Result<()
     }
 
     if ThresholdKeys::load(config)?.0.contains_key(&key)
-        || node_facts(config)?.shared_keys.contains(&key)
+        || facts_or_empty(config)?.shared_keys.contains(&key)
     {
         return Err(ExitError::failed(format!(
             "this is the full key of the threshold key {key}, which must stay offline; nothing \

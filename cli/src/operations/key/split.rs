@@ -160,7 +160,8 @@ impl Split {
         }
 
         disk::create_dir(&self.out).map_err(ExitError::io)?;
-        let number = self.number_after(source.as_ref().map_or(0, |source| source.splits));
+        let number =
+            self.number_after(source.as_ref().map_or(0, |source| source.last_split_number));
 
         if let Some(path) = &self.full_key_file {
             let password = generate_password()?;
@@ -175,7 +176,7 @@ impl Split {
         }
 
         if let (Some(mut source), Some(path)) = (source, &self.key_file) {
-            source.splits = number;
+            source.last_split_number = number;
             source.save_counter(path);
             let is_flat = source.chosen_password;
             return Ok(Storage {

@@ -7,7 +7,7 @@ use node::keys::share_file::{Locked, ShareFile};
 use tezos::SecretKey;
 
 use super::key_files::KeyFiles;
-use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists, node_facts};
+use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists, facts_or_empty};
 use super::secret_input::{Input, SecretInput};
 use super::share_import::ShareImport;
 use super::shares::UNEXPECTED_SHARE;
@@ -15,10 +15,10 @@ use super::token::{self, with_token};
 use crate::Result;
 
 pub(crate) struct Import {
-    pub(crate) secret: SecretInput,
-    pub(crate) shares: ShareImport,
+    pub(crate) input: SecretInput,
+    pub(crate) share_import: ShareImport,
     pub(crate) keystore: KeystoreNumber,
-    pub(crate) name: KeyName,
+    pub(crate) name_in_hsm: KeyName,
 }
 
 impl Import {
@@ -28,38 +28,40 @@ impl Import {
             return self.import_into_hsm(config, source);
         }
 
-        let has_hsm_options = !self.name.is_empty();
+        let has_hsm_options = !self.name_in_hsm.is_empty();
         let files = KeyFiles::new(keystore, has_hsm_options)?;
-        match self.secret.read(Some(files.password))? {
-            Input::Key(secret) => self.import_key(config, &files, &secret),
+        match self.input.read(Some(files.password))? {
+            Input::FullKey(secret) => self.import_into_key_file(config, &files, &secret),
             Input::Shares(shares) => self.import_shares(config, &files, shares),
         }
     }
 
     fn import_into_hsm(&self, config: &Config, source: &TokenSource) -> Result<StoredSecrets> {
-        let Input::Key(secret) = self.secret.read(None)? else {
+        let Input::FullKey(secret) = self.input.read(None)? else {
             return Err(ExitError::failed(UNEXPECTED_SHARE));
         };
-        self.shares.check_full_key(config, &secret)?;
+        self.share_import
+            .check_full_key_is_allowed(config, &secret)?;
 
         let key = with_token(config, source, async |token| {
-            Ok(token.import(&secret, &self.name).await?)
+            Ok(token.import(&secret, &self.name_in_hsm).await?)
         })?;
         let next_step = "Import it on the other nodes too, then securely delete the file.";
         Ok(token::describe_stored(source, &key, next_step))
     }
 
-    fn import_key(
+    fn import_into_key_file(
         &self,
         config: &Config,
         files: &KeyFiles<'_>,
         secret: &SecretKey,
     ) -> Result<StoredSecrets> {
-        self.shares.check_full_key(config, secret)?;
+        self.share_import
+            .check_full_key_is_allowed(config, secret)?;
         let path = files.write(secret)?;
 
         let key = secret.public_key().hash();
-        let is_enrolled = node_facts(config)?
+        let is_enrolled = facts_or_empty(config)?
             .nodes
             .iter()
             .any(|node| node.can_sign.contains_key(&key));
@@ -86,9 +88,9 @@ impl Import {
         shares: Vec<ShareFile>,
     ) -> Result<StoredSecrets> {
         check_dir_exists(files.dir)?;
-        self.shares
-            .store(config, files.dir, shares, self.secret.file(), |share| {
-                let secret = self.secret.decrypt_share(share, Some(files.password))?;
+        self.share_import
+            .store(config, files.dir, shares, self.input.file(), |share| {
+                let secret = self.input.decrypt_share(share, Some(files.password))?;
                 secret
                     .encrypt(files.password.read()?.as_bytes())
                     .map(Locked::Encrypted)
