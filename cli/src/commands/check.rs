@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::Result;
 use crate::operations::check;
-use crate::operations::check::report::Report;
+use crate::operations::check::report::{PassedChecks, Report};
 use crate::ui::{Screen, Style, Text, output};
 
 const EXAMPLES: &str = "\
@@ -53,6 +53,12 @@ impl CheckArgs {
     }
 
     fn print(&self, reports: &[Report]) {
+        let passed = if self.all {
+            PassedChecks::Listed
+        } else {
+            PassedChecks::Counted
+        };
+
         let mut screen = Screen::new();
         for report in reports {
             if reports.len() > 1
@@ -61,7 +67,7 @@ impl CheckArgs {
                 screen.blank_line();
                 screen.text(&Text::new(Style::Heading, format!("Cluster behind {url}")));
             }
-            report.render(&mut screen, self.all);
+            report.render(&mut screen, passed);
         }
         screen.print();
     }

@@ -26,7 +26,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ends `quorate setup` for a cluster that has all its nodes.
 pub(crate) async fn show_ready(machine: &Machine) -> Result<()> {
-    let (keys, _) = enrolled::enabled(machine).await?;
+    let keys = enrolled::enabled(machine).await?;
     let start = match machine.config()?.octez_node {
         Some(octez_node) => describe_start(machine, &octez_node, &keys).await,
         None => None,
@@ -78,13 +78,16 @@ async fn describe_start(
     keys: &[PublicKeyHash],
 ) -> Option<String> {
     let first_level = enrolled::first_level(machine, octez_node, keys);
-    let (level, minutes) = with_progress("Querying octez-node", first_level).await?;
-    let delay = match minutes {
+    let start = with_progress("Querying octez-node", first_level).await?;
+    let delay = match start.minutes_left {
         0 => "less than a minute".to_owned(),
         1 => "about a minute".to_owned(),
-        _ => format!("about {minutes} minutes"),
+        minutes => format!("about {minutes} minutes"),
     };
-    Some(format!("Signing starts at level {level}, in {delay}."))
+    Some(format!(
+        "Signing starts at level {}, in {delay}.",
+        start.level
+    ))
 }
 
 /// Waits for a change to take effect, and then does the same as [`show_status`].
@@ -155,8 +158,10 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<()> {
 
 async fn settled_status(machine: &Machine) -> Result<Status> {
     let _progress = Progress::start("Checking the cluster");
-    let is_fully_redundant =
-        |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
+    let is_fully_redundant = |status: &Status| {
+        let largest_minority = status.nodes.len() / 2;
+        !status.settling && status.may_fail == Some(largest_minority)
+    };
     machine
         .wait_for_status(SETTLE_TIMEOUT, is_fully_redundant)
         .await

@@ -34,6 +34,10 @@ const GENERATED_MARKER: &str = "# Written by Quorate";
 /// Holds the password of the default keystore.
 const PASSWORD_FILE: &str = "password";
 
+/// The permission bits for users other than a file's owner and group.
+const WORLD_ACCESS: u32 = 0o007;
+const WORLD_READABLE: u32 = 0o004;
+
 /// The settings that vary between new nodes.
 pub(crate) struct InitialConfig<'a> {
     pub(crate) name: &'a NodeName,
@@ -187,10 +191,10 @@ pub(super) fn replace(machine: &Machine, text: &str) -> Result<()> {
         if is_generated(machine)
             && let Ok(password_file) = fs::metadata(machine.path_in_config_dir(PASSWORD_FILE))
         {
-            access.mode &= !0o007;
+            access.mode &= !WORLD_ACCESS;
             access.group = Some(password_file.gid());
         }
-        if access.mode & 0o004 != 0 {
+        if access.mode & WORLD_READABLE != 0 {
             output::warning(&format!(
                 "{} contains a secret URL but is world-readable. Restrict it to root and the \
                  node's user.",

@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::check::finding::{Finding, LocalCode};
 use super::check::host::Host;
-use super::check::{load_balancer, local_node};
+use super::check::load_balancer::{self, ManagedBy};
+use super::check::local_node::{self, NodeSetup};
 use crate::Result;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::health::Health;
@@ -85,13 +86,12 @@ impl HostStatus {
 
             // A running node shows its own cluster, so only the load balancer is left to test.
             if let NodeStatus::Running(overview) = &mut status {
-                for connection in host
+                let to_own_cluster = host
                     .connections
-                    .extract_if(.., |connection| includes_node(connection, &config))
-                {
-                    if let Err(finding) =
-                        probe_load_balancer(&connection.frontend().url, mode).await
-                    {
+                    .extract_if(.., |connection| includes_node(connection, &config));
+                for connection in to_own_cluster {
+                    let url = connection.frontend().url;
+                    if let Err(finding) = probe_load_balancer(&url, mode).await {
                         overview.add_problem(finding.problem);
                     }
                 }
@@ -171,9 +171,8 @@ async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<N
         Some(Ok(overview)) => Ok(NodeStatus::Running(Box::new(overview))),
         // Without access to the socket, we can't tell whether the node is down.
         Some(Err(error)) if is_access_denied(config) => Err(error),
-        // `false`: we haven't verified the node's setup, so we must not advise replacing the node.
         Some(Err(_)) | None => Ok(NodeStatus::Down(
-            local_node::diagnose_outage(machine, config, false).problem,
+            local_node::diagnose_outage(machine, config, NodeSetup::Unverified).problem,
         )),
     }
 }
@@ -239,8 +238,8 @@ async fn cluster_status(machine: &Machine, connection: &Connection, mode: Mode) 
 }
 
 async fn probe_load_balancer(url: &str, mode: Mode) -> Result<(), Finding> {
-    // `true`: `quorate connect` manages this load balancer, which affects the suggested fix.
-    if let Ok(outcome) = timeout(mode.time_limit(), load_balancer::probe(url, true)).await {
+    let probe = load_balancer::probe(url, ManagedBy::Quorate);
+    if let Ok(outcome) = timeout(mode.time_limit(), probe).await {
         return outcome;
     }
 

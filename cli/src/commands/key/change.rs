@@ -28,7 +28,7 @@ impl EnableArgs {
         }
 
         with_node(file, async |node| {
-            check::print_missing(&node, &[change.key]).await;
+            check::report_readiness(&node, &[change.key]).await;
             Ok(())
         })
     }

@@ -125,8 +125,8 @@ fn print_summary(enrolled: &Enrolled) {
 }
 
 async fn print_availability(node: &AdminClient, enrolled: &Enrolled) {
-    let is_complete = check::print_missing(node, &enrolled.keys).await;
-    if !is_complete {
+    let readiness = check::report_readiness(node, &enrolled.keys).await;
+    if readiness == check::Readiness::NeedsAttention {
         return;
     }
 

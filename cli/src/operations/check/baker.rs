@@ -20,6 +20,7 @@ use tezos::PublicKeyHash;
 
 use super::connected::Evidence;
 use super::finding::{Finding, LocalCode};
+use super::load_balancer::ManagedBy;
 use super::other_bakers::{self, IntendedBaker};
 use super::remote_cluster::Strictness;
 use super::report::Report;
@@ -34,7 +35,7 @@ use crate::baker_host::frontend::{DEFAULT_ADDRESS, Frontend};
 use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::find_needed_keys;
-use crate::baker_host::nodes;
+use crate::baker_host::nodes::{self, HostReports};
 use crate::local::machine::Machine;
 use crate::local::old_signer::DetectedSigner;
 use crate::ui::Progress;
@@ -62,7 +63,12 @@ pub(crate) async fn check_url(
         // A start script may wait for this to pass, and only its baker can end missed attestations.
         remote_cluster::check(report, &connection.record, Strictness::Advisory).await;
     }
-    if !load_balancer::check_frontend(report, &url, connection.is_some()).await {
+    let managed_by = match connection {
+        Some(_) => ManagedBy::Quorate,
+        None => ManagedBy::Operator,
+    };
+    let is_up = load_balancer::check_frontend(report, &url, managed_by).await;
+    if !is_up {
         // Someone who names an address has a cluster already, and must not create a second one.
         if typed.is_none() {
             report.note("If you don't have a cluster yet, run `quorate setup` on its first node.");
@@ -158,26 +164,16 @@ pub(crate) async fn check(
         report.add(missing_wallet(dir));
     }
 
-    let Some(roster) = roster
-        .as_ref()
-        .ok()
-        .filter(|roster| !roster.keys.is_empty())
-    else {
-        return;
+    let roster = match &roster {
+        Ok(roster) if !roster.keys.is_empty() => roster,
+        // `load_balancer::check` has reported both cases.
+        Ok(_) | Err(_) => return,
     };
     find_needed_keys(&mut clients, connection, roster).await;
     clients.retain(|client| should_use(client, connection, inventory, &keys));
 
     let nodes = nodes::host_reports(&connection.servers()).await;
-    for key in &keys {
-        if nodes
-            .reports
-            .iter()
-            .any(|node| node.can_register_keys.contains(&key.key))
-        {
-            report.add(cluster::can_register_keys(key.key));
-        }
-    }
+    check_permissions(report, &keys, &nodes);
 
     let instances = BakerInstance::all(&clients, &frontend, &keys);
     let bakers = BakerCheck {
@@ -195,6 +191,19 @@ pub(crate) async fn check(
     bakers.run(report).await;
     other_bakers::check_duplicates(report, &instances).await;
     other_bakers::check_hidden(report, inventory, bakers.intended_baker());
+}
+
+/// Points out the keys whose policy still lets them register consensus keys.
+fn check_permissions(report: &mut Report, keys: &[&RosterKey], nodes: &HostReports) {
+    for key in keys {
+        let can_register_keys = nodes
+            .reports
+            .iter()
+            .any(|node| node.can_register_keys.contains(&key.key));
+        if can_register_keys {
+            report.add(cluster::can_register_keys(key.key));
+        }
+    }
 }
 
 /// Checks the bakers of the wallets that should use a connection.

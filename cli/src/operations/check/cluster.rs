@@ -70,13 +70,14 @@ fn has_current_state(status: &Status) -> bool {
             .find(|node| Some(node.id) == id)?
             .applied
     };
-    let is_cut_off = applied(status.me) < applied(status.leader)
-        && status.problems().iter().any(|problem| {
-            matches!(
-                problem.code,
-                Code::NewAddress | Code::LinkCut | Code::DiskHangs | Code::NodeBehind
-            )
-        });
+    let is_behind_leader = applied(status.me) < applied(status.leader);
+    let blocks_replication = |problem: &Problem| {
+        matches!(
+            problem.code,
+            Code::NewAddress | Code::LinkCut | Code::DiskHangs | Code::NodeBehind
+        )
+    };
+    let is_cut_off = is_behind_leader && status.problems().iter().any(blocks_replication);
     status.leader.is_some() && !is_cut_off
 }
 

@@ -28,6 +28,13 @@ use crate::local::old_signer::NO_KEY;
 /// How long HAProxy may take to notice that a node is ready.
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(3);
 
+/// Who set up a load balancer, which determines how to start it.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum ManagedBy {
+    Quorate,
+    Operator,
+}
+
 /// Returns whether Quorate responds at the load balancer.
 ///
 /// The checks narrow down from the frontend to the node list, the ports and each node's readiness.
@@ -40,8 +47,7 @@ pub(super) async fn check(
     roster: Result<&Roster, &NoRoster>,
 ) -> bool {
     let url = connection.frontend().url;
-    // `quorate connect` sets up the load balancer of every connection.
-    let is_managed = true;
+
     if roster.is_ok_and(|roster| roster.keys.is_empty()) {
         report.add(
             Finding::cluster(Code::NoKey, Severity::Now, "The cluster has no enabled key")
@@ -51,10 +57,10 @@ pub(super) async fn check(
                 ),
         );
         // We have only one node's word for that, so the wallets are still worth checking.
-        return probe(&url, is_managed).await.is_ok();
+        return probe(&url, ManagedBy::Quorate).await.is_ok();
     }
 
-    let is_up = check_frontend(report, &url, is_managed).await;
+    let is_up = check_frontend(report, &url, ManagedBy::Quorate).await;
     let roster = match roster {
         Ok(roster) => &following::check_node_list(report, connection, roster).await,
         Err(reason) => {
@@ -82,18 +88,18 @@ pub(super) async fn check(
 }
 
 /// Records the result of [`probe`], and returns whether it succeeded.
-pub(super) async fn check_frontend(report: &mut Report, url: &str, is_managed: bool) -> bool {
-    let result = probe(url, is_managed).await;
+pub(super) async fn check_frontend(report: &mut Report, url: &str, managed_by: ManagedBy) -> bool {
+    let result = probe(url, managed_by).await;
     let is_up = result.is_ok();
     report.record("Quorate responds at the signer URL", result.err());
     is_up
 }
 
 /// Tests whether Quorate is behind `url` by requesting a key that doesn't exist, because its reply
-/// to that is distinctive. A managed load balancer is one that `quorate connect` set up.
-pub(crate) async fn probe(url: &str, is_managed: bool) -> Result<(), Finding> {
+/// to that is distinctive.
+pub(crate) async fn probe(url: &str, managed_by: ManagedBy) -> Result<(), Finding> {
     let origin = origin(url);
-    let (fix, command) = if is_managed {
+    let (fix, command) = if managed_by == ManagedBy::Quorate {
         (
             "To start the load balancer, run",
             "quorate connect".to_owned(),
@@ -118,7 +124,8 @@ pub(crate) async fn probe(url: &str, is_managed: bool) -> Result<(), Finding> {
                 .with_command(fix, command.as_str())
         })?;
 
-    if (502..=504).contains(&response.status) {
+    let is_gateway_error = (502..=504).contains(&response.status);
+    if is_gateway_error {
         let diagnosis =
             format!("The load balancer at {origin} cannot reach any node that is ready");
         return Err(
@@ -231,7 +238,7 @@ mod tests {
             ("http://127.0.0.1", "quorate check http://127.0.0.1:6732"),
             ("http://127.0.0.1:1", "quorate connect ADDRESS"),
         ] {
-            let problem = probe(url, false).await.unwrap_err().problem;
+            let problem = probe(url, ManagedBy::Operator).await.unwrap_err().problem;
             assert_eq!(problem.commands, [command]);
             assert!(!problem.next.contains("setup"), "{}", problem.next);
         }

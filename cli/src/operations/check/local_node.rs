@@ -34,19 +34,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     // become the node's user.
     let _progress = Progress::start("Checking this node");
 
-    let invalid_config = Task::CheckConfig
-        .run::<()>(&machine.config_file)
-        .err()
-        .map(|error| {
-            let diagnosis = "This node cannot start with its current configuration";
-            Finding::new(LocalCode::ConfigInvalid, Severity::Later, diagnosis)
-                .with_fix(error.to_string())
-        });
-    let is_config_valid = invalid_config.is_none();
-    report.record(
-        "the configuration is valid, and the disk is durable",
-        invalid_config,
-    );
+    let is_config_valid = check_config(report, machine);
 
     // The check above has already reported a configuration that can't be loaded.
     let config = machine.config().ok()?;
@@ -61,24 +49,24 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     }
 
     // Decrypting key files is slow, so prefer to ask the node, which only decrypts changed ones.
-    let node_opens_files = status.is_some()
-        && machine
-            .admin_client()
-            .ok()?
-            .can_open_key_files(&config.keystores)
-            .await
-            == Ok(true);
+    let node_opens_files = if status.is_some() {
+        let node = machine.admin_client().ok()?;
+        node.can_open_key_files(&config.keystores).await == Ok(true)
+    } else {
+        false
+    };
     credential::load(&config.keystores);
     let secrets = user::on_own_thread(|| open_secrets(&config, node_opens_files));
 
     if status.is_some() {
         report.record("this node is running", None);
     } else {
-        report.add(diagnose_outage(
-            machine,
-            &config,
-            is_config_valid && secrets.is_ok(),
-        ));
+        let setup = if is_config_valid && secrets.is_ok() {
+            NodeSetup::Verified
+        } else {
+            NodeSetup::Unverified
+        };
+        report.add(diagnose_outage(machine, &config, setup));
     }
 
     let unreadable = secrets.err().map(|error| {
@@ -97,6 +85,31 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     status
 }
 
+/// Returns whether the configuration is valid.
+fn check_config(report: &mut Report, machine: &Machine) -> bool {
+    let invalid_config = Task::CheckConfig
+        .run::<()>(&machine.config_file)
+        .err()
+        .map(|error| {
+            let diagnosis = "This node cannot start with its current configuration";
+            Finding::new(LocalCode::ConfigInvalid, Severity::Later, diagnosis)
+                .with_fix(error.to_string())
+        });
+    let is_config_valid = invalid_config.is_none();
+    report.record(
+        "the configuration is valid, and the disk is durable",
+        invalid_config,
+    );
+    is_config_valid
+}
+
+/// Whether the node's configuration, passwords and PINs are known to work.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum NodeSetup {
+    Verified,
+    Unverified,
+}
+
 /// Explains why the node isn't responding.
 ///
 /// A wrong setting or password can look like damaged data, so this advises replacing the node only
@@ -104,11 +117,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 ///
 /// The causes that we can observe right now come first, because each has its own fix. The last exit
 /// error is the fallback, since it says nothing about a node that is hung or was never created.
-pub(crate) fn diagnose_outage(
-    machine: &Machine,
-    config: &Config,
-    is_setup_verified: bool,
-) -> Finding {
+pub(crate) fn diagnose_outage(machine: &Machine, config: &Config, setup: NodeSetup) -> Finding {
     if machine.was_removed() {
         return removed();
     }
@@ -141,7 +150,7 @@ pub(crate) fn diagnose_outage(
     if is_data_too_new(&reason) {
         return downgraded(machine, &reason);
     }
-    if !PERMANENT_EXIT_CODES.contains(&exit) || !is_setup_verified {
+    if !PERMANENT_EXIT_CODES.contains(&exit) || setup == NodeSetup::Unverified {
         return stopped(machine, config, &reason);
     }
     let diagnosis = format!("This node cannot start: {reason}");

@@ -26,6 +26,13 @@ pub(crate) struct Report {
     passed: Vec<&'static str>,
 }
 
+/// How a report shows the checks that have passed.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum PassedChecks {
+    Listed,
+    Counted,
+}
+
 impl Report {
     pub(crate) fn for_connect() -> Self {
         Self {
@@ -141,7 +148,7 @@ impl Report {
         })
     }
 
-    pub(crate) fn render(&self, screen: &mut Screen, list_passed: bool) {
+    pub(crate) fn render(&self, screen: &mut Screen, passed: PassedChecks) {
         let problems: Vec<_> = self
             .findings
             .iter()
@@ -158,8 +165,13 @@ impl Report {
             screen.text(&Text::plain(note));
         }
 
+        self.render_passed(screen, passed);
+        self.render_verdict(screen);
+    }
+
+    fn render_passed(&self, screen: &mut Screen, passed: PassedChecks) {
         let count = self.passed.len();
-        if list_passed || count < 2 {
+        if passed == PassedChecks::Listed || count < 2 {
             for claim in &self.passed {
                 screen.item(&Text::new(Style::Success, "ok: "), &Text::plain(*claim));
             }
@@ -173,8 +185,10 @@ impl Report {
                 format!("{count}{other} checks passed. `quorate check --all` lists them.");
             screen.text(&Text::new(Style::Dim, summary));
         }
+    }
 
-        // A problem's label doesn't show whether it fails the check.
+    /// Names the problems that fail the check, because their labels don't show that.
+    fn render_verdict(&self, screen: &mut Screen) {
         let failing: Vec<_> = (1_usize..)
             .zip(&self.findings)
             .filter(|(_, finding)| finding.fails_check())
@@ -228,7 +242,7 @@ mod tests {
         report.add(advisory);
 
         let mut screen = Screen::new();
-        report.render(&mut screen, false);
+        report.render(&mut screen, PassedChecks::Counted);
         assert!(!screen.last_line().contains("failed"));
 
         report.add(Finding::new(
@@ -236,7 +250,7 @@ mod tests {
             Severity::Later,
             "A problem",
         ));
-        report.render(&mut screen, false);
+        report.render(&mut screen, PassedChecks::Counted);
         assert!(screen.last_line().contains("failed because of problem 2."));
     }
 }

@@ -114,24 +114,8 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
         findings.extend(keys.failed.iter().map(lookup_failed));
 
         for client in self.clients {
-            for alias in &client.aliases {
-                if keys.enrolled.contains(&alias.key)
-                    && alias.signing_method != SigningMethod::WatchOnly
-                    && !self.frontend.serves(alias)
-                {
-                    findings.push(bypass(&client.wallet, alias));
-                }
-                findings.extend(key_mismatch(&client.wallet, alias, self.frontend));
-            }
-            for backup in client.wallet.backups() {
-                if keys
-                    .enrolled
-                    .iter()
-                    .any(|key| backup.secret_key_alias(*key).is_some())
-                {
-                    report.extend(secret_in_backup(&backup));
-                }
-            }
+            findings.extend(self.check_aliases(client, keys));
+            check_backups(report, &client.wallet, keys);
         }
 
         let dirs: Vec<_> = self
@@ -147,6 +131,19 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
             report.note(format!("Wallets checked: {}.", join_with_and(dirs)));
             report.record("none of the checked wallets bypasses Quorate", findings);
         }
+    }
+
+    fn check_aliases(&self, client: &WalletClient<'_>, keys: &KeyLookups) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for alias in &client.aliases {
+            let signs_with_cluster_key = keys.enrolled.contains(&alias.key)
+                && alias.signing_method != SigningMethod::WatchOnly;
+            if signs_with_cluster_key && !self.frontend.serves(alias) {
+                findings.push(bypass(&client.wallet, alias));
+            }
+            findings.extend(key_mismatch(&client.wallet, alias, self.frontend));
+        }
+        findings
     }
 
     fn check_requested_keys(&self, report: &mut Report, keys: &KeyLookups) {
@@ -179,6 +176,19 @@ fn unreadable(wallet: &Wallet) -> Finding {
         "It may contain your secret key. Run this command as root, and check that the wallet \
          works with octez-client.",
     )
+}
+
+/// `quorate connect` backs up a wallet before replacing its keys, so a secret can survive there.
+fn check_backups(report: &mut Report, wallet: &Wallet, keys: &KeyLookups) {
+    for backup in wallet.backups() {
+        let has_secret_key = keys
+            .enrolled
+            .iter()
+            .any(|key| backup.secret_key_alias(*key).is_some());
+        if has_secret_key {
+            report.extend(secret_in_backup(&backup));
+        }
+    }
 }
 
 fn lookup_failed(key: &PublicKeyHash) -> Finding {

@@ -96,7 +96,7 @@ async fn show_next_steps(node: &AdminClient, config: &Config, status: &Status) -
         return Ok(());
     }
 
-    check::print_missing(node, &check::enabled_keys(node).await?).await;
+    check::report_readiness(node, &check::enabled_keys(node).await?).await;
     let status = wait_for_settled_status(node).await?;
     if let Some(problem) = &status.not_baking {
         output::print(&Text::plain(problem));
@@ -289,7 +289,7 @@ async fn print_missing_shares(node: &AdminClient) -> Result<()> {
         .filter(|key| key.shared.is_some() && key.enrolled.is_some())
         .map(|key| key.public_key_hash)
         .collect();
-    check::print_missing(node, &threshold_keys).await;
+    check::report_readiness(node, &threshold_keys).await;
     Ok(())
 }
 

@@ -26,6 +26,9 @@ use crate::local::old_signer::active_signers;
 use crate::local::wallets::Wallet;
 use crate::ui::{Progress, Prompt, output};
 
+/// How many ports to try, starting at the default one.
+const DEFAULT_PORT_COUNT: usize = 20;
+
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
     machine: &Machine,
@@ -276,23 +279,10 @@ fn with_listen(
 /// Returns an address for HAProxy to listen on, without reserving it.
 ///
 /// A requested address is used as it is, and it is an error if we can't bind it. Only without a
-/// request do we search, through the 20 ports that start at the default.
+/// request do we search for a free port.
 fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Result<SocketAddr> {
-    let check_free = |address: SocketAddr| {
-        // Another cluster's load balancer may be stopped at the moment.
-        if inventory
-            .connections
-            .iter()
-            .any(|other| other.frontend().accepts(address))
-        {
-            return Err("it belongs to another cluster's load balancer".to_owned());
-        }
-        TcpListener::bind(address)
-            .map(|_| address)
-            .map_err(|error| error.to_string())
-    };
     if let Some(address) = requested {
-        return check_free(address).map_err(|reason| {
+        return check_free(inventory, address).map_err(|reason| {
             ExitError::failed(format!(
                 "cannot listen on that address: {reason}. Choose another with `--listen`"
             ))
@@ -307,17 +297,29 @@ fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Res
             .address()
             .unwrap_or_else(|| DEFAULT_ADDRESS.to_string())
     }));
-    (DEFAULT_ADDRESS.port()..)
-        .take(20)
-        .filter(|port| {
-            !reserved
-                .iter()
-                .any(|address| address.ends_with(&format!(":{port}")))
-        })
-        .find_map(|port| check_free(SocketAddr::new(DEFAULT_ADDRESS.ip(), port)).ok())
-        .ok_or_else(|| {
-            ExitError::failed(
-                "none of the default ports is free; choose an address with `--listen`",
-            )
-        })
+    for port in (DEFAULT_ADDRESS.port()..).take(DEFAULT_PORT_COUNT) {
+        let suffix = format!(":{port}");
+        let is_reserved = reserved.iter().any(|address| address.ends_with(&suffix));
+        let address = SocketAddr::new(DEFAULT_ADDRESS.ip(), port);
+        if !is_reserved && check_free(inventory, address).is_ok() {
+            return Ok(address);
+        }
+    }
+    Err(ExitError::failed(
+        "none of the default ports is free; choose an address with `--listen`",
+    ))
+}
+
+fn check_free(inventory: &HostInventory, address: SocketAddr) -> Result<SocketAddr, String> {
+    // Another cluster's load balancer may be stopped at the moment.
+    if inventory
+        .connections
+        .iter()
+        .any(|other| other.frontend().accepts(address))
+    {
+        return Err("it belongs to another cluster's load balancer".to_owned());
+    }
+    TcpListener::bind(address)
+        .map(|_| address)
+        .map_err(|error| error.to_string())
 }

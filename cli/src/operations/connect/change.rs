@@ -26,21 +26,21 @@ pub(super) struct Change<'a> {
     /// The entries that still bypass the load balancer.
     replaced: Vec<&'a Alias>,
     /// The aliases to import: those in `replaced`, and one for each key that the wallet lacks.
-    pub(super) imports: Vec<(String, PublicKeyHash)>,
+    pub(super) imports: Vec<AliasImport>,
     create_authorized_key: Option<ShellCommand>,
+}
+
+/// A wallet entry to create or overwrite.
+#[derive(Clone)]
+pub(super) struct AliasImport {
+    pub(super) name: String,
+    pub(super) key: PublicKeyHash,
 }
 
 impl<'a> Change<'a> {
     pub(super) async fn new(target: &'a Target<'a>, frontend: &Frontend) -> Self {
         let client = target.client;
-        let url = match client.bakers.first() {
-            Some(baker) if baker.has_own_network() => frontend.external_url(),
-            Some(_) => Some(frontend.url.clone()),
-            // The wallet could belong to a stopped container.
-            None => frontend
-                .external_url()
-                .or_else(|| Some(frontend.url.clone())),
-        };
+        let url = url_for_wallet(target, frontend);
 
         let signing = client.aliases.iter().filter(|alias| {
             target.has_key(alias.key) && alias.signing_method != SigningMethod::WatchOnly
@@ -49,18 +49,11 @@ impl<'a> Change<'a> {
         let needs_external_url =
             url.is_some() && client.bakers.iter().any(|baker| baker.has_own_network());
         let replaced = Vec::from_iter(signing.filter(|alias| {
-            !frontend.serves(alias) || needs_external_url && frontend.is_host_only(alias)
+            let is_unreachable = needs_external_url && frontend.is_host_only(alias);
+            !frontend.serves(alias) || is_unreachable
         }));
 
-        let mut imports =
-            Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
-        for key in target
-            .keys
-            .iter()
-            .filter(|key| !client.can_sign_with(key.key))
-        {
-            imports.push((client.alias_for(key.key), key.key));
-        }
+        let imports = aliases_to_import(target, &replaced);
 
         // Octez uses one authorized key for all requests, so a wallet that any of the baking keys
         // accepts needs no new one. A threshold key must stay with its one existing baker.
@@ -94,7 +87,7 @@ impl<'a> Change<'a> {
             && !self.imports.is_empty()
         {
             lines.extend(client.backup_command().map(|(line, _)| line));
-            for (name, key) in &self.imports {
+            for AliasImport { name, key } in &self.imports {
                 lines.push(client.command([
                     "import",
                     "secret",
@@ -185,21 +178,46 @@ impl<'a> Change<'a> {
     pub(super) fn describe_backup(&self) -> Option<String> {
         let client = self.target.client;
         let (_, copy) = client.backup_command()?;
-        let content = if self
-            .replaced
-            .iter()
-            .any(|alias| alias.signing_method == SigningMethod::LocalSecret)
-        {
+        let is_secret = |alias: &Alias| alias.signing_method == SigningMethod::LocalSecret;
+        let content = if self.replaced.iter().copied().any(is_secret) {
             "It contains your baker's secret key."
-        } else if client
-            .aliases
-            .iter()
-            .any(|alias| alias.signing_method == SigningMethod::LocalSecret)
-        {
+        } else if client.aliases.iter().any(is_secret) {
             "It contains the same secret keys as the wallet."
         } else {
             "It contains no secret keys."
         };
         Some(format!("The wallet was backed up to {copy}. {content}"))
     }
+}
+
+/// Returns the URL at which the wallet's baker can reach the load balancer, if there is one.
+fn url_for_wallet(target: &Target<'_>, frontend: &Frontend) -> Option<String> {
+    match target.client.bakers.first() {
+        Some(baker) if baker.has_own_network() => frontend.external_url(),
+        Some(_) => Some(frontend.url.clone()),
+        // The wallet could belong to a stopped container.
+        None => frontend
+            .external_url()
+            .or_else(|| Some(frontend.url.clone())),
+    }
+}
+
+fn aliases_to_import(target: &Target<'_>, replaced: &[&Alias]) -> Vec<AliasImport> {
+    let mut imports = Vec::new();
+    for alias in replaced {
+        imports.push(AliasImport {
+            name: alias.name.clone(),
+            key: alias.key,
+        });
+    }
+
+    for key in &target.keys {
+        if !target.client.can_sign_with(key.key) {
+            imports.push(AliasImport {
+                name: target.client.alias_for(key.key),
+                key: key.key,
+            });
+        }
+    }
+    imports
 }

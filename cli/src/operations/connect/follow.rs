@@ -98,24 +98,7 @@ impl Follower<'_> {
             services::start_haproxy(self.machine, &slot)?;
         }
 
-        let responses = nodes::signed_lists(&record).await?;
-        let (servers, outcome) = match trust::decide(&record, &responses) {
-            Ok(list) => {
-                record.cluster_id = Some(list.cluster_id);
-                record.nodes = list.nodes;
-                let servers = servers_for(&record, config.servers()).await;
-                let names = join_with_and(
-                    servers
-                        .iter()
-                        .map(|server| format!("{} ({})", server.name, server.signer)),
-                );
-                (servers, format!("following {names}"))
-            }
-            Err(refusal) => (
-                resolve_again(&record, config.servers()).await,
-                format!("keeping the current nodes: {refusal}"),
-            ),
-        };
+        let (servers, outcome) = follow_node_list(&mut record, config.servers()).await?;
 
         // This file outlives us if we are stopped between saving and reloading.
         let reload_marker = slot.haproxy_file("reload");
@@ -148,6 +131,32 @@ impl Follower<'_> {
     }
 }
 
+/// Updates `record` if a majority of its nodes vouch for a node list. Returns the `server` entries
+/// that should replace the `current` ones, and a description for the log.
+async fn follow_node_list(
+    record: &mut ConnectionRecord,
+    current: Vec<Node>,
+) -> Result<(Vec<Node>, String)> {
+    let responses = nodes::signed_lists(record).await?;
+    Ok(match trust::decide(record, &responses) {
+        Ok(list) => {
+            record.cluster_id = Some(list.cluster_id);
+            record.nodes = list.nodes;
+            let servers = servers_for(record, current).await;
+            let names = join_with_and(
+                servers
+                    .iter()
+                    .map(|server| format!("{} ({})", server.name, server.signer)),
+            );
+            (servers, format!("following {names}"))
+        }
+        Err(refusal) => (
+            resolve_again(record, current).await,
+            format!("keeping the current nodes: {refusal}"),
+        ),
+    })
+}
+
 /// Returns the `server` entries for the recorded nodes. Their order changes only when the nodes do.
 async fn servers_for(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node> {
     let mut servers = join_all(
@@ -173,13 +182,15 @@ async fn servers_for(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node>
 /// Follows DNS changes, but otherwise leaves the entries alone, because the operator may have
 /// repaired them manually.
 async fn resolve_again(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node> {
-    let resolve = async |server: &Node| match record
-        .nodes
-        .iter()
-        .find(|node| node.name == server.name && node.signer.ip().is_none())
-    {
-        Some(node) => addresses::server_for(node, &current).await,
-        None => server.clone(),
+    let resolve = async |server: &Node| {
+        let with_dns_name = record
+            .nodes
+            .iter()
+            .find(|node| node.name == server.name && node.signer.ip().is_none());
+        match with_dns_name {
+            Some(node) => addresses::server_for(node, &current).await,
+            None => server.clone(),
+        }
     };
     join_all(current.iter().map(resolve)).await
 }

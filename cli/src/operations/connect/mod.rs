@@ -31,10 +31,11 @@ use tezos::PublicKeyHash;
 
 use self::plan::Plan;
 use self::target::Target;
+use super::check::baker;
 use super::check::finding::{Finding, LocalCode};
+use super::check::load_balancer::{self, ManagedBy};
 use super::check::ports::{Reachability, firewall_rule};
-use super::check::report::Report;
-use super::check::{baker, load_balancer};
+use super::check::report::{PassedChecks, Report};
 use crate::Result;
 use crate::baker_host::client::{WalletClient, real_path};
 use crate::baker_host::connection::Connection;
@@ -67,21 +68,21 @@ struct Wallets<'a> {
     has_other_bakers: bool,
 }
 
+impl Wallets<'_> {
+    /// Returns the keys for which no baker here will need an old signer. A baker that we don't
+    /// connect could need it for any of them.
+    const fn migrated_keys<'k>(&self, cluster_keys: &'k [PublicKeyHash]) -> &'k [PublicKeyHash] {
+        if self.has_other_bakers || self.is_guess {
+            return &[];
+        }
+        cluster_keys
+    }
+}
+
 impl Connect {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let inventory = collect_inventory(machine);
-        let has_wallet =
-            self.named_wallet(&inventory)?.is_some() || !inventory.clients().is_empty();
-        if inventory.connections.is_empty()
-            && !has_wallet
-            && self.listen.is_none()
-            && machine.has_node()
-        {
-            return Err(ExitError::failed(
-                "this host runs a node, but no baker was found. Run this command on the baker \
-                 host.",
-            ));
-        }
+        self.check_is_baker_host(machine, &inventory)?;
 
         let unreadable = Connection::all(machine).into_iter().find_map(Result::err);
         let Some(node) = &self.node else {
@@ -112,6 +113,20 @@ impl Connect {
         drop(progress);
 
         self.connect(machine, &inventory, &roster).await
+    }
+
+    /// Catches the mistake of running this command on the node that printed it.
+    fn check_is_baker_host(&self, machine: &Machine, inventory: &HostInventory) -> Result<()> {
+        let has_wallet = self.named_wallet(inventory)?.is_some() || !inventory.clients().is_empty();
+        let may_be_baker_host =
+            has_wallet || !inventory.connections.is_empty() || self.listen.is_some();
+        if !may_be_baker_host && machine.has_node() {
+            return Err(ExitError::failed(
+                "this host runs a node, but no baker was found. Run this command on the baker \
+                 host.",
+            ));
+        }
+        Ok(())
     }
 
     /// Repeats `connect` for every cluster that this host remembers.
@@ -152,7 +167,10 @@ impl Connect {
 
         let merge =
             |first: ExitError, next| ExitError::new(first.exit, format!("{first}\n{next}").trim());
-        errors.into_iter().reduce(merge).map_or(Ok(()), Err)
+        match errors.into_iter().reduce(merge) {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Connects this host to one cluster, in three stages.
@@ -204,23 +222,12 @@ impl Connect {
             let local_node = LocalNode::on_baker_host(machine, &keys);
             let signers = old_signer::search(&inventory.programs, &[], &keys, &local_node).await;
 
-            // A baker that we don't connect may still need the old signer, so no key counts as
-            // migrated then.
-            let migrated_keys = if wallets.has_other_bakers || wallets.is_guess {
-                &[]
-            } else {
-                keys.as_slice()
-            };
+            let migrated_keys = wallets.migrated_keys(&keys);
             let plan = Plan::new(&targets?, &frontend, &signers, migrated_keys).await;
             drop(progress);
 
             if wallets.is_guess && !plan.changes.is_empty() {
-                output::danger(
-                    "no baker was found, so this wallet is only a guess, and no signer will be \
-                     disabled. A baker that uses another wallet bypasses Quorate and can double \
-                     sign. In that case, keep it stopped until you have run `quorate connect \
-                     ADDRESS --base-dir DIR` with its wallet.",
-                );
+                warn_about_guessed_wallet();
             }
             plan.apply(self.prompt, &mut report)?;
         }
@@ -275,7 +282,7 @@ impl Connect {
 
         output::note("");
         let mut screen = Screen::new();
-        report.render(&mut screen, true);
+        report.render(&mut screen, PassedChecks::Listed);
         screen.print();
         report.outcome()?;
 
@@ -309,6 +316,15 @@ impl Connect {
         let _progress = Progress::start("Installing HAProxy");
         script::run(&commands)
     }
+}
+
+fn warn_about_guessed_wallet() {
+    output::danger(
+        "no baker was found, so this wallet is only a guess, and no signer will be \
+         disabled. A baker that uses another wallet bypasses Quorate and can double \
+         sign. In that case, keep it stopped until you have run `quorate connect \
+         ADDRESS --base-dir DIR` with its wallet.",
+    );
 }
 
 pub(crate) fn collect_inventory(machine: &Machine) -> HostInventory {
@@ -373,7 +389,10 @@ async fn lost_cluster_error(
         "no node of the cluster behind {url} responds, so specify a running node: quorate connect \
          ADDRESS"
     );
-    if load_balancer::probe(&url, true).await.is_err() {
+    if load_balancer::probe(&url, ManagedBy::Quorate)
+        .await
+        .is_err()
+    {
         message.push('\n');
         message.push_str(&services::how_to_disconnect(&connection.slot, machine));
     }
@@ -474,7 +493,7 @@ async fn earlier_balancer(inventory: &HostInventory, connection: &Connection) ->
     }
 
     let url = format!("http://{DEFAULT_ADDRESS}");
-    load_balancer::probe(&url, false).await.ok()?;
+    load_balancer::probe(&url, ManagedBy::Operator).await.ok()?;
 
     let diagnosis = format!("Quorate also responds at {url}, which was left unchanged");
     Some(

@@ -17,7 +17,7 @@ use status::Severity;
 use status::phrasing::REDUNDANT_BAKERS_ADVICE;
 use tezos::PublicKeyHash;
 
-use super::change::Change;
+use super::change::{AliasImport, Change};
 use super::script;
 use super::target::Target;
 use crate::Result;
@@ -40,7 +40,7 @@ pub(super) struct Plan {
     /// These start the bakers, once the wallets are as they should be.
     starts: Vec<ShellCommand>,
     /// The key that each imported alias must end up with.
-    imported: Vec<(Wallet, String, PublicKeyHash)>,
+    imported: Vec<(Wallet, AliasImport)>,
     /// Each requests a signature the way that a baker does.
     tests: Vec<ShellCommand>,
     manual_steps: Vec<Finding>,
@@ -138,12 +138,9 @@ impl Plan {
             }
 
             self.notes.extend(change.describe_backup());
-            self.imported.extend(
-                change
-                    .imports
-                    .iter()
-                    .map(|(name, key)| (client.wallet.clone(), name.clone(), *key)),
-            );
+            for import in &change.imports {
+                self.imported.push((client.wallet.clone(), import.clone()));
+            }
             self.starts.extend(BTreeSet::from_iter(
                 client
                     .running_bakers()
@@ -180,12 +177,12 @@ impl Plan {
 
     /// Checks that each alias has kept its address. Octez stores whichever public key a node sends.
     fn check_imports(&self) -> Result<()> {
-        for (wallet, name, key) in &self.imported {
+        for (wallet, AliasImport { name, key }) in &self.imported {
             let aliases = wallet.aliases().unwrap_or_default();
-            if !aliases
+            let is_intact = aliases
                 .iter()
-                .any(|alias| alias.name == *name && alias.key == *key)
-            {
+                .any(|alias| alias.name == *name && alias.key == *key);
+            if !is_intact {
                 return Err(ExitError::failed(format!(
                     "{name:?} in {} is no longer {key}, so no baker was started.\n\
                      A node, or something on the network path to it, returned a different key. \

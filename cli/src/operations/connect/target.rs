@@ -60,33 +60,27 @@ pub(super) fn assign_keys<'a>(
     let can_add_unasked = roster.sole_non_companion_key().is_some_and(|key| {
         user_count(key.key) > 0 || !key.is_baking() || !key.authorized_keys.is_empty()
     });
-    let missing = Vec::from_iter(
-        keys.iter()
-            .copied()
-            .filter(|key| user_count(*key) == 0 && (can_add_unasked || named.contains(key))),
-    );
+    let mut missing = keys.clone();
+    missing.retain(|key| user_count(*key) == 0);
+    if !can_add_unasked {
+        missing.retain(|key| named.contains(key));
+    }
 
     // An ambiguous choice of baker is an error only if we must give it a key.
+    let must_add_key = uses_no_key || missing.iter().any(|key| named.contains(key));
     let only_baker = match WalletClient::only_baker(clients) {
-        Err(error) if uses_no_key || missing.iter().any(|key| named.contains(key)) => {
-            return Err(error);
-        }
+        Err(error) if must_add_key => return Err(error),
         found => found.ok(),
     };
     if uses_no_key && missing.is_empty() {
-        let message = format!(
-            "no baker on this host uses {}.\n\
-             Add `--key KEY` for each key that this baker should use. If another baker already \
-             uses that key, read two-bakers.md first.",
-            join_with_and(&keys)
-        );
-        return Err(ExitError::new(Exit::Config, message));
+        return Err(no_key_in_use(&keys));
     }
 
     let target = |client: &'a WalletClient<'a>| {
         let is_only_baker = only_baker.is_some_and(|baker| baker.wallet == client.wallet);
         let is_wanted = |key: &&RosterKey| {
-            client.has_or_needs_key(key.key) || is_only_baker && missing.contains(&key.key)
+            let is_added = is_only_baker && missing.contains(&key.key);
+            client.has_or_needs_key(key.key) || is_added
         };
         let keys = Vec::from_iter(roster.keys.iter().filter(is_wanted));
         let has_other_local_baker = keys.iter().any(|key| user_count(key.key) > 1);
@@ -103,6 +97,16 @@ pub(super) fn assign_keys<'a>(
         .map(target)
         .filter(|target| !target.keys.is_empty())
         .collect())
+}
+
+fn no_key_in_use(keys: &[PublicKeyHash]) -> ExitError {
+    let message = format!(
+        "no baker on this host uses {}.\n\
+         Add `--key KEY` for each key that this baker should use. If another baker already \
+         uses that key, read two-bakers.md first.",
+        join_with_and(keys)
+    );
+    ExitError::new(Exit::Config, message)
 }
 
 impl Target<'_> {

@@ -146,7 +146,7 @@ impl Invite {
         }
         confirm_stranding(status, &replaces, self.prompt)?;
 
-        let (keys, _) = enrolled::enabled(machine).await?;
+        let keys = enrolled::enabled(machine).await?;
         // A confirmation lists the keys that the new nodes may receive. `--yes` gives it in
         // advance.
         let confirmed = self.prompt.assumes_yes().then_some(keys);
@@ -287,7 +287,7 @@ async fn confirm(
     invitation: Invitation,
     command: &str,
 ) -> Result<()> {
-    let (keys, _) = enrolled::enabled(machine).await?;
+    let keys = enrolled::enabled(machine).await?;
     let access = describe_access(machine, status, &keys).await?;
     let replaced = join_with_and(
         replaced_nodes(status, &invitation)

@@ -56,7 +56,7 @@ pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Resul
     }
 
     let name = status.own_name();
-    let (keys, _) = enrolled::enabled(machine).await?;
+    let keys = enrolled::enabled(machine).await?;
     let peers: Vec<_> = status
         .nodes
         .iter()

@@ -68,7 +68,7 @@ pub(crate) async fn apply(
         .filter(|declared| declared.enabled)
         .map(|declared| declared.enrollment.public_key.hash())
         .collect();
-    check::print_missing(&node, &enabled).await;
+    check::report_readiness(&node, &enabled).await;
     Ok(())
 }
 

@@ -36,11 +36,6 @@ pub(crate) enum Readiness {
     NeedsAttention,
 }
 
-/// Like `report_readiness`, but returns `true` if there is nothing to fix.
-pub(crate) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) -> bool {
-    report_readiness(node, keys).await == Readiness::Ready
-}
-
 /// Prints the nodes that cannot sign with these keys yet, and how to fix them.
 ///
 /// This follows a command that has succeeded, so a failure of the check is only a warning.

@@ -1,7 +1,6 @@
 //! Looks up the enabled keys, and when they start signing.
 
 use node::octez_node::OctezNode;
-use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
 use crate::Result;
@@ -11,16 +10,21 @@ use crate::ui::Progress;
 /// A level takes six seconds on Mainnet.
 const LEVELS_PER_MINUTE: u32 = 10;
 
-/// Returns the enabled keys, and their roles.
-pub(crate) async fn enabled(machine: &Machine) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>)> {
+pub(crate) async fn enabled(machine: &Machine) -> Result<Vec<PublicKeyHash>> {
     let _progress = Progress::start("Waiting for a quorum to confirm the enrolled keys");
     let export = machine.admin_client()?.watermarks().await?;
     Ok(export
         .keys
         .into_iter()
         .filter(|key| key.enrolled.enabled)
-        .map(|key| (key.public_key_hash, key.enrolled.policy.role))
-        .unzip())
+        .map(|key| key.public_key_hash)
+        .collect())
+}
+
+pub(crate) struct SigningStart {
+    pub(crate) level: u32,
+    /// Rounded to the nearest minute.
+    pub(crate) minutes_left: u32,
 }
 
 /// Returns the level from which all of these keys sign, and roughly how many minutes away it is.
@@ -29,7 +33,7 @@ pub(crate) async fn first_level(
     machine: &Machine,
     octez_node: &OctezNode,
     keys: &[PublicKeyHash],
-) -> Option<(u32, u32)> {
+) -> Option<SigningStart> {
     let _progress = Progress::start("Reading the chain head from octez-node");
     let (chain, head) = octez_node.head().await.ok()?;
     let reports = machine.admin_client().ok()?.keys().await.ok()?;
@@ -45,6 +49,9 @@ pub(crate) async fn first_level(
     }
 
     let levels_left = first.saturating_sub(head.get());
-    let minutes = levels_left.saturating_add(LEVELS_PER_MINUTE / 2) / LEVELS_PER_MINUTE;
-    Some((first, minutes))
+    let minutes_left = levels_left.saturating_add(LEVELS_PER_MINUTE / 2) / LEVELS_PER_MINUTE;
+    Some(SigningStart {
+        level: first,
+        minutes_left,
+    })
 }

@@ -38,7 +38,7 @@ impl Generate {
             path.display(),
             public_key.hash()
         );
-        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(note))
+        Ok(StoredKey::in_file(public_key, path).with_note(note))
     }
 
     fn generate_in_hsm(&self, config: &Config, source: &TokenSource) -> Result<StoredSecrets> {

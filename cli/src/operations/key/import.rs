@@ -1,10 +1,13 @@
 //! Imports a secret key into a key file or an HSM, or this node's shares into key files.
+//!
+//! The input is either a *full key*, which is an ordinary secret key, or shares of threshold keys.
+//! Importing only stores the secret on this node. The cluster signs with it once it is enrolled.
 
 use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, TokenSource};
 use node::exit::ExitError;
 use node::keys::share_file::{Locked, ShareFile};
-use tezos::SecretKey;
+use tezos::{PublicKeyHash, SecretKey};
 
 use super::key_files::KeyFiles;
 use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists, facts_or_empty};
@@ -16,8 +19,10 @@ use crate::Result;
 
 pub(crate) struct Import {
     pub(crate) input: SecretInput,
+    /// Stores shares, and refuses the full key of a threshold key, which must stay offline.
     pub(crate) share_import: ShareImport,
     pub(crate) keystore: KeystoreNumber,
+    /// The values of `--label` and `--id`.
     pub(crate) name_in_hsm: KeyName,
 }
 
@@ -30,14 +35,18 @@ impl Import {
 
         let has_hsm_options = !self.name_in_hsm.is_empty();
         let files = KeyFiles::new(keystore, has_hsm_options)?;
+
+        // Try the keystore's password on an encrypted input, which may be one of its own key files.
         match self.input.read(Some(files.password))? {
             Input::FullKey(secret) => self.import_into_key_file(config, &files, &secret),
             Input::Shares(shares) => self.import_shares(config, &files, shares),
         }
     }
 
+    /// Accepts only a full key. To protect a share with an HSM, there is `quorate key seal`.
     fn import_into_hsm(&self, config: &Config, source: &TokenSource) -> Result<StoredSecrets> {
-        let Input::FullKey(secret) = self.input.read(None)? else {
+        let keystore_password = None;
+        let Input::FullKey(secret) = self.input.read(keystore_password)? else {
             return Err(ExitError::failed(UNEXPECTED_SHARE));
         };
         self.share_import
@@ -60,27 +69,13 @@ impl Import {
             .check_full_key_is_allowed(config, secret)?;
         let path = files.write(secret)?;
 
-        let key = secret.public_key().hash();
-        let is_enrolled = facts_or_empty(config)?
-            .nodes
-            .iter()
-            .any(|node| node.can_sign.contains_key(&key));
-        let next_step = if is_enrolled {
-            "The key is already enrolled. To copy it to nodes that lack it, run `quorate key \
-             send`."
-                .to_owned()
-        } else {
-            format!(
-                "Import it on the other nodes too, then run `quorate key enroll {key}`. If the \
-                 key comes from a lost cluster, run `quorate cluster recover` instead."
-            )
-        };
-
+        let next_step = next_step_for_key_file(config, secret.public_key().hash())?;
         let note = format!("Saved the secret key to {}. {next_step}", path.display());
-        Ok(StoredKey::new(secret.public_key(), Some(path), &KeyName::default()).with_note(note))
+        Ok(StoredKey::in_file(secret.public_key(), path).with_note(note))
     }
 
-    /// Re-encrypts each share with the keystore's password.
+    /// A share arrives under the password that `quorate key split` generated. The node knows only
+    /// its keystore's password, so each share is re-encrypted with that.
     fn import_shares(
         &self,
         config: &Config,
@@ -88,13 +83,36 @@ impl Import {
         shares: Vec<ShareFile>,
     ) -> Result<StoredSecrets> {
         check_dir_exists(files.dir)?;
+
+        let reencrypt = |share: &ShareFile| -> Result<Locked> {
+            let secret = self.input.decrypt_share(share, Some(files.password))?;
+            let password = files.password.read()?;
+            let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+            Ok(Locked::Encrypted(encrypted))
+        };
+        let source = self.input.file();
         self.share_import
-            .store(config, files.dir, shares, self.input.file(), |share| {
-                let secret = self.input.decrypt_share(share, Some(files.password))?;
-                secret
-                    .encrypt(files.password.read()?.as_bytes())
-                    .map(Locked::Encrypted)
-                    .map_err(ExitError::io)
-            })
+            .store(config, files.dir, shares, source, reencrypt)
     }
+}
+
+/// Tells the operator how to continue. If the node is stopped, the key counts as a new one.
+fn next_step_for_key_file(config: &Config, key: PublicKeyHash) -> Result<String> {
+    // `can_sign` has an entry for every enabled key, even on a node that lacks its secret.
+    let facts = facts_or_empty(config)?;
+    let is_enabled = facts
+        .nodes
+        .iter()
+        .any(|node| node.can_sign.contains_key(&key));
+    if is_enabled {
+        return Ok(String::from(
+            "The key is already enrolled. To copy it to nodes that lack it, run `quorate key \
+             send`.",
+        ));
+    }
+
+    Ok(format!(
+        "Import it on the other nodes too, then run `quorate key enroll {key}`. If the key comes \
+         from a lost cluster, run `quorate cluster recover` instead."
+    ))
 }

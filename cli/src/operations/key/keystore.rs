@@ -34,19 +34,19 @@ pub(crate) struct KeystoreNumber(pub(crate) usize);
 
 impl KeystoreNumber {
     pub(crate) fn find<'a>(&self, config: &'a Config) -> Result<&'a KeystoreConfig> {
-        self.0
-            .checked_sub(1)
-            .and_then(|index| config.keystores.get(index))
-            .ok_or_else(|| {
-                ExitError::new(
-                    Exit::Config,
-                    format!(
-                        "the configuration has no [[keystore]] number {}; add it, or choose \
-                         another one with `--keystore`",
-                        self.0
-                    ),
-                )
-            })
+        let Self(number) = self;
+        let index = number.checked_sub(1);
+        if let Some(keystore) = index.and_then(|index| config.keystores.get(index)) {
+            return Ok(keystore);
+        }
+
+        Err(ExitError::new(
+            Exit::Config,
+            format!(
+                "the configuration has no [[keystore]] number {number}; add it, or choose another \
+                 one with `--keystore`"
+            ),
+        ))
     }
 
     /// Returns the keystore, which must be an HSM.
@@ -100,6 +100,10 @@ impl StoredKey {
             id: name.id.as_ref().map(hex::encode),
             label: name.label.clone(),
         }
+    }
+
+    pub(super) fn in_file(public_key: &PublicKey, file: PathBuf) -> Self {
+        Self::new(public_key, Some(file), &KeyName::default())
     }
 
     pub(crate) fn with_note(self, note: String) -> StoredSecrets {

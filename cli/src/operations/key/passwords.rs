@@ -76,6 +76,12 @@ impl Passwords {
         })
     }
 
+    /// Like [`Self::open`], for a command that has no `--ask-password`.
+    pub(crate) fn from_file(password_file: Option<PathBuf>) -> Result<Self> {
+        let ask_password = false;
+        Self::open(password_file, ask_password)
+    }
+
     /// Consumes the password file and returns its passwords. Later calls return none.
     pub(crate) fn read(&self) -> Result<Vec<Password>> {
         let file = self.file.take();
@@ -134,19 +140,7 @@ impl Passwords {
             return Err(password_required(keystore_password.as_ref(), kind));
         }
 
-        let noun = kind.noun();
-        for _ in 0..PROMPT_ATTEMPTS {
-            let typed = prompt::password(&format!("Password for {noun}: "))?;
-            if let Some(secret) = try_password(encrypted, &typed, kind)? {
-                known.push(typed);
-                return Ok(secret);
-            }
-            output::paragraph(&describe_wrong_password(&typed, kind));
-        }
-        Err(ExitError::new(
-            Exit::Password,
-            format!("too many wrong passwords for {noun}; run the command again to retry"),
-        ))
+        decrypt_with_prompt(encrypted, kind, &mut known)
     }
 
     fn read_keystore_password(&self, source: Option<&PasswordSource>) -> Result<Option<Password>> {
@@ -164,6 +158,27 @@ impl Passwords {
         }
         Ok(Some(source.read()?))
     }
+}
+
+/// Prompts for the password, and adds it to `known` if it is correct.
+fn decrypt_with_prompt(
+    encrypted: &EncryptedSecretKey,
+    kind: SecretKind,
+    known: &mut Vec<Password>,
+) -> Result<SecretKey> {
+    let noun = kind.noun();
+    for _ in 0..PROMPT_ATTEMPTS {
+        let typed = prompt::password(&format!("Password for {noun}: "))?;
+        if let Some(secret) = try_password(encrypted, &typed, kind)? {
+            known.push(typed);
+            return Ok(secret);
+        }
+        output::paragraph(&describe_wrong_password(&typed, kind));
+    }
+    Err(ExitError::new(
+        Exit::Password,
+        format!("too many wrong passwords for {noun}; run the command again to retry"),
+    ))
 }
 
 /// Returns `None` if the password is wrong.
@@ -224,8 +239,10 @@ fn describe_wrong_password(password: &Password, kind: SecretKind) -> String {
         .iter()
         .filter(|byte| **byte == b'-')
         .count();
+    // A share's password is always generated, whereas a full key's may have been chosen.
+    let looks_generated = dashes >= 2;
     let should_be_generated =
-        kind == SecretKind::Share || (kind == SecretKind::FullKey && dashes >= 2);
+        kind == SecretKind::Share || (kind == SecretKind::FullKey && looks_generated);
 
     let message = format!("wrong password for {}", kind.noun());
     match parse_generated(password) {

@@ -6,12 +6,12 @@
 
 use std::path::Path;
 
+use hsm::HsmErrorKind;
 use hsm::parent::Ceremony;
-use hsm::{HsmErrorKind, KeyName};
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::keys::sealed::{self, Sealed};
-use node::keys::share_file::{self, Locked};
+use node::keys::share_file::{self, Locked, ShareFile};
 use tezos::SecretKey;
 
 use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists};
@@ -51,16 +51,21 @@ impl Seal {
         };
         check_dir_exists(dir)?;
 
-        let secret = match self.input.read(None)? {
+        // A sealed keystore has no password that could decrypt the input.
+        let keystore_password = None;
+        let secret = match self.input.read(keystore_password)? {
             Input::FullKey(secret) => secret,
             Input::Shares(shares) => {
-                return self.share_import.store(config, dir, shares, None, |share| {
-                    let secret = self.input.decrypt_share(share, None)?;
-                    with_token(config, source, async |token| {
+                let seal_share = |share: &ShareFile| -> Result<Locked> {
+                    let secret = self.input.decrypt_share(share, keystore_password)?;
+                    let sealed = with_token(config, source, async |token| {
                         seal(dir, token, sealing_key, &secret).await
-                    })
-                    .map(Locked::Sealed)
-                });
+                    })?;
+                    Ok(Locked::Sealed(sealed))
+                };
+                return self
+                    .share_import
+                    .store(config, dir, shares, None, seal_share);
             }
         };
 
@@ -77,7 +82,7 @@ impl Seal {
              too, then run `quorate key enroll`.",
             path.display()
         );
-        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(note))
+        Ok(StoredKey::in_file(public_key, path).with_note(note))
     }
 }
 

@@ -154,8 +154,7 @@ impl SecretInput {
         }
 
         output::paragraph(&format!("Reading the {name} key."));
-        let ask_password = false;
-        let passwords = Passwords::open(password_file.map(Path::to_owned), ask_password)?;
+        let passwords = Passwords::from_file(password_file.map(Path::to_owned))?;
         let input = Self::open(None, Some(name.to_owned()), passwords)?;
         input.parse_key(text, None).map(Some)
     }
@@ -229,10 +228,9 @@ impl SecretInput {
 
 /// Returns the share files in a directory. If there are none, assumes that it is an Octez wallet.
 fn secret_files_in(dir: &Path) -> Vec<PathBuf> {
-    let mut shares: Vec<_> = fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
+    let entries = fs::read_dir(dir).into_iter().flatten();
+    let mut shares: Vec<_> = entries
+        .filter_map(io::Result::ok)
         .map(|entry| entry.path())
         .filter(|path| {
             path.extension()
@@ -263,8 +261,7 @@ fn decrypt_expected(
     let secret = match secret {
         Secret::Plain(secret) => secret,
         Secret::Encrypted(encrypted) => {
-            let ask_password = false;
-            let passwords = Passwords::open(password_file.map(Path::to_owned), ask_password)?;
+            let passwords = Passwords::from_file(password_file.map(Path::to_owned))?;
             passwords.decrypt(&encrypted, None, SecretKind::Key)?
         }
     };

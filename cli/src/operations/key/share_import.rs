@@ -9,7 +9,6 @@
 
 use std::path::{Path, PathBuf};
 
-use hsm::KeyName;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
@@ -74,7 +73,7 @@ impl ShareImport {
                 share.holder,
                 path.display()
             );
-            let key = StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default());
+            let key = StoredKey::in_file(share.sharing.public_key(), path);
             stored.keys.push((key, note));
         }
         let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();

@@ -118,14 +118,7 @@ impl<'a> ShareDistribution<'a> {
             .last()
             .is_some_and(|share| share.id == newest.id && share.holder == node);
         if !is_current {
-            let peer = self
-                .nodes
-                .keys()
-                .find(|id| **id != node && self.has_share_from(**id, newest));
-            let peer = match peer {
-                Some(id) => names.get(*id),
-                None => "another node".to_owned(),
-            };
+            let peer = self.name_of_peer_with_newest_split(node, names);
             return Some(format!(
                 "needs its share of the newest split, which {peer} already uses; run `quorate key \
                  import --file DIR/node-{node}` on {name}"
@@ -139,11 +132,11 @@ impl<'a> ShareDistribution<'a> {
         }
 
         // Don't suggest deleting anything while another node is still waiting for its share.
-        if !newest
+        let is_fully_distributed = newest
             .holders
             .iter()
-            .all(|id| self.has_share_from(*id, newest))
-        {
+            .all(|id| self.has_share_from(*id, newest));
+        if !is_fully_distributed {
             return None;
         }
         if held_shares.has_whole_key {
@@ -162,6 +155,17 @@ impl<'a> ShareDistribution<'a> {
                  reachable"
                 .to_owned(),
         })
+    }
+
+    fn name_of_peer_with_newest_split(&self, node: NodeId, names: &NodeNames) -> String {
+        let peer = self
+            .nodes
+            .keys()
+            .find(|id| **id != node && self.has_share_from(**id, self.newest));
+        match peer {
+            Some(id) => names.get(*id),
+            None => "another node".to_owned(),
+        }
     }
 
     fn split_advice(&self) -> String {

@@ -98,8 +98,7 @@ impl Split {
         check_empty(&self.out)?;
         self.check_full_key_file()?;
 
-        let ask_password = false;
-        let passwords = Passwords::open(self.password_file.clone(), ask_password)?;
+        let passwords = Passwords::from_file(self.password_file.clone())?;
         let input = SecretInput::open(self.key_file.clone(), self.name.clone(), passwords)?;
         let (keys, source) = self.read_or_generate_keys(&input)?;
 
@@ -223,14 +222,14 @@ impl Split {
     }
 
     fn number_after(&self, previous: u64) -> u64 {
-        previous
-            .saturating_add(1)
-            .max(self.number.unwrap_or_default().into())
+        let requested_minimum = u64::from(self.number.unwrap_or_default());
+        previous.saturating_add(1).max(requested_minimum)
     }
 
     fn threshold(&self) -> usize {
-        self.threshold
-            .unwrap_or_else(|| self.nodes.len().div_ceil(2))
+        // `check_nodes` accepts only an odd number of nodes.
+        let majority = self.nodes.len().div_ceil(2);
+        self.threshold.unwrap_or(majority)
     }
 
     fn check_nodes(&self) -> Result<()> {

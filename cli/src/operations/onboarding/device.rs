@@ -60,7 +60,7 @@ impl SignerChoice {
         prompt: Prompt,
     ) -> Result<()> {
         let status = machine.status().await?;
-        let (mut keys, _) = enrolled::enabled(machine).await?;
+        let mut keys = enrolled::enabled(machine).await?;
 
         // If no node reports a device, those that had one may be lost, so we try every key.
         if keys.iter().any(|key| status.is_in_device(key)) {

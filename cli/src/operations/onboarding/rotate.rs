@@ -72,14 +72,7 @@ impl Rotate {
             Baker::choose(&octez_node, self.baker.or(machine.config()?.baker), None).await?;
         let manager = baker.address;
 
-        let new_keys = if self.generate {
-            // Fail before asking any more questions if the keys could not be saved.
-            self.unused_path()?;
-            self.warn_if_on_own_disk(&machine.config()?.data_dir);
-            generate_keys()?
-        } else {
-            self.read_keys()?
-        };
+        let new_keys = self.read_or_generate_keys(machine)?;
         let reports = machine.admin_client()?.keys().await?;
         if let Some(reason) = objection(&new_keys, &baker, &reports) {
             return Err(ExitError::new(
@@ -128,6 +121,17 @@ impl Rotate {
             .map_err(with_resume_advice)
     }
 
+    fn read_or_generate_keys(&self, machine: &Machine) -> Result<Vec<NewKey>> {
+        if !self.generate {
+            return self.read_keys();
+        }
+
+        // Fail before asking any more questions if the keys could not be saved.
+        self.unused_path()?;
+        self.warn_if_on_own_disk(&machine.config()?.data_dir);
+        generate_keys()
+    }
+
     fn confirm(&self, keys: &[&NewKey]) -> Result<()> {
         let names = keys
             .iter()
@@ -172,8 +176,7 @@ impl Rotate {
 
     /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
     fn save_keys(&self, keys: &[NewKey]) -> Result<()> {
-        let ask_password = false;
-        let passwords = Passwords::open(self.password_file.clone(), ask_password)?;
+        let passwords = Passwords::from_file(self.password_file.clone())?;
         let password = chosen_password::read(&passwords, Purpose::NewKeys)?;
         let mut entries = Vec::new();
         for NewKey { name, secret, .. } in keys {

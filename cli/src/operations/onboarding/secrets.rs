@@ -42,9 +42,7 @@ impl KeySources {
     /// operator skips are removed from `baker`.
     ///
     /// The sources that need no question come first: `--signer`, the node's own keystores, and then
-    /// `--secret-key-file`. A resumed run therefore never asks for a key that it has stored. Files
-    /// that lack a key are an error only if it is active, because the baker can work without the
-    /// others for now.
+    /// `--secret-key-file`. A resumed run therefore never asks for a key that it has stored.
     pub(crate) async fn store(
         &self,
         machine: &Machine,
@@ -60,17 +58,7 @@ impl KeySources {
         let wanted = wanted_keys(baker, backup_keys);
         let hashes: Vec<_> = wanted.iter().map(|(hash, _)| *hash).collect();
 
-        match &self.signer {
-            Some(SignerChoice::Upstream(address)) => {
-                device::connect(machine, address, &hashes, prompt).await?
-            }
-            Some(SignerChoice::VotingOnly) if !hashes.is_empty() => {
-                return Err(ExitError::failed(
-                    "a voting-only node cannot add keys. Run this on a machine with a device.",
-                ));
-            }
-            Some(SignerChoice::VotingOnly) | None => {}
-        }
+        self.connect_signer(machine, &hashes, prompt).await?;
 
         for (index, (hash, need)) in wanted.into_iter().enumerate() {
             let is_loaded = try_load(machine, hash).await?;
@@ -78,23 +66,9 @@ impl KeySources {
                 continue;
             }
 
-            // Take the first match, or else the last file's error.
-            let found = files
-                .iter()
-                .map(|text| self.find(text, None, hash))
-                .reduce(Result::or);
-            match found {
-                Some(Ok(secret)) => {
-                    import(machine, &secret)?;
-                    continue;
-                }
-                Some(Err(error)) if need == Need::Active => {
-                    return Err(ExitError::new(
-                        error.exit,
-                        format!("--secret-key-file: {error}"),
-                    ));
-                }
-                Some(Err(_)) | None => {}
+            if let Some(secret) = self.find_in_files(&files, hash, need)? {
+                import(machine, &secret)?;
+                continue;
             }
 
             let is_skipped = offer_to_skip(hash, need)?;
@@ -115,6 +89,50 @@ impl KeySources {
             self.ask(machine, hash, remaining, &label).await?;
         }
         Ok(())
+    }
+
+    /// Applies `--signer`, if it was given.
+    async fn connect_signer(
+        &self,
+        machine: &Machine,
+        keys: &[PublicKeyHash],
+        prompt: Prompt,
+    ) -> Result<()> {
+        match &self.signer {
+            Some(SignerChoice::Upstream(address)) => {
+                device::connect(machine, address, keys, prompt).await?
+            }
+            Some(SignerChoice::VotingOnly) if !keys.is_empty() => {
+                return Err(ExitError::failed(
+                    "a voting-only node cannot add keys. Run this on a machine with a device.",
+                ));
+            }
+            Some(SignerChoice::VotingOnly) | None => {}
+        }
+        Ok(())
+    }
+
+    /// Searches the contents of each `--secret-key-file`. Files that lack the key are an error only
+    /// if it is active, because the baker can work without the other keys for now.
+    fn find_in_files(
+        &self,
+        files: &[Zeroizing<String>],
+        key: PublicKeyHash,
+        need: Need,
+    ) -> Result<Option<SecretKey>> {
+        // Take the first match, or else the last file's error.
+        let found = files
+            .iter()
+            .map(|text| self.find(text, None, key))
+            .reduce(Result::or);
+        match found {
+            Some(Ok(secret)) => Ok(Some(secret)),
+            Some(Err(error)) if need == Need::Active => Err(ExitError::new(
+                error.exit,
+                format!("--secret-key-file: {error}"),
+            )),
+            Some(Err(_)) | None => Ok(None),
+        }
     }
 
     fn find(&self, text: &str, alias: Option<&str>, key: PublicKeyHash) -> Result<SecretKey> {

@@ -33,7 +33,7 @@ pub(crate) async fn send(
 ) -> Result<()> {
     let node = machine.admin_client()?;
     let status = machine.status().await?;
-    let (enabled, _) = enrolled::enabled(machine).await?;
+    let enabled = enrolled::enabled(machine).await?;
     let Plan {
         recipients,
         keys,

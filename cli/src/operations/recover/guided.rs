@@ -263,7 +263,7 @@ async fn finish(
     recovery_files::archive(machine)?;
 
     output::note("");
-    let (keys, _) = enrolled::enabled(machine).await?;
+    let keys = enrolled::enabled(machine).await?;
     next_steps::finish_enrollment(machine, octez_node, &keys).await?;
 
     // In a terminal, the command now waits for two more machines, and the operator may never see it

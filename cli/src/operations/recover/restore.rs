@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use node::admin::check_no_token_has;
+use node::admin::{KeyReports, check_no_token_has};
 use node::config::Config;
 use node::exit::ExitError;
 use raft_store::replica::system_clock;
@@ -14,6 +14,7 @@ use rules::command::{Enrollment, OperatorCommand};
 use rules::state::{Chains, SignatureMode};
 use status::Status;
 use status::phrasing::duration;
+use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::threshold;
 use crate::Result;
@@ -35,34 +36,11 @@ pub(super) async fn restore(
     let reports = node.keys().await?;
     let mut enrollments = old.enrollments(first_levels.clone())?;
     for enrollment in &mut enrollments {
-        match enrollment.policy.signatures {
-            // A recovery must not wait for an upgrade.
-            SignatureMode::Auto if !reports.auto_signatures_available => {
-                enrollment.policy.signatures = SignatureMode::Recorded;
-            }
-            // This mode is unsafe if a new node has the key in an HSM, whose signatures can vary.
-            SignatureMode::Deterministic => {
-                let hash = enrollment.public_key.hash();
-                let statuses = node.key_status(&[hash]).await?;
-                let cluster = node.status().await?;
-                check_no_token_has(hash, &statuses, |id| cluster.node_name(id))
-                    .map_err(ExitError::failed)?;
-            }
-            SignatureMode::Auto | SignatureMode::Recorded => {}
-        }
+        prepare_signature_mode(node, &reports, enrollment).await?;
     }
 
-    // A key that is already enabled here isn't enrolled again, so its watermarks must be raised
-    // separately. They are committed with the first `LostCluster` command below.
-    let mut signed = Vec::new();
-    for hash in old.keys.keys().copied() {
-        if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
-            first_levels.check_enrolled_key(hash, &key.policy.chains)?;
-            for (chain, level) in old.watermarks(hash, &key.policy.chains, &first_levels.heads) {
-                signed.push((hash, chain, level));
-            }
-        }
-    }
+    // These are committed with the first `LostCluster` command below.
+    let mut signed = watermarks_for_enabled_keys(old, &reports, &first_levels)?;
     threshold::restore_records(config, node, old).await?;
 
     // The new nodes must look for the old ones before they sign. This can't be undone, so no check
@@ -96,6 +74,49 @@ pub(super) async fn restore(
             .await?;
     }
     Ok(results)
+}
+
+/// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.
+async fn prepare_signature_mode(
+    node: &AdminClient,
+    reports: &KeyReports,
+    enrollment: &mut Enrollment,
+) -> Result<()> {
+    match enrollment.policy.signatures {
+        // A recovery must not wait for an upgrade.
+        SignatureMode::Auto if !reports.auto_signatures_available => {
+            enrollment.policy.signatures = SignatureMode::Recorded;
+        }
+        // This mode is unsafe if a new node has the key in an HSM, whose signatures can vary.
+        SignatureMode::Deterministic => {
+            let hash = enrollment.public_key.hash();
+            let statuses = node.key_status(&[hash]).await?;
+            let cluster = node.status().await?;
+            check_no_token_has(hash, &statuses, |id| cluster.node_name(id))
+                .map_err(ExitError::failed)?;
+        }
+        SignatureMode::Auto | SignatureMode::Recorded => {}
+    }
+    Ok(())
+}
+
+/// A key that is already enabled here isn't enrolled again, so its watermarks must be raised
+/// separately. Returns the level to raise them to on each chain.
+fn watermarks_for_enabled_keys(
+    old: &OldCluster,
+    reports: &KeyReports,
+    first_levels: &FirstLevels,
+) -> Result<Vec<(PublicKeyHash, ChainId, Level)>> {
+    let mut signed = Vec::new();
+    for hash in old.keys.keys().copied() {
+        if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
+            first_levels.check_enrolled_key(hash, &key.policy.chains)?;
+            for (chain, level) in old.watermarks(hash, &key.policy.chains, &first_levels.heads) {
+                signed.push((hash, chain, level));
+            }
+        }
+    }
+    Ok(signed)
 }
 
 /// Checks that the node is in a cluster other than the lost one and its predecessors.

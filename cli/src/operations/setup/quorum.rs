@@ -113,7 +113,10 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
         let question = format!("Current address of {}", peer.name);
         let current = peer.address.without_default_port().to_owned();
         let probe = async |typed: &str| probe(typed, peer, status).await;
-        let (address, is_running) = prompt::ask(&question, Some(current), "--yes", probe).await?;
+        let ProbedAddress {
+            address,
+            is_running,
+        } = prompt::ask(&question, Some(current), "--yes", probe).await?;
 
         if address != peer.address {
             node.set_address(&AddressRequest {
@@ -141,8 +144,14 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
     Ok(has_new_address)
 }
 
-/// Parses a typed address, and returns it along with whether the peer is responding there.
-async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Address, bool)> {
+struct ProbedAddress {
+    address: Address,
+    /// Whether the peer is responding there.
+    is_running: bool,
+}
+
+/// Parses a typed address, and looks for the peer there.
+async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<ProbedAddress> {
     let address =
         Address::parse_user_input(typed, peer.address.port()).map_err(ExitError::failed)?;
     if !address.is_specific() {
@@ -154,7 +163,10 @@ async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Addre
     let found = with_progress("Looking for the node", fetch_fingerprint(&address)).await;
     let is_running = found == Some(peer.fingerprint);
     if is_running || found.is_none() || address == peer.address {
-        return Ok((address, is_running));
+        return Ok(ProbedAddress {
+            address,
+            is_running,
+        });
     }
 
     let occupant = status
