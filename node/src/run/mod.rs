@@ -260,7 +260,9 @@ fn create_observer(
     metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
 
     let log_level_error = config.log.level.clone().err();
-    observer.faults.set_setting_error("log.level", log_level_error);
+    observer
+        .faults
+        .set_setting_error("log.level", log_level_error);
     observer
 }
 

@@ -26,6 +26,9 @@ use crate::local::old_signer::active_signers;
 use crate::local::wallets::Wallet;
 use crate::ui::{Progress, Prompt, output};
 
+/// How many ports to try, starting at the default one.
+const DEFAULT_PORT_COUNT: usize = 20;
+
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
     machine: &Machine,
@@ -142,7 +145,7 @@ pub(super) async fn start(
 }
 
 /// What has become of the cluster behind an existing load balancer.
-enum OldCluster {
+enum OldClusterState {
     /// It has a quorum and keys on nodes of its own, so only a cluster with all of those keys may
     /// take its load balancer.
     Running,
@@ -157,8 +160,8 @@ async fn candidate(inventory: &HostInventory, old: &Connection, new: &ClusterPro
     Candidate {
         cluster,
         listen: old.record.listen,
-        is_running: matches!(state, OldCluster::Running),
-        is_unused: matches!(state, OldCluster::Unused),
+        is_running: matches!(state, OldClusterState::Running),
+        is_unused: matches!(state, OldClusterState::Unused),
     }
 }
 
@@ -168,7 +171,7 @@ async fn inspect(
     inventory: &HostInventory,
     old: &Connection,
     new: &ClusterProfile,
-) -> (OldCluster, ClusterProfile) {
+) -> (OldClusterState, ClusterProfile) {
     // Ask only at the addresses that the new cluster hasn't taken over.
     let mut remaining = old.record.clone();
     remaining
@@ -188,7 +191,7 @@ async fn inspect(
                 chains: live.chains,
                 ..old.profile()
             };
-            return (OldCluster::Running, cluster);
+            return (OldClusterState::Running, cluster);
         }
     }
 
@@ -212,9 +215,9 @@ async fn inspect(
     // A cluster that has merely lost its quorum may be back in a moment.
     let is_gone = matches!(response, Err(NoRoster::Unreachable));
     let state = if is_gone && knows_all_users && requested.is_empty() {
-        OldCluster::Unused
+        OldClusterState::Unused
     } else {
-        OldCluster::Uncertain
+        OldClusterState::Uncertain
     };
 
     let mut cluster = old.profile();
@@ -276,23 +279,10 @@ fn with_listen(
 /// Returns an address for HAProxy to listen on, without reserving it.
 ///
 /// A requested address is used as it is, and it is an error if we can't bind it. Only without a
-/// request do we search, through the 20 ports that start at the default.
+/// request do we search for a free port.
 fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Result<SocketAddr> {
-    let check_free = |address: SocketAddr| {
-        // Another cluster's load balancer may be stopped at the moment.
-        if inventory
-            .connections
-            .iter()
-            .any(|other| other.frontend().accepts(address))
-        {
-            return Err("it belongs to another cluster's load balancer".to_owned());
-        }
-        TcpListener::bind(address)
-            .map(|_| address)
-            .map_err(|error| error.to_string())
-    };
     if let Some(address) = requested {
-        return check_free(address).map_err(|reason| {
+        return check_free(inventory, address).map_err(|reason| {
             ExitError::failed(format!(
                 "cannot listen on that address: {reason}. Choose another with `--listen`"
             ))
@@ -307,17 +297,29 @@ fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Res
             .address()
             .unwrap_or_else(|| DEFAULT_ADDRESS.to_string())
     }));
-    (DEFAULT_ADDRESS.port()..)
-        .take(20)
-        .filter(|port| {
-            !reserved
-                .iter()
-                .any(|address| address.ends_with(&format!(":{port}")))
-        })
-        .find_map(|port| check_free(SocketAddr::new(DEFAULT_ADDRESS.ip(), port)).ok())
-        .ok_or_else(|| {
-            ExitError::failed(
-                "none of the default ports is free; choose an address with `--listen`",
-            )
-        })
+    for port in (DEFAULT_ADDRESS.port()..).take(DEFAULT_PORT_COUNT) {
+        let suffix = format!(":{port}");
+        let is_reserved = reserved.iter().any(|address| address.ends_with(&suffix));
+        let address = SocketAddr::new(DEFAULT_ADDRESS.ip(), port);
+        if !is_reserved && check_free(inventory, address).is_ok() {
+            return Ok(address);
+        }
+    }
+    Err(ExitError::failed(
+        "none of the default ports is free; choose an address with `--listen`",
+    ))
+}
+
+fn check_free(inventory: &HostInventory, address: SocketAddr) -> Result<SocketAddr, String> {
+    // Another cluster's load balancer may be stopped at the moment.
+    if inventory
+        .connections
+        .iter()
+        .any(|other| other.frontend().accepts(address))
+    {
+        return Err("it belongs to another cluster's load balancer".to_owned());
+    }
+    TcpListener::bind(address)
+        .map(|_| address)
+        .map_err(|error| error.to_string())
 }

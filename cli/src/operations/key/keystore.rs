@@ -34,19 +34,19 @@ pub(crate) struct KeystoreNumber(pub(crate) usize);
 
 impl KeystoreNumber {
     pub(crate) fn find<'a>(&self, config: &'a Config) -> Result<&'a KeystoreConfig> {
-        self.0
-            .checked_sub(1)
-            .and_then(|index| config.keystores.get(index))
-            .ok_or_else(|| {
-                ExitError::new(
-                    Exit::Config,
-                    format!(
-                        "the configuration has no [[keystore]] number {}; add it, or choose \
-                         another one with `--keystore`",
-                        self.0
-                    ),
-                )
-            })
+        let Self(number) = self;
+        let index = number.checked_sub(1);
+        if let Some(keystore) = index.and_then(|index| config.keystores.get(index)) {
+            return Ok(keystore);
+        }
+
+        Err(ExitError::new(
+            Exit::Config,
+            format!(
+                "the configuration has no [[keystore]] number {number}; add it, or choose another \
+                 one with `--keystore`"
+            ),
+        ))
     }
 
     /// Returns the keystore, which must be an HSM.
@@ -102,6 +102,10 @@ impl StoredKey {
         }
     }
 
+    pub(super) fn in_file(public_key: &PublicKey, file: PathBuf) -> Self {
+        Self::new(public_key, Some(file), &KeyName::default())
+    }
+
     pub(crate) fn with_note(self, note: String) -> StoredSecrets {
         StoredSecrets {
             keys: vec![(self, note)],
@@ -134,7 +138,7 @@ pub(crate) fn reload(config: &Config) -> Result<()> {
 }
 
 /// Returns the running node's view of the cluster, which is empty if the node is unreachable.
-pub(super) fn node_facts(config: &Config) -> Result<Facts> {
+pub(super) fn facts_or_empty(config: &Config) -> Result<Facts> {
     let _progress = Progress::start("Contacting the local node");
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)

@@ -6,12 +6,12 @@
 
 use std::path::Path;
 
+use hsm::HsmErrorKind;
 use hsm::parent::Ceremony;
-use hsm::{HsmErrorKind, KeyName};
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::keys::sealed::{self, Sealed};
-use node::keys::share_file::{self, ShareSecret};
+use node::keys::share_file::{self, ShareFile, ShareSecret};
 use tezos::SecretKey;
 
 use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists};
@@ -23,8 +23,8 @@ use crate::ui::output;
 
 /// Which secret to seal, and where. The default is the first sealed keystore.
 pub(crate) struct Seal {
-    pub(crate) secret: SecretInput,
-    pub(crate) shares: ShareImport,
+    pub(crate) input: SecretInput,
+    pub(crate) share_import: ShareImport,
     pub(crate) keystore: Option<usize>,
 }
 
@@ -51,20 +51,26 @@ impl Seal {
         };
         check_dir_exists(dir)?;
 
-        let secret = match self.secret.read(None)? {
-            Input::Key(secret) => secret,
+        // A sealed keystore has no password that could decrypt the input.
+        let keystore_password = None;
+        let secret = match self.input.read(keystore_password)? {
+            Input::FullKey(secret) => secret,
             Input::Shares(shares) => {
-                return self.shares.store(config, dir, shares, None, |share| {
-                    let secret = self.secret.decrypt_share(share, None)?;
-                    with_token(config, source, async |token| {
+                let seal_share = |share: &ShareFile| -> Result<ShareSecret> {
+                    let secret = self.input.decrypt_share(share, keystore_password)?;
+                    let sealed = with_token(config, source, async |token| {
                         seal(dir, token, sealing_key, &secret).await
-                    })
-                    .map(ShareSecret::Sealed)
-                });
+                    })?;
+                    Ok(ShareSecret::Sealed(sealed))
+                };
+                return self
+                    .share_import
+                    .store(config, dir, shares, None, seal_share);
             }
         };
 
-        self.shares.check_full_key(config, &secret)?;
+        self.share_import
+            .check_full_key_is_allowed(config, &secret)?;
         with_token(config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;
@@ -76,7 +82,7 @@ impl Seal {
              too, then run `quorate key enroll`.",
             path.display()
         );
-        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(note))
+        Ok(StoredKey::in_file(public_key, path).with_note(note))
     }
 }
 
