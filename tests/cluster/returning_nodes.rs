@@ -252,14 +252,14 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
         .unwrap();
     announcement.address = "forged.example:7".parse().unwrap();
     announcement.cluster = Some(ClusterId([0; 16]));
-    announcement.majority = [Fingerprint::default()].into();
+    announcement.reachable_quorum = [Fingerprint::default()].into();
     let body = codec::encode(&announcement).unwrap();
 
     let read_log = || fs::read_to_string(world.node(1).log()).unwrap();
     let before = read_log().len();
     let claims = async {
         loop {
-            let request = call_anonymously(&address, RequestKind::Card, body.clone());
+            let request = call_anonymously(&address, RequestKind::Announcement, body.clone());
             tokio::join!(request, sleep(Duration::from_millis(100)));
         }
     };

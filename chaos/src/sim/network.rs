@@ -72,7 +72,7 @@ impl Filter {
         match self {
             Self::Requests => request.is_some(),
             Self::LargerThan(limit) => bytes.min(PACKET_MAX.into()) > limit,
-            Self::Announcements => request == Some(RequestKind::Card),
+            Self::Announcements => request == Some(RequestKind::Announcement),
             Self::Raft => matches!(request, Some(RequestKind::Raft | RequestKind::Snapshot)),
         }
     }

@@ -286,8 +286,8 @@ impl Route {
             match kind {
                 RequestKind::Watch
                 | RequestKind::Snapshot
-                | RequestKind::Stop
-                | RequestKind::Card => answered.closed().await,
+                | RequestKind::LegacyFencing
+                | RequestKind::Announcement => answered.closed().await,
                 RequestKind::Hello
                 | RequestKind::HelloDelta
                 | RequestKind::Raft
@@ -371,7 +371,7 @@ fn connect(
         return Err(refused("the peer has another key"));
     }
 
-    let id = if matches!(kind, RequestKind::Card | RequestKind::Stop) {
+    let id = if matches!(kind, RequestKind::Announcement | RequestKind::LegacyFencing) {
         UNPINNED
     } else {
         listener

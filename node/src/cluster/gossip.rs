@@ -313,11 +313,10 @@ impl Gossip {
                 Ok(trust) => {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
-                    let has_returned = peers.record_exchange(id, member.address, trust, round_trip);
-                    // `has_returned` means that this exchange established mutual trust with the
-                    // peer's current boot, typically after either node started. Raft messages were
-                    // rejected until then, so replication may have backed off.
-                    if has_returned {
+                    let is_newly_trusted =
+                        peers.record_exchange(id, member.address, trust, round_trip);
+                    // Raft messages were rejected until now, so replication may have backed off.
+                    if is_newly_trusted {
                         raft_node.resume_replication(id).await;
                     }
                     return;

@@ -75,9 +75,7 @@ async fn request_binding(
 
 /// Saves the binding and then starts Raft, so that after a crash the node restarts as a member.
 async fn bind(cluster: &Cluster, binding: ClusterBinding) -> Result<(), ExitError> {
-    // Despite its name, this lock covers every way of binding a node and starting Raft, which must
-    // happen only once. `start_raft` requires its caller to hold it.
-    let _guard = cluster.0.bootstrapping.lock().await;
+    let _guard = cluster.0.binding_lock.lock().await;
     cluster.0.context.data_dir.bind(binding.clone())?;
     tracing::info!(me = binding.me.0, "joined the cluster");
     cluster.start_raft(binding).await

@@ -247,7 +247,7 @@ impl LeaderMonitor {
         }
 
         let view = self.context.view.borrow();
-        if self.context.capabilities.borrow().may_lead() && !view.is_stuck() {
+        if self.context.capabilities.borrow().is_useful_leader() && !view.is_stuck() {
             return true;
         }
 

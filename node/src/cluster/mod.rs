@@ -101,7 +101,7 @@ struct Inner {
     snapshots: Snapshots,
     audit: Option<Arc<dyn AuditSink>>,
     /// Held while binding this node to a cluster, so that Raft is started only once.
-    bootstrapping: tokio::sync::Mutex<()>,
+    binding_lock: tokio::sync::Mutex<()>,
 }
 
 impl Cluster {

@@ -151,7 +151,7 @@ impl Cluster {
         }
 
         let response: Result<Option<u64>, CommitError> = self
-            .call(leader, ForwardedAction::Confirm, time_left(deadline))
+            .call(leader, ForwardedAction::ReadBarrier, time_left(deadline))
             .await
             .unwrap_or(Err(CommitError::NotLeader { leader: None }));
         // A leader that has applied nothing leaves nothing to wait for.

@@ -35,7 +35,7 @@ use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
 use crate::peers::candidate_filter::CandidateFilter;
-use crate::peers::link::{Clients, Links};
+use crate::peers::link::{Clients, LinkFactory};
 use crate::peers::peer_table::PeerTable;
 use crate::peers::pins::{PinSet, Pins};
 use crate::peers::transport::Transport;
@@ -126,7 +126,7 @@ impl Cluster {
             pins: pins.clone(),
             snapshots,
             audit,
-            bootstrapping: tokio::sync::Mutex::default(),
+            binding_lock: tokio::sync::Mutex::default(),
         });
 
         let server = transport
@@ -141,7 +141,7 @@ impl Cluster {
         let cluster = Self(inner);
         match cluster.0.context.data_dir.cluster() {
             ClusterState::Bound(binding) => {
-                let _guard = cluster.0.bootstrapping.lock().await;
+                let _guard = cluster.0.binding_lock.lock().await;
                 cluster.start_raft(binding).await?;
             }
             ClusterState::Joining(members) => {
@@ -157,7 +157,7 @@ impl Cluster {
     /// This is idempotent, so repeating it after a crash completes the bootstrap. It fails if the
     /// node is already bound to different members.
     pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<Bootstrapped, ExitError> {
-        let _guard = self.0.bootstrapping.lock().await;
+        let _guard = self.0.binding_lock.lock().await;
         let context = &self.0.context;
         if let ClusterState::Joining(_) = context.data_dir.cluster() {
             return Err(BootstrapError::Joining.into());
@@ -196,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// Starts Raft and the background tasks. The caller must hold the `bootstrapping` lock.
+    /// Starts Raft and the background tasks. The caller must hold `binding_lock`.
     pub(super) async fn start_raft(&self, binding: ClusterBinding) -> Result<(), ExitError> {
         let context = &self.0.context;
         let raft_node = Arc::new(self.open_raft_node(binding).await?);
@@ -245,7 +245,7 @@ impl Cluster {
             .state_including_uncommitted(&log)
             .map_err(|error| raft_error::storage_error(error.to_string()))?;
 
-        let network = Links(context.clients.clone(), log.clone());
+        let network = LinkFactory(context.clients.clone(), log.clone());
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|error| match error {

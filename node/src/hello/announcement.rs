@@ -40,10 +40,12 @@ pub struct Announcement {
     /// The members, with their current addresses.
     pub members: BTreeMap<NodeId, Member>,
     /// The voters that the sender can reach, including itself. Empty unless they form a quorum.
-    pub majority: BTreeSet<Fingerprint>,
+    #[serde(rename = "majority")]
+    pub reachable_quorum: BTreeSet<Fingerprint>,
     /// Empty unless the sender has been fenced. It then lists the sender and the members that have
     /// reported being fenced too, and the claims cover all of them.
-    pub stopped: BTreeSet<Fingerprint>,
+    #[serde(rename = "stopped")]
+    pub fenced_nodes: BTreeSet<Fingerprint>,
     /// The fencing orders that the sender knows, by the ID of the cluster to be fenced.
     pub orders: BTreeMap<ClusterId, FencingSignatures>,
     pub claims: Vec<Claim>,
@@ -57,13 +59,16 @@ pub struct Claim {
     pub chain: Option<ChainId>,
     pub enabled: bool,
     /// The lowest level that the key is allowed to sign.
-    pub first: Level,
+    #[serde(rename = "first")]
+    pub first_level: Level,
     /// The level of the key's highest watermark.
-    pub highest: Option<Level>,
+    #[serde(rename = "highest")]
+    pub highest_level: Option<Level>,
     /// Whether the key has yet to sign at or above its first level.
     pub is_new: bool,
     /// The key's latest signature, as proof of the claim.
-    pub last: Option<LastSigned>,
+    #[serde(rename = "last")]
+    pub last_signed: Option<LastSigned>,
 }
 
 /// A signed attestation or preattestation that was returned to the baker.
@@ -87,8 +92,8 @@ impl Announcement {
             .all(|address| address.is_specific() && *address != Address::default());
         let counts = [
             self.members.len(),
-            self.majority.len(),
-            self.stopped.len(),
+            self.reachable_quorum.len(),
+            self.fenced_nodes.len(),
             self.orders.len(),
         ];
 
@@ -111,7 +116,7 @@ impl Announcement {
     pub(crate) fn highest_levels(&self) -> impl Iterator<Item = (PublicKeyHash, ChainId, Level)> {
         self.claims
             .iter()
-            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)))
+            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest_level?)))
     }
 
     /// Merges the report of another fenced member into this fenced node's announcement.
@@ -121,8 +126,8 @@ impl Announcement {
     /// including claims that only the other member knows.
     pub(crate) fn merge_fenced_report(&mut self, other: &Self) {
         for member in self.members.values() {
-            if other.stopped.contains(&member.fingerprint) {
-                self.stopped.insert(member.fingerprint);
+            if other.fenced_nodes.contains(&member.fingerprint) {
+                self.fenced_nodes.insert(member.fingerprint);
             }
         }
 
@@ -132,7 +137,7 @@ impl Announcement {
                 .iter_mut()
                 .find(|ours| ours.key == theirs.key && ours.chain == theirs.chain);
             if let Some(ours) = existing {
-                ours.highest = ours.highest.max(theirs.highest);
+                ours.highest_level = ours.highest_level.max(theirs.highest_level);
             } else if self.claims.len() < CLAIMS_MAX {
                 self.claims.push(theirs.clone());
             }
@@ -161,7 +166,7 @@ impl Claim {
         key: &EnrolledKey,
         chain: Option<ChainId>,
     ) -> Option<Self> {
-        let first = match (&key.policy.chains, chain) {
+        let first_level = match (&key.policy.chains, chain) {
             (Chains::Any { first_level }, None) => *first_level,
             (chains, chain) => chains.first_level(chain?)?,
         };
@@ -170,17 +175,17 @@ impl Claim {
             .iter()
             .filter_map(|kind| key.watermarks.get(&(chain?, *kind)))
             .any(|watermark| {
-                watermark.granted().0.is_some() && watermark.level_round.level >= first
+                watermark.granted().0.is_some() && watermark.level_round.level >= first_level
             });
 
         Some(Self {
             key: hash,
             chain,
             enabled: key.enabled,
-            first,
-            highest: chain.and_then(|chain| Some(key.highest_watermark(chain)?.level)),
+            first_level,
+            highest_level: chain.and_then(|chain| Some(key.highest_watermark(chain)?.level)),
             is_new: !has_signed,
-            last: None,
+            last_signed: None,
         })
     }
 }

@@ -80,7 +80,8 @@ pub(crate) struct SigningHistory {
     pub(crate) signed: Vec<SignatureRecord>,
     /// How many minutes of uptime have been spent probing each removed, fenced or forgotten node,
     /// in case it comes back.
-    pub(crate) called_minutes: Vec<(Member, u32)>,
+    #[serde(rename = "called_minutes")]
+    pub(crate) probed_minutes: Vec<(Member, u32)>,
 }
 
 /// The last signature of a key on one chain.

@@ -92,16 +92,16 @@ fn golden_values() -> Extensions {
         key,
         chain: None,
         enabled: true,
-        first: Level::new(10).unwrap(),
-        highest: Level::new(11),
+        first_level: Level::new(10).unwrap(),
+        highest_level: Level::new(11),
         is_new: false,
-        last: None,
+        last_signed: None,
     };
     let announcement = Announcement {
         cluster: Some(ClusterId([7; 16])),
         address: member.address.clone(),
         members: [(NodeId(1), member.clone())].into(),
-        majority: [member.fingerprint].into(),
+        reachable_quorum: [member.fingerprint].into(),
         claims: vec![claim],
         ..Announcement::default()
     };
@@ -142,7 +142,7 @@ fn golden_values() -> Extensions {
         })],
         signing_history: Some(SigningHistory {
             signed: vec![SignatureRecord { last, era: 4 }],
-            called_minutes: vec![(member, 30)],
+            probed_minutes: vec![(member, 30)],
         }),
         device_keys: [(
             key,

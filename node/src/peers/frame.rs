@@ -30,8 +30,8 @@ const REQUEST_KINDS: [RequestKind; 9] = [
     RequestKind::Forward,
     RequestKind::Join,
     RequestKind::Watch,
-    RequestKind::Stop,
-    RequestKind::Card,
+    RequestKind::LegacyFencing,
+    RequestKind::Announcement,
     RequestKind::HelloDelta,
 ];
 
@@ -149,8 +149,7 @@ const fn body_max(kind: RequestKind) -> usize {
         RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Raft | RequestKind::Forward => {
             MAX_FRAME
         }
-        // `Card` is a cluster announcement, and `Stop` is its predecessor.
-        RequestKind::Stop | RequestKind::Card => DISCOVERY_BODY_MAX,
+        RequestKind::LegacyFencing | RequestKind::Announcement => DISCOVERY_BODY_MAX,
         RequestKind::Join | RequestKind::Watch => 0,
     }
 }

@@ -66,13 +66,14 @@ impl PeerClient {
         let deadline = now.checked_add(timeout).unwrap_or(now);
 
         // A dedicated connection closes when the caller gives up, which cancels the request on the
-        // peer too. That suits snapshots, announcements (`Card` and `Stop`), and `Watch`, which is
-        // never answered and only detects that the peer has exited.
+        // peer too. That suits snapshots, discovery requests, and `Watch`, which is never answered
+        // and only detects that the peer has exited.
         let dedicated = Lane::default();
         let lane = match request.kind {
-            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {
-                &dedicated
-            }
+            RequestKind::Watch
+            | RequestKind::Snapshot
+            | RequestKind::LegacyFencing
+            | RequestKind::Announcement => &dedicated,
             RequestKind::Hello
             | RequestKind::HelloDelta
             | RequestKind::Raft

@@ -123,10 +123,10 @@ pub enum RequestKind {
     Join,
     /// Has no body and is never answered, so the call fails as soon as the receiver exits.
     Watch,
-    /// The predecessor of [`Self::Card`], used by version 0.6.0.
-    Stop,
+    /// The predecessor of [`Self::Announcement`], used by version 0.6.0.
+    LegacyFencing,
     /// A cluster announcement, which nodes of any cluster can send.
-    Card,
+    Announcement,
 }
 
 #[derive(Clone, Debug)]

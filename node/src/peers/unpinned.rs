@@ -47,8 +47,7 @@ impl UnpinnedService {
 impl PeerService for UnpinnedService {
     fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
         match kind {
-            // `Card` is a cluster announcement, and `Stop` is its predecessor.
-            RequestKind::Stop | RequestKind::Card => Ok(()),
+            RequestKind::LegacyFencing | RequestKind::Announcement => Ok(()),
             RequestKind::Hello
             | RequestKind::HelloDelta
             | RequestKind::Raft

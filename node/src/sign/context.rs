@@ -29,7 +29,7 @@ pub(super) struct RequestContext<'request> {
     pub(super) entry: Option<EntryId>,
     /// Whether this node has counted and audited the reply, and so is responsible for logging it.
     /// This stays false on a follower that only relays the leader's decision.
-    pub(super) is_finished: bool,
+    pub(super) is_settled_here: bool,
 }
 
 impl<'request> RequestContext<'request> {
@@ -43,7 +43,7 @@ impl<'request> RequestContext<'request> {
             consensus: None,
             digest: None,
             entry: None,
-            is_finished: false,
+            is_settled_here: false,
         }
     }
 

@@ -10,16 +10,15 @@ use crate::request::reply::Reply;
 
 /// Logs the outcome of a request on `node`, unless another node's log already covers it.
 ///
-/// `context.is_finished` means that this node settled the request itself, by deciding it as the
-/// leader or by giving up on it. It is false on a follower that relays the leader's final reply,
-/// and on a node that returns a transient failure for the forwarding node to retry.
+/// A node settles a request by deciding it as the leader or by giving up on it, but not by relaying
+/// the leader's reply or by returning a transient failure for the forwarding node to retry.
 ///
 /// If a forward times out without a reply, the follower gives up and logs `Failed::NoLeader`. If
 /// the leader replies that it has timed out, the follower logs nothing. Either way, a timeout
 /// doesn't cancel the leader's task, which logs any decision that it reaches. The log can therefore
 /// show a signed request whose client saw only a timeout.
 pub(super) fn write(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
-    if context.is_finished {
+    if context.is_settled_here {
         log_decision(context, reply, node);
     } else {
         log_relayed_refusal(context, reply);

@@ -499,7 +499,7 @@ impl SignPath {
     fn finish(&self, context: &mut RequestContext<'_>, reply: Reply) -> Reply {
         self.count(context, &reply, context.origin.route());
         context.audit_refusal(&reply, self.replica.auditor());
-        context.is_finished = true;
+        context.is_settled_here = true;
         reply
     }
 

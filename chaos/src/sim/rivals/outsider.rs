@@ -52,18 +52,22 @@ pub(super) async fn send_forgeries(
 fn forge(mut announcement: Announcement, key: Fingerprint, rng: &mut SimRng) -> Announcement {
     let target = announcement.cluster.unwrap_or_default();
     announcement.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
-    announcement.majority = [key].into();
+    announcement.reachable_quorum = [key].into();
     announcement.members.clear();
     if rng.chance(500) {
         announcement.cluster = Some(ClusterId([0; 16]));
     }
     if rng.chance(100) {
-        announcement.stopped.insert(key);
+        announcement.fenced_nodes.insert(key);
     }
 
     for claim in &mut announcement.claims {
         claim.is_new = false;
-        let level = claim.highest.unwrap_or(claim.first).get().saturating_add(5);
+        let level = claim
+            .highest_level
+            .unwrap_or(claim.first_level)
+            .get()
+            .saturating_add(5);
         let hash = claim.key;
         let curve = hash.curve();
         let (Some(wrong_key), Some(at)) = (pair(curve, 2), level_round(level, 0)) else {
@@ -74,7 +78,7 @@ fn forge(mut announcement: Announcement, key: Fingerprint, rng: &mut SimRng) -> 
         }
 
         // Any wrong signature will do, so reuse an old one rather than spend CPU time on BLS.
-        let sign = |bytes: &[u8]| match (&claim.last, curve) {
+        let sign = |bytes: &[u8]| match (&claim.last_signed, curve) {
             (Some(last), Curve::Bls12_381) => last.signature.clone(),
             _ => wrong_key.sign(bytes),
         };
@@ -83,12 +87,12 @@ fn forge(mut announcement: Announcement, key: Fingerprint, rng: &mut SimRng) -> 
 
         let bytes = consensus(curve, Kind::Attestation, MAINNET, at, 9);
         let signature = sign(&bytes);
-        claim.last = Some(LastSigned {
+        claim.last_signed = Some(LastSigned {
             key: hash,
             bytes,
             signature,
         });
-        claim.highest = Level::new(level);
+        claim.highest_level = Level::new(level);
     }
     announcement
 }
@@ -106,7 +110,7 @@ async fn exchange(
         body: codec::encode(announcement).ok()?,
     };
     let request = PeerRequest {
-        kind: RequestKind::Card,
+        kind: RequestKind::Announcement,
         message,
     };
 

@@ -159,13 +159,13 @@ impl Capabilities {
     /// Returns whether the node would be useful as the leader: it isn't shutting down, and it can
     /// sign with at least one key, unless there are none.
     #[must_use]
-    pub fn may_lead(&self) -> bool {
+    pub fn is_useful_leader(&self) -> bool {
         let can_sign = self.can_sign.is_empty() || self.can_sign.values().any(|can_sign| *can_sign);
         !self.draining && can_sign
     }
 
-    /// Returns whether the leadership policy can hand over to this node. Unlike `may_lead`, this
-    /// ignores keys, which callers compare themselves, and rules out a full disk.
+    /// Returns whether the leadership policy can hand over to this node. Unlike `is_useful_leader`,
+    /// this ignores keys, which callers compare themselves, and rules out a full disk.
     pub(super) fn can_take_over(&self) -> bool {
         !self.draining && self.disk != DiskHealth::Full
     }

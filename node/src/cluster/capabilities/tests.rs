@@ -78,15 +78,15 @@ fn links_to_a_silent_voter_are_assumed_to_be_symmetric() {
 
 #[test]
 fn a_node_without_a_usable_key_may_not_lead() {
-    assert!(can_sign(&[]).may_lead(), "no key is enrolled yet");
-    assert!(can_sign(&[(1, false), (2, true)]).may_lead());
-    assert!(!can_sign(&[(1, false), (2, false)]).may_lead());
+    assert!(can_sign(&[]).is_useful_leader(), "no key is enrolled yet");
+    assert!(can_sign(&[(1, false), (2, true)]).is_useful_leader());
+    assert!(!can_sign(&[(1, false), (2, false)]).is_useful_leader());
     assert!(
         !Capabilities {
             draining: true,
             ..can_sign(&[(1, true)])
         }
-        .may_lead()
+        .is_useful_leader()
     );
 }
 

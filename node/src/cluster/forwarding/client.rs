@@ -34,7 +34,7 @@ impl Cluster {
         request: PartialSignRequest,
         remaining: Duration,
     ) -> Result<PartialsBySplit, String> {
-        self.call(to, ForwardedAction::Parts(request), remaining)
+        self.call(to, ForwardedAction::SignPartial(request), remaining)
             .await
             .unwrap_or_else(|error| Err(error.to_string()))
             .map_err(|reason: String| sanitize::single_line(&reason))
@@ -60,7 +60,7 @@ impl Cluster {
     ) -> Result<Result<Receipt, String>, CallError> {
         // The receiver's HSM can be slow, so allow as much time as possible.
         let receipt: Result<_, String> = self
-            .call(to, ForwardedAction::Receive(key, step), TIMEOUT_MAX)
+            .call(to, ForwardedAction::ReceiveKey(key, step), TIMEOUT_MAX)
             .await?;
         Ok(receipt.map_err(|reason| sanitize::single_line(&reason)))
     }

@@ -40,7 +40,7 @@ impl ForwardHandler {
             ForwardedAction::KeyStatus(keys) => {
                 codec::encode(&self.key_holder()?.key_status(&keys))
             }
-            ForwardedAction::Parts(request) => codec::encode(
+            ForwardedAction::SignPartial(request) => codec::encode(
                 &self
                     .key_holder()?
                     .sign_partial(from, request, deadline)
@@ -56,10 +56,10 @@ impl ForwardHandler {
                 };
                 codec::encode(&commit.await)
             }
-            ForwardedAction::Receive(key, step) => {
+            ForwardedAction::ReceiveKey(key, step) => {
                 codec::encode(&self.key_receiver()?.receive(from, key, step).await)
             }
-            ForwardedAction::Confirm => {
+            ForwardedAction::ReadBarrier => {
                 let applied = replica
                     .read_barrier(deadline)
                     .await

@@ -38,11 +38,14 @@ pub(super) enum ForwardedAction {
     Propose(OperatorCommand),
     /// Confirm leadership with a quorum, then report the last applied index. Returns
     /// `Result<Option<u64>, CommitError>`.
-    Confirm,
+    #[serde(rename = "Confirm")]
+    ReadBarrier,
     /// Handle one step of a key transfer. Returns `Result<Receipt, String>`.
-    Receive(PublicKeyHash, Delivery),
+    #[serde(rename = "Receive")]
+    ReceiveKey(PublicKeyHash, Delivery),
     /// Create partial signatures. Returns `Result<PartialsBySplit, String>`.
-    Parts(PartialSignRequest),
+    #[serde(rename = "Parts")]
+    SignPartial(PartialSignRequest),
     /// Report key shares. Returns `NodeShares`.
     Shares { delete_old: bool },
 }

@@ -16,8 +16,8 @@
 //!   is trusted by a quorum. The caller checks this, and keys play no part.
 //! - It `can_take_over` if it isn't draining and its disk isn't full. Every transfer that `decide`
 //!   returns requires this, unless the leader is being removed.
-//! - It `may_lead` if it isn't draining and can sign with at least one enabled key, or there are
-//!   none. Despite the name, this says that it would be useful, not that it has permission.
+//! - It `is_useful_leader` if it isn't draining and can sign with at least one enabled key, or
+//!   there are none.
 //!
 //! `decide` finds at most one reason per successor, trying `urgent_reason` before `routine_reason`,
 //! and then picks the successor with the most urgent reason that isn't backed off.
@@ -165,7 +165,7 @@ impl Situation {
                 .max(self.times.slow_signature_threshold());
             (
                 Reverse(requested),
-                !node.may_lead(),
+                !node.is_useful_leader(),
                 latency_if_slow,
                 // Most usable keys, then having a keystore, most preferences, and the lowest ID.
                 node.rank(id),
@@ -230,7 +230,7 @@ impl Situation {
         // demand a wide margin.
         let has_faster_disk = self.latencies.disk(id).saturating_mul(4) < delay;
         let loses_service =
-            loses_key || !successor.may_lead() || self.is_much_slower(id, self.leader);
+            loses_key || !successor.is_useful_leader() || self.is_much_slower(id, self.leader);
         let is_indispensable = loses_service && is_delivering;
         if is_stalled && has_faster_disk && !is_indispensable {
             return Some(Reason::Stalled);
@@ -314,7 +314,7 @@ impl Situation {
         if successor_preferences != own_preferences {
             return Some(Reason::Healthier);
         }
-        if self.is_rotation_due() && successor.may_lead() {
+        if self.is_rotation_due() && successor.is_useful_leader() {
             return Some(Reason::Rotation);
         }
         if self.rotation_interval().is_some() {

@@ -98,7 +98,9 @@ impl Rivals {
         if let Ok((state, _)) = raft_node.reader.state_including_uncommitted(&raft_node.log)
             && self.context.data_dir.cluster() == ClusterState::Removed
         {
-            report.stopped.insert(self.context.data_dir.fingerprint());
+            report
+                .fenced_nodes
+                .insert(self.context.data_dir.fingerprint());
             if !mutant::active(Mutant::HandoverEmpty) {
                 report.claims = Claim::all(&state);
                 self.history.lock().attach_signatures(&mut report.claims);
@@ -122,8 +124,8 @@ impl Rivals {
             .members
             .values()
             .any(|member| member.fingerprint == sender);
-        // `stopped` lists the fenced nodes that a report covers, so an empty one isn't final.
-        if !is_member || ours.stopped.is_empty() || theirs.stopped.is_empty() {
+        // `fenced_nodes` lists the fenced nodes that a report covers, so an empty one isn't final.
+        if !is_member || ours.fenced_nodes.is_empty() || theirs.fenced_nodes.is_empty() {
             return;
         }
 

@@ -55,7 +55,6 @@ const PROBE_MINUTES: u32 = 30 * 24 * 60;
 #[derive(Debug, Default)]
 pub(super) struct History {
     signatures: BTreeMap<(PublicKeyHash, ChainId), LatestSignature>,
-    /// Named `called_minutes` in `SigningHistory`, where the name is part of the stored format.
     probed_minutes: BTreeMap<Member, u32>,
 }
 
@@ -80,7 +79,7 @@ impl History {
 
     fn merge(&mut self, other: SigningHistory) {
         // All members count the same minutes, so take the highest count rather than the sum.
-        for (node, minutes) in other.called_minutes {
+        for (node, minutes) in other.probed_minutes {
             let known = self.probed_minutes.entry(node).or_default();
             *known = minutes.max(*known);
         }
@@ -112,7 +111,7 @@ impl History {
 
     pub(super) fn attach_signatures(&self, claims: &mut [Claim]) {
         for claim in claims {
-            claim.last = claim
+            claim.last_signed = claim
                 .chain
                 .and_then(|chain| self.signatures.get(&(claim.key, chain)))
                 .map(|latest| latest.record.last.clone());
@@ -144,7 +143,7 @@ impl History {
                 .values()
                 .map(|latest| latest.record.clone())
                 .collect(),
-            called_minutes: self.probed_minutes.clone().into_iter().collect(),
+            probed_minutes: self.probed_minutes.clone().into_iter().collect(),
         }
     }
 }
@@ -213,7 +212,7 @@ impl Rivals {
             signed: rotating_batch(history.signatures.values(), round)
                 .map(|latest| latest.record.clone())
                 .collect(),
-            called_minutes: rotating_batch(history.probed_minutes.iter(), round)
+            probed_minutes: rotating_batch(history.probed_minutes.iter(), round)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
         }

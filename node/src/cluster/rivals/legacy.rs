@@ -4,7 +4,7 @@
 //! been replaced through recovery. This module translates between the two, so that the same rules
 //! apply to every version.
 //!
-//! In an announcement, `stopped` is empty unless the sender has been fenced, and `majority` is
+//! In an announcement, `fenced_nodes` is empty unless the sender has been fenced, and `reachable_quorum` is
 //! empty unless the sender can reach a quorum.
 
 use std::collections::BTreeSet;
@@ -35,7 +35,8 @@ struct LegacyMessage {
 impl LegacyMessage {
     /// Extracts what an announcement says about `cluster`.
     fn about(cluster: ClusterId, announcement: &Announcement) -> Self {
-        let is_fenced = announcement.cluster == Some(cluster) && !announcement.stopped.is_empty();
+        let is_fenced =
+            announcement.cluster == Some(cluster) && !announcement.fenced_nodes.is_empty();
         let stopped = if is_fenced {
             Some(announcement.highest_levels().collect())
         } else {
@@ -69,7 +70,9 @@ impl Rivals {
         let request = LegacyMessage::about(lost.or(ours.cluster)?, &ours);
         let body = codec::encode(&request).ok()?;
 
-        let (sender, response) = self.call_unpinned(address, RequestKind::Stop, body).await?;
+        let (sender, response) = self
+            .call_unpinned(address, RequestKind::LegacyFencing, body)
+            .await?;
         if sender != expected {
             return None;
         }
@@ -123,10 +126,10 @@ impl Rivals {
         }
 
         if let Some(final_levels) = final_levels {
-            announcement.stopped.insert(sender);
+            announcement.fenced_nodes.insert(sender);
             for (key, chain, level) in final_levels {
                 if let Some(mut claim) = local.claim(key, Some(chain)) {
-                    claim.highest = Some(level);
+                    claim.highest_level = Some(level);
                     announcement.claims.push(claim);
                 }
             }
@@ -139,7 +142,7 @@ impl Rivals {
         let mut running = BTreeSet::from([sender]);
         for other in self.refresh_cache(local) {
             let its_cluster = local.lost_cluster_of(other.sender).map(|(id, _)| id);
-            if other.content.stopped.is_empty() && its_cluster == Some(cluster) {
+            if other.content.fenced_nodes.is_empty() && its_cluster == Some(cluster) {
                 running.insert(other.sender);
             }
         }
@@ -151,7 +154,7 @@ impl Rivals {
             .filter(|node| node.member.fingerprint != Fingerprint::default())
             .count();
         if running.len().saturating_mul(2) > voter_count {
-            announcement.majority = running;
+            announcement.reachable_quorum = running;
         }
         announcement
     }

@@ -1,8 +1,5 @@
 //! Discovers other clusters by exchanging announcements with whichever node answers at an address.
 //!
-//! On the wire, an announcement is a [`RequestKind::Card`], and the message that versions up to
-//! 0.6.0 send instead is a [`RequestKind::Stop`].
-//!
 //! A node probes the addresses that it knows, unless a trusted member is responding there. These
 //! belong to its members, to the nodes of clusters that it has replaced through recovery ("lost
 //! clusters"), and for 30 days to retired nodes. Retired nodes should never come back, but an
@@ -176,7 +173,7 @@ impl Rivals {
         // Current versions answer both protocols. A legacy reply says less, so use it only if the
         // node rejected the announcement or reports having been fenced.
         if let Some((sender, reply)) = legacy_reply
-            && (rejected_by.is_some() || !reply.stopped.is_empty())
+            && (rejected_by.is_some() || !reply.fenced_nodes.is_empty())
         {
             self.on_probe_reply(address, sender, reply).await;
             return;
@@ -197,7 +194,9 @@ impl Rivals {
         address: &Address,
         body: Vec<u8>,
     ) -> Option<Fingerprint> {
-        let (sender, response) = self.call_unpinned(address, RequestKind::Card, body).await?;
+        let (sender, response) = self
+            .call_unpinned(address, RequestKind::Announcement, body)
+            .await?;
         match response {
             Ok(response) => {
                 let reply = decode_announcement(&response.body).ok()?;
@@ -245,7 +244,7 @@ impl Rivals {
         ip: Option<IpAddr>,
         request: PeerRequest,
     ) -> Result<Vec<u8>, CallError> {
-        if request.kind == RequestKind::Stop {
+        if request.kind == RequestKind::LegacyFencing {
             return self.answer_legacy(sender, &request.message.body).await;
         }
 
@@ -271,7 +270,7 @@ impl Rivals {
         }
 
         let mut announcement = self.basic_announcement();
-        announcement.majority = self.reachable_quorum();
+        announcement.reachable_quorum = self.reachable_quorum();
         self.with_local_cluster(|local| {
             announcement.orders = local
                 .lost_clusters()
@@ -328,7 +327,8 @@ pub async fn fetch_announcement(address: &Address) -> Option<(Fingerprint, Optio
     };
     let body = codec::encode(&anonymous).ok()?;
 
-    let (sender, response) = probe::call_anonymously(address, RequestKind::Card, body).await?;
+    let (sender, response) =
+        probe::call_anonymously(address, RequestKind::Announcement, body).await?;
     let announcement = response.and_then(|response| decode_announcement(&response.body));
     Some((sender, announcement.ok()))
 }

@@ -25,12 +25,13 @@ pub(super) async fn run(cluster: &Cluster) {
         tick.tick().await;
 
         // Relayed announcements may have been trimmed, so use only those received directly.
-        // `handover` turns a fenced node's report into the command that records it.
         let mut commands: Vec<_> = rivals.with_announcements(|local, _| {
             rivals
                 .refresh_cache(local)
                 .iter()
-                .filter_map(|verified| local.handover(verified.sender, &verified.content))
+                .filter_map(|verified| {
+                    local.command_for_fenced_report(verified.sender, &verified.content)
+                })
                 .collect()
         });
         if let Some(command) = sign_fencing_order(cluster).await {

@@ -96,8 +96,8 @@ pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Announceme
     // from before this node joined.
     let is_later =
         own.status != NodeStatus::Joining && announcement.members.keys().any(|id| id > own_id);
-    // `majority` is empty unless the sender can reach a quorum.
-    is_later && omits_this_node(local, announcement) && !announcement.majority.is_empty()
+    // `reachable_quorum` is empty unless the sender can reach a quorum.
+    is_later && omits_this_node(local, announcement) && !announcement.reachable_quorum.is_empty()
 }
 
 #[cfg(test)]
@@ -121,7 +121,7 @@ mod tests {
         Announcement {
             cluster: CLUSTER,
             members: ids.map(|id| (NodeId(id.into()), member(id))).into(),
-            majority: ids.map(|id| member(id).fingerprint).into(),
+            reachable_quorum: ids.map(|id| member(id).fingerprint).into(),
             ..Announcement::default()
         }
     }
@@ -170,7 +170,7 @@ mod tests {
             (
                 "no quorum",
                 Announcement {
-                    majority: [].into(),
+                    reachable_quorum: [].into(),
                     ..later
                 },
             ),

@@ -53,11 +53,11 @@ impl Cluster {
 
     /// Returns the nodes from before a recovery that aren't known to have been fenced.
     pub fn old_nodes(&self) -> Vec<OldNode> {
-        // An announcement's `stopped` is empty unless its sender has been fenced.
+        // An announcement's `fenced_nodes` is empty unless its sender has been fenced.
         let running: BTreeSet<_> = self.0.rivals.with_announcements(|_, announcements| {
             announcements
                 .iter()
-                .filter(|verified| verified.content.stopped.is_empty())
+                .filter(|verified| verified.content.fenced_nodes.is_empty())
                 .map(|verified| verified.sender)
                 .collect()
         });
@@ -78,7 +78,7 @@ impl Cluster {
                 for claim in &announcement.claims {
                     let verdict = local.worst_verdict(verified.sender, announcement, claim);
                     if verdict == Some(Verdict::Disable)
-                        && let Some(signed) = &claim.last
+                        && let Some(signed) = &claim.last_signed
                     {
                         proofs.push((announcement.address.clone(), signed.clone()));
                     }

@@ -124,13 +124,13 @@ impl Deferrals {
     /// Records a request at `level`, and returns whether it must be left to the other cluster.
     fn record_request(&self, ours: &Claim, chain: ChainId, level: Level) -> bool {
         // The signing rules refuse these levels anyway, so they must not use up the deferral.
-        if level < ours.first {
+        if level < ours.first_level {
             return false;
         }
 
         let mut deferrals = self.0.lock();
         let deferral = deferrals
-            .entry((ours.key, chain, ours.first))
+            .entry((ours.key, chain, ours.first_level))
             .or_insert_with(|| Deferral {
                 levels: BTreeSet::new(),
                 started: Instant::now(),
@@ -156,10 +156,10 @@ mod tests {
             key: "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap(),
             chain: Some(ChainId::MAINNET),
             enabled: true,
-            first: level,
-            highest: Some(level),
+            first_level: level,
+            highest_level: Some(level),
             is_new: true,
-            last: None,
+            last_signed: None,
         };
 
         let deferrals = Deferrals::default();

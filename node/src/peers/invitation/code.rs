@@ -57,7 +57,7 @@ impl FromStr for InvitationCode {
     /// Parses a code in either case, with any separators or none.
     fn from_str(text: &str) -> Result<Self, CodeError> {
         if let Some(number) = find_group_with_wrong_length(text) {
-            return Err(CodeError::Part(number));
+            return Err(CodeError::TypoInGroup(number));
         }
 
         let characters: Vec<char> = text
@@ -70,14 +70,14 @@ impl FromStr for InvitationCode {
         // Look for typos before checking the length, because they give the more specific error.
         let mut code = [[0; 4]; GROUPS];
         for ((number, group), digits) in (1..).zip(groups).zip(&mut code) {
-            *digits = parse_group(number, *group).ok_or(CodeError::Part(number))?;
+            *digits = parse_group(number, *group).ok_or(CodeError::TypoInGroup(number))?;
         }
 
         if groups.len() < GROUPS {
-            return Err(CodeError::Short);
+            return Err(CodeError::TooShort);
         }
         if groups.len() > GROUPS || !leftover.is_empty() {
-            return Err(CodeError::Long);
+            return Err(CodeError::TooLong);
         }
         Ok(Self(code))
     }
@@ -89,11 +89,11 @@ impl FromStr for InvitationCode {
 pub enum CodeError {
     /// The group with this number, counting from 1, contains a typo.
     #[error("has a typo in group {0} of 4")]
-    Part(u8),
+    TypoInGroup(u8),
     #[error("is too short: expected 4 groups of 5 characters")]
-    Short,
+    TooShort,
     #[error("is too long: expected 4 groups of 5 characters")]
-    Long,
+    TooLong,
 }
 
 /// Uses the separators to locate a missing or extra character.
@@ -181,7 +181,7 @@ mod tests {
                 let missing = [&text[..index], &text[index + 1..]].concat();
                 let doubled = [&text[..=index], &text[index..]].concat();
 
-                let expected = Err(CodeError::Part(u8::try_from(index / 6 + 1).unwrap()));
+                let expected = Err(CodeError::TypoInGroup(u8::try_from(index / 6 + 1).unwrap()));
                 assert_eq!(missing.parse::<InvitationCode>(), expected);
                 assert_eq!(doubled.parse::<InvitationCode>(), expected);
             }

@@ -10,5 +10,5 @@ mod raft_client;
 mod snapshot;
 
 pub use self::clients::Clients;
-pub use self::network::{Link, Links};
+pub use self::network::{Link, LinkFactory};
 pub use self::snapshot::{SNAPSHOT_TIMEOUT, join_snapshot, split_snapshot};

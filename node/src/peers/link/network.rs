@@ -26,9 +26,9 @@ use crate::peers::transport::{RequestKind, SNAPSHOT_MAX};
 
 /// Creates a [`Link`] whenever openraft needs to reach a peer.
 #[derive(Debug)]
-pub struct Links(pub Clients, pub Log);
+pub struct LinkFactory(pub Clients, pub Log);
 
-impl RaftNetworkFactory<Types> for Links {
+impl RaftNetworkFactory<Types> for LinkFactory {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Link {

@@ -61,7 +61,7 @@ async fn each_decision_is_logged_without_its_signature_r46() {
     let mut context = RequestContext::new(&request, Origin::Node(NodeId(3)), Instant::now());
     context.set_message(&message);
     context.entry = Some(EntryId { term: 4, index: 99 });
-    context.is_finished = true;
+    context.is_settled_here = true;
     tokio::time::advance(Duration::from_micros(3_217)).await;
 
     let signature = secret.sign(&bytes);
@@ -94,7 +94,7 @@ fn refusals_and_failures_are_logged_with_their_reason() {
     let key = TestSigner::deterministic(Curve::Ed25519).key();
     let request = sign_request(&key, attestation(10, 1));
     let mut context = RequestContext::new(&request, Origin::default(), Instant::now());
-    context.is_finished = true;
+    context.is_settled_here = true;
 
     for (reply, outcome, reason) in [
         (context.refuse(Refusal::Disabled), "refused", "disabled"),

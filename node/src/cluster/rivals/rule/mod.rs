@@ -23,7 +23,7 @@
 //! a member or a lost node. Without either, a claim can at most delay a new key, which gives an
 //! established cluster time to produce the signature for row 3.
 //!
-//! In an announcement, `stopped` is empty unless the sender has been fenced, and `majority` lists
+//! In an announcement, `fenced_nodes` is empty unless the sender has been fenced, and `reachable_quorum` lists
 //! the voters that the sender can reach, provided that they form a quorum. A key's *first level* is
 //! the lowest that it can sign, and the key is *new* until it has signed at or above that level.
 //!
@@ -79,13 +79,13 @@ impl LocalCluster<'_> {
     }
 
     /// Row 2: returns the command that records a fenced node's report, if it contains anything new.
-    pub(super) fn handover(
+    pub(super) fn command_for_fenced_report(
         &self,
         sender: Fingerprint,
         announcement: &Announcement,
     ) -> Option<OperatorCommand> {
         let (id, lost) = self.lost_cluster_of(sender)?;
-        if announcement.stopped.is_empty() {
+        if announcement.fenced_nodes.is_empty() {
             return None;
         }
 
@@ -114,7 +114,7 @@ impl LocalCluster<'_> {
             );
         }
         for node in nodes.values_mut() {
-            node.stopped |= announcement.stopped.contains(&node.member.fingerprint);
+            node.stopped |= announcement.fenced_nodes.contains(&node.member.fingerprint);
         }
 
         // Keep only what the replicated state doesn't reflect yet.
@@ -158,10 +158,10 @@ impl LocalCluster<'_> {
 
         // Row 2.
         let is_lost = self.lost_cluster_of(sender).is_some();
-        let is_fenced = !announcement.stopped.is_empty();
+        let is_fenced = !announcement.fenced_nodes.is_empty();
         if is_lost
             && is_fenced
-            && let Some((their_chain, level)) = theirs.chain.zip(theirs.highest)
+            && let Some((their_chain, level)) = theirs.chain.zip(theirs.highest_level)
             && self.is_open(theirs.key, their_chain, level)
         {
             return Some(Verdict::Close);
@@ -174,8 +174,8 @@ impl LocalCluster<'_> {
 
         // A quorum that includes a node we trust isn't separate from ours. Without a separate
         // quorum, a node of this cluster is merely behind.
-        let has_quorum =
-            !announcement.majority.is_empty() && announcement.majority.is_disjoint(&self.trusted);
+        let has_quorum = !announcement.reachable_quorum.is_empty()
+            && announcement.reachable_quorum.is_disjoint(&self.trusted);
         if is_same_cluster && !has_quorum {
             return None;
         }
@@ -207,8 +207,8 @@ impl LocalCluster<'_> {
         }
 
         // Row 7. If the key is new on both sides, they break the tie in the same way.
-        let they_were_first =
-            !theirs.is_new || (theirs.first, announcement.cluster) < (ours.first, self.cluster);
+        let they_were_first = !theirs.is_new
+            || (theirs.first_level, announcement.cluster) < (ours.first_level, self.cluster);
         if ours.is_new && they_were_first {
             return Some(Verdict::GiveWay);
         }
@@ -232,7 +232,9 @@ impl LocalCluster<'_> {
     /// Returns the most restrictive verdict for anything in an announcement.
     pub(super) fn overall_verdict(&self, verified: &VerifiedAnnouncement) -> Option<Verdict> {
         let VerifiedAnnouncement { sender, content } = verified;
-        let handover = self.handover(*sender, content).map(|_| Verdict::Close);
+        let handover = self
+            .command_for_fenced_report(*sender, content)
+            .map(|_| Verdict::Close);
         content
             .claims
             .iter()
@@ -283,12 +285,12 @@ impl LocalCluster<'_> {
 
             // Verification is expensive, so do it only for a signature that would prove something.
             if !self.is_proof(&claim) || forged_count >= FORGED_MAX {
-                claim.last = None;
+                claim.last_signed = None;
             }
-            if let Some(last) = &claim.last
+            if let Some(last) = &claim.last_signed
                 && !key.is_some_and(|key| has_valid_signature(key, last))
             {
-                claim.last = None;
+                claim.last_signed = None;
                 forged_count = forged_count.saturating_add(1);
             }
 
@@ -331,7 +333,7 @@ impl LocalCluster<'_> {
 
     /// Returns whether the claim's signature proves another signer, assuming that it is valid.
     fn is_proof(&self, claim: &Claim) -> bool {
-        let Some(last) = &claim.last else {
+        let Some(last) = &claim.last_signed else {
             return false;
         };
         let Some(key) = self.state.keys.get(&claim.key) else {

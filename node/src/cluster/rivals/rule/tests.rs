@@ -122,15 +122,15 @@ impl<'a> TestCluster<'a> {
     fn announcement(&self) -> Announcement {
         let own = member(self.number);
         let mut claims = Claim::all(&self.state);
-        claims[0].last.clone_from(&self.last);
+        claims[0].last_signed.clone_from(&self.last);
 
         let lost = self.state.lost_clusters.iter();
         Announcement {
             cluster: Some(ClusterId([self.number; 16])),
             address: own.address.clone(),
-            majority: [own.fingerprint].into(),
+            reachable_quorum: [own.fingerprint].into(),
             members: [(NodeId(1), own)].into(),
-            stopped: BTreeSet::new(),
+            fenced_nodes: BTreeSet::new(),
             orders: lost.map(|(id, lost)| (*id, lost.orders.clone())).collect(),
             claims,
         }
@@ -185,22 +185,27 @@ fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
     let mut announcement = TestCluster::new(THEIRS, &key, 1).signed(20).announcement();
     let sender = member(THEIRS).fingerprint;
     assert_eq!(
-        ours.local().handover(sender, &announcement),
+        ours.local()
+            .command_for_fenced_report(sender, &announcement),
         None,
         "it still runs"
     );
 
-    announcement.stopped.insert(sender);
+    announcement.fenced_nodes.insert(sender);
     announcement.members.insert(NodeId(2), member(7));
     assert_eq!(
-        ours.local().handover(member(7).fingerprint, &announcement),
+        ours.local()
+            .command_for_fenced_report(member(7).fingerprint, &announcement),
         None,
         "a stranger"
     );
     assert_eq!(ours.verdict_on(announcement.clone()), Some(Verdict::Close));
 
-    let action =
-        rules::command::Action::Command(ours.local().handover(sender, &announcement).unwrap());
+    let action = rules::command::Action::Command(
+        ours.local()
+            .command_for_fenced_report(sender, &announcement)
+            .unwrap(),
+    );
     ours.state.format = 2;
     rules::apply(
         &mut ours.state,
@@ -214,7 +219,11 @@ fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
         .unfenced_nodes()
         .collect();
     assert_eq!(missing, [(NodeId(2), &member(7))]);
-    assert_eq!(ours.local().handover(sender, &announcement), None);
+    assert_eq!(
+        ours.local()
+            .command_for_fenced_report(sender, &announcement),
+        None
+    );
     assert_eq!(ours.verdict_on(announcement), None);
 }
 
@@ -243,8 +252,8 @@ fn only_a_newer_valid_signature_disables_a_key_r12() {
 
     let mut replayed = signed(21);
     let mut forged = signed(21);
-    replayed.claims[0].last.clone_from(&ours.last);
-    forged.claims[0].last.as_mut().unwrap().signature = other.sign(&attestation(21, THEIRS));
+    replayed.claims[0].last_signed.clone_from(&ours.last);
+    forged.claims[0].last_signed.as_mut().unwrap().signature = other.sign(&attestation(21, THEIRS));
     assert_eq!(ours.verdict_on(replayed), Some(Verdict::Page));
     assert_eq!(ours.verdict_on(forged), Some(Verdict::Page));
 
@@ -316,7 +325,7 @@ fn verification_keeps_every_proof_and_limits_unrelated_claims() {
         announcement
             .claims
             .iter()
-            .filter(|claim| claim.last.is_some())
+            .filter(|claim| claim.last_signed.is_some())
             .count(),
         10
     );
@@ -345,11 +354,11 @@ fn a_claim_needs_an_enabled_key_and_a_quorum() {
     let mut theirs = TestCluster::new(THEIRS, &key, 1);
 
     let alone = Announcement {
-        majority: BTreeSet::new(),
+        reachable_quorum: BTreeSet::new(),
         ..theirs.announcement()
     };
     let with_us = Announcement {
-        majority: [OURS, THEIRS].map(|node| member(node).fingerprint).into(),
+        reachable_quorum: [OURS, THEIRS].map(|node| member(node).fingerprint).into(),
         ..theirs.announcement()
     };
     assert_eq!(ours.verdict_on(alone.clone()), Some(Verdict::Warn));
@@ -423,7 +432,8 @@ fn at_most_one_of_two_clusters_keeps_signing_r12() {
                 .filter(|verdict| **verdict <= Some(Verdict::Page))
                 .count();
 
-            let highest = [&ours, &theirs].map(|cluster| cluster.announcement().claims[0].highest);
+            let highest =
+                [&ours, &theirs].map(|cluster| cluster.announcement().claims[0].highest_level);
             let is_tie = highest[0].is_some() && highest[0] == highest[1];
             assert_eq!(
                 signing,
