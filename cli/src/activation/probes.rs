@@ -64,12 +64,12 @@ async fn old_node(
         .filter(|cluster| **cluster != old.id);
     let is_new_member = new_cluster.is_some()
         && announcement.cluster.map(|id| id.to_string()).as_ref() == new_cluster;
-    // `stopped` is empty unless the node has been fenced, after which it can never sign.
-    if is_this_node || is_new_member || !announcement.fenced_nodes.is_empty() {
+    // A fenced node can never sign again.
+    if is_this_node || is_new_member || announcement.is_fenced() {
         return None;
     }
 
-    let advice = if announcement.reachable_quorum.is_empty() {
+    let advice = if !announcement.has_quorum() {
         "check that cluster's other nodes, shut this one down permanently, and try again"
     } else {
         "that cluster still has a quorum, so run `quorate invite` there to add this machine"

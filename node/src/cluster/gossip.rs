@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use super::hello_channel::{HelloChannel, HelloReply};
 use super::raft_node::RaftNode;
-use super::{Context, Rivals};
+use super::{Capabilities, Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Exit, ExitError};
 use crate::hello::{Extensions, Latency};
@@ -167,22 +167,7 @@ impl Gossip {
             (state.applied().map(|id| id.index), state.hash())
         };
 
-        let mut extensions = self.published.lock().clone();
-        extensions.trusted_boots = Some(self.context.peers.trusted_boots());
-        extensions.shares = capabilities.shares;
-        extensions.device_keys = capabilities.device_keys;
-        extensions.trial_keys = capabilities.trial_keys;
-        extensions.deterministic_keys = capabilities.deterministic_keys;
-
-        let last_signature = self.context.keystore_timing.lock().last_signature;
-        extensions.latency = Some(Latency {
-            keystore: last_signature.map(|sample| sample.duration),
-            ..self.context.view.borrow().own_latency()
-        });
-        extensions.is_voting_only = capabilities.is_voting_only;
-        extensions.stuck =
-            self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&StuckReason::Disk);
-        self.rivals.add_to_hello(&mut extensions);
+        let extensions = self.current_extensions(raft_node.binding.me, &capabilities);
 
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,
@@ -210,6 +195,26 @@ impl Gossip {
             sequence: *sequence,
             hello,
         }
+    }
+
+    fn current_extensions(&self, own_id: NodeId, capabilities: &Capabilities) -> Extensions {
+        let mut extensions = self.published.lock().clone();
+        extensions.trusted_boots = Some(self.context.peers.trusted_boots());
+        extensions.shares = capabilities.shares.clone();
+        extensions.device_keys = capabilities.device_keys.clone();
+        extensions.trial_keys = capabilities.trial_keys.clone();
+        extensions.deterministic_keys = capabilities.deterministic_keys.clone();
+
+        let last_signature = self.context.keystore_timing.lock().last_signature;
+        extensions.latency = Some(Latency {
+            keystore: last_signature.map(|sample| sample.duration),
+            ..self.context.view.borrow().own_latency()
+        });
+        extensions.is_voting_only = capabilities.is_voting_only;
+        extensions.stuck =
+            self.context.view.borrow().stuck.get(&own_id) == Some(&StuckReason::Disk);
+        self.rivals.add_to_hello(&mut extensions);
+        extensions
     }
 
     /// Handles a peer's hello, and returns the body of the response.

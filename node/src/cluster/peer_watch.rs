@@ -28,12 +28,17 @@ const PORT_CHECKS: usize = 25;
 const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(50);
 
+struct Watcher {
+    boot: Boot,
+    task: AbortHandle,
+}
+
 /// Keeps one watcher running for the current process (boot) of each peer that has answered a hello.
 /// Runs until it is aborted.
 pub(super) async fn run(context: Arc<Context>) {
     let mut view = context.view.subscribe();
     let mut tasks = JoinSet::new();
-    let mut watchers = BTreeMap::<NodeId, (Boot, AbortHandle)>::new();
+    let mut watchers = BTreeMap::<NodeId, Watcher>::new();
 
     loop {
         let boots: BTreeMap<NodeId, Boot> = view
@@ -43,9 +48,9 @@ pub(super) async fn run(context: Arc<Context>) {
             .filter_map(|(id, peer)| Some((*id, peer.mutually_trusted_boot?)))
             .collect();
 
-        let outdated = watchers.extract_if(.., |id, (boot, _)| boots.get(id) != Some(boot));
-        for (_, (_, task)) in outdated {
-            task.abort();
+        let outdated = watchers.extract_if(.., |id, watcher| boots.get(id) != Some(&watcher.boot));
+        for (_, watcher) in outdated {
+            watcher.task.abort();
         }
         // Reap finished tasks so that the set doesn't grow.
         while tasks.try_join_next().is_some() {}
@@ -53,7 +58,7 @@ pub(super) async fn run(context: Arc<Context>) {
         for (id, boot) in boots {
             watchers.entry(id).or_insert_with(|| {
                 let task = tasks.spawn(in_current_process(watch(Arc::clone(&context), id, boot)));
-                (boot, task)
+                Watcher { boot, task }
             });
         }
 

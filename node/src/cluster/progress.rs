@@ -24,11 +24,17 @@ use crate::config::Times;
 
 #[derive(Debug, Default)]
 pub(super) struct ProgressTracker {
-    /// The committed index that this node is waiting to apply, and when the wait began.
-    applying: Option<(Option<u64>, Instant)>,
+    applying: Option<PendingApply>,
     targets: BTreeMap<NodeId, Target>,
     /// When the cluster lost its leader.
     paused_at: Option<Instant>,
+}
+
+/// The committed entry that this node is waiting to apply.
+#[derive(Debug)]
+struct PendingApply {
+    index: Option<u64>,
+    since: Instant,
 }
 
 /// The entry that a node must reach next.
@@ -68,9 +74,13 @@ impl ProgressTracker {
         times: &Times,
     ) {
         let now = Instant::now();
-        self.applying.take_if(|(index, _)| view.applied >= *index);
-        let (_, waiting_since) = self.applying.get_or_insert((view.committed, now));
-        view.apply_delay = waiting_since.elapsed();
+        self.applying
+            .take_if(|pending| view.applied >= pending.index);
+        let pending = self.applying.get_or_insert(PendingApply {
+            index: view.committed,
+            since: now,
+        });
+        view.apply_delay = pending.since.elapsed();
         view.oldest_pending_age = write_delay.max(view.apply_delay);
         if view.oldest_pending_age > times.stall_threshold() {
             adopt_reported_leader(view);
@@ -85,51 +95,11 @@ impl ProgressTracker {
             quorum_fsync
         };
 
-        let mut positions = BTreeMap::new();
-        let mut stuck = BTreeMap::new();
-        if let Some(own_id) = view.own_id {
-            let position = Position {
-                boot: None,
-                index: stored.min(view.applied),
-                reported_at: now,
-            };
-            positions.insert(own_id, position);
-            if view.oldest_pending_age > limit {
-                stuck.insert(own_id, StuckReason::Disk);
-            }
-        }
-
-        // Include the leader's uncommitted entries in the target index. Otherwise, every node in a
-        // stalled cluster would appear to be caught up.
-        let mut newest = view.committed;
-        if view.is_leader {
-            newest = newest.max(stored);
-        }
-
-        for (&id, peer) in &view.peers {
-            if !peer.liveness(times).is_responsive() || peer.has_exited() {
-                continue;
-            }
-            let Some((hello, reported_at)) = peer.trusted_hello().zip(peer.hello_at) else {
-                continue;
-            };
-
-            let stored = hello.durable.map(|entry| entry.index);
-            let position = Position {
-                boot: Some(hello.boot),
-                index: stored.min(hello.applied),
-                reported_at,
-            };
-            positions.insert(id, position);
-            if peer.extensions.stuck {
-                stuck.insert(id, StuckReason::Disk);
-            }
-
-            newest = newest.max(hello.committed.map(|entry| entry.index));
-            if view.leader == Some(id) {
-                newest = newest.max(stored);
-            }
-        }
+        let Survey {
+            positions,
+            mut stuck,
+            newest,
+        } = Survey::collect(view, stored, now, times);
 
         // A node can only catch up while there is a leader to send it entries.
         if view.followed_leader(times).is_none() || mutant::active(Mutant::BehindCounted) {
@@ -207,6 +177,70 @@ impl ProgressTracker {
             } else if is_late {
                 target.is_behind = true;
             }
+        }
+    }
+}
+
+/// What this node and its responsive peers report about their own progress.
+struct Survey {
+    positions: BTreeMap<NodeId, Position>,
+    stuck: BTreeMap<NodeId, StuckReason>,
+    /// The last entry that every node is expected to reach.
+    newest: Option<u64>,
+}
+
+impl Survey {
+    fn collect(view: &View, stored: Option<u64>, now: Instant, times: &Times) -> Self {
+        let mut positions = BTreeMap::new();
+        let mut stuck = BTreeMap::new();
+        if let Some(own_id) = view.own_id {
+            let position = Position {
+                boot: None,
+                index: stored.min(view.applied),
+                reported_at: now,
+            };
+            positions.insert(own_id, position);
+            if view.oldest_pending_age > times.stuck_threshold() {
+                stuck.insert(own_id, StuckReason::Disk);
+            }
+        }
+
+        // Include the leader's uncommitted entries in the target index. Otherwise, every node in a
+        // stalled cluster would appear to be caught up.
+        let mut newest = view.committed;
+        if view.is_leader {
+            newest = newest.max(stored);
+        }
+
+        for (&id, peer) in &view.peers {
+            if !peer.liveness(times).is_responsive() || peer.has_exited() {
+                continue;
+            }
+            let Some((hello, reported_at)) = peer.trusted_hello().zip(peer.hello_at) else {
+                continue;
+            };
+
+            let stored = hello.durable.map(|entry| entry.index);
+            let position = Position {
+                boot: Some(hello.boot),
+                index: stored.min(hello.applied),
+                reported_at,
+            };
+            positions.insert(id, position);
+            if peer.extensions.stuck {
+                stuck.insert(id, StuckReason::Disk);
+            }
+
+            newest = newest.max(hello.committed.map(|entry| entry.index));
+            if view.leader == Some(id) {
+                newest = newest.max(stored);
+            }
+        }
+
+        Self {
+            positions,
+            stuck,
+            newest,
         }
     }
 }

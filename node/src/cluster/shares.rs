@@ -42,6 +42,18 @@ impl Cluster {
         join_all(requests).await.into_iter().collect()
     }
 
+    /// Returns the shares of each peer that responds.
+    async fn holdings_of_peers(&self) -> BTreeMap<NodeId, HeldSharesByKey> {
+        let mut shares_by_node = BTreeMap::new();
+        let delete_old = false;
+        for (id, response) in self.shares_of_peers(delete_old).await {
+            if let Ok(shares) = response {
+                shares_by_node.insert(id, shares.holdings);
+            }
+        }
+        shares_by_node
+    }
+
     /// Reports this node's shares, after deleting the obsolete ones if `delete_old` is set.
     ///
     /// **Invariant:** each node queries the holders itself, so a Byzantine node can't make it
@@ -62,13 +74,7 @@ impl Cluster {
             return report;
         }
 
-        let mut shares_by_node = BTreeMap::new();
-        // Only query the peers, without asking them to delete anything.
-        for (id, response) in self.shares_of_peers(false).await {
-            if let Ok(shares) = response {
-                shares_by_node.insert(id, shares.holdings);
-            }
-        }
+        let mut shares_by_node = self.holdings_of_peers().await;
         shares_by_node.insert(own_id, report.holdings.clone());
 
         let mut obsolete = BTreeSet::new();

@@ -72,65 +72,11 @@ pub struct Bootstrapped {
 impl Cluster {
     /// Opens the peer port, and starts Raft if the data directory belongs to a cluster.
     pub async fn start(setup: Setup) -> Result<Self, ExitError> {
-        let Setup {
-            data_dir,
-            transport,
-            times,
-            snapshots,
-            clock,
-            audit,
-            address,
-        } = setup;
-
-        let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
-        let clients = Clients {
-            transport: Arc::clone(&transport),
-            boot: data_dir.boot(),
-            peers: peers.clone(),
-            heartbeat: times.heartbeat,
-            urgent_commit_index: watch::Sender::default(),
-        };
-        let pins = PinSet::new(Pins::new());
-        let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
-        let context = Arc::new(Context {
-            data_dir,
-            times,
-            ticker: Ticker::start(),
-            clock,
-            address,
-            peers,
-            clients,
-            raft_node: OnceLock::new(),
-            view: watch::Sender::new(View::default()),
-            capabilities: watch::Sender::new(Capabilities::default()),
-            keystore_timing: Mutex::default(),
-            exit_error: watch::Sender::new(None),
-            tasks: Mutex::new(JoinSet::new()),
-        });
-
-        let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));
-        let rivals = Arc::new(Rivals::new(
-            Arc::clone(&context),
-            Arc::clone(&leader_monitor),
-        ));
-        let inner = Arc::new(Inner {
-            gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
-            leadership: Arc::new(Leadership::new(
-                Arc::clone(&context),
-                Arc::clone(&leader_monitor),
-            )),
-            leader_monitor,
-            context,
-            rivals,
-            forward_handler: ForwardHandler::default(),
-            pins: pins.clone(),
-            snapshots,
-            audit,
-            binding_lock: tokio::sync::Mutex::default(),
-        });
+        let transport = Arc::clone(&setup.transport);
+        let inner = assemble_components(setup);
 
         let server = transport
-            .serve(pins, Arc::new(Arc::downgrade(&inner)))
+            .serve(inner.pins.clone(), Arc::new(Arc::downgrade(&inner)))
             .map_err(|error| {
                 let error = describe(error.as_ref());
                 let message = format!("this node's key cannot be used for TLS: {error}");
@@ -245,7 +191,10 @@ impl Cluster {
             .state_including_uncommitted(&log)
             .map_err(|error| raft_error::storage_error(error.to_string()))?;
 
-        let network = LinkFactory(context.clients.clone(), log.clone());
+        let network = LinkFactory {
+            clients: context.clients.clone(),
+            log: log.clone(),
+        };
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|error| match error {
@@ -331,6 +280,66 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Creates the components without starting any tasks.
+fn assemble_components(setup: Setup) -> Arc<Inner> {
+    let Setup {
+        data_dir,
+        transport,
+        times,
+        snapshots,
+        clock,
+        audit,
+        address,
+    } = setup;
+
+    let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
+    let clients = Clients {
+        transport,
+        boot: data_dir.boot(),
+        peers: peers.clone(),
+        heartbeat: times.heartbeat,
+        urgent_commit_index: watch::Sender::default(),
+    };
+    let pins = PinSet::new(Pins::new());
+    let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
+    let context = Arc::new(Context {
+        data_dir,
+        times,
+        ticker: Ticker::start(),
+        clock,
+        address,
+        peers,
+        clients,
+        raft_node: OnceLock::new(),
+        view: watch::Sender::new(View::default()),
+        capabilities: watch::Sender::new(Capabilities::default()),
+        keystore_timing: Mutex::default(),
+        exit_error: watch::Sender::new(None),
+        tasks: Mutex::new(JoinSet::new()),
+    });
+
+    let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));
+    let rivals = Arc::new(Rivals::new(
+        Arc::clone(&context),
+        Arc::clone(&leader_monitor),
+    ));
+    Arc::new(Inner {
+        gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
+        leadership: Arc::new(Leadership::new(
+            Arc::clone(&context),
+            Arc::clone(&leader_monitor),
+        )),
+        leader_monitor,
+        context,
+        rivals,
+        forward_handler: ForwardHandler::default(),
+        pins,
+        snapshots,
+        audit,
+        binding_lock: tokio::sync::Mutex::default(),
+    })
 }
 
 /// Returns how long a starting node waits for its peers' hellos before it votes.

@@ -29,16 +29,22 @@ pub enum StateCheck {
     },
 }
 
+/// A peer's last applied index, and the hash of its state at that index.
+#[derive(PartialEq)]
+pub(super) struct StateReport {
+    pub(super) entry: u64,
+    pub(super) hash: StateHash,
+}
+
 /// Compares this node's state with the states that the other voters have reported.
 ///
-/// `reports` contains each peer's last applied index and its hash at that index. `own_hash_at`
-/// returns this node's hash at an index, if it is known.
+/// `own_hash_at` returns this node's hash at an index, if it is known.
 pub(super) fn check(
     own_hash_at: impl Fn(u64) -> Option<StateHash>,
-    reports: &BTreeMap<NodeId, (u64, StateHash)>,
+    reports: &BTreeMap<NodeId, StateReport>,
     voter_count: usize,
 ) -> StateCheck {
-    let matches_own = |(entry, hash): &(u64, StateHash)| own_hash_at(*entry)?.matches(*hash);
+    let matches_own = |report: &StateReport| own_hash_at(report.entry)?.matches(report.hash);
     let is_majority = |count: usize| count.saturating_mul(2) > voter_count;
 
     let Some((&node, conflicting)) = reports
@@ -59,7 +65,7 @@ pub(super) fn check(
 
     // Peers can be compared with each other only at the same entry, which they soon reach in the
     // pause between two blocks.
-    let &(entry, _) = conflicting;
+    let entry = conflicting.entry;
     let nodes: Vec<NodeId> = reports
         .iter()
         .filter(|(_, report)| *report == conflicting)
@@ -88,9 +94,15 @@ mod tests {
     /// `(node, entry, state)`.
     fn compare(peers: &[(u64, u64, u8)], voters: usize) -> StateCheck {
         let own = |entry| (5..=9).contains(&entry).then(|| hash(1));
-        let peers = peers
-            .iter()
-            .map(|&(id, entry, state)| (NodeId(id), (entry, hash(state))));
+        let peers = peers.iter().map(|&(id, entry, state)| {
+            (
+                NodeId(id),
+                StateReport {
+                    entry,
+                    hash: hash(state),
+                },
+            )
+        });
         check(own, &peers.collect(), voters)
     }
 

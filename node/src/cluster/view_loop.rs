@@ -19,9 +19,10 @@ use tokio::time::{Instant, sleep};
 use super::progress::ProgressTracker;
 use super::raft_node::RaftNode;
 use super::rivals::Rivals;
+use super::state_check::StateReport;
 use super::{Context, StateCheck, View, raft_error, state_check};
 use crate::exit::{Exit, ExitError};
-use crate::peers::peer_table::Liveness;
+use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::pins::PinSet;
 
 type ServerMetricsReceiver = WatchReceiverOf<Types, RaftServerMetrics<Types>>;
@@ -124,17 +125,9 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         .map(|(id, _)| *id)
         .collect();
 
-    let reported_hashes = peers
-        .iter()
-        .filter(|(id, _)| voters.contains(id))
-        .filter_map(|(id, peer)| {
-            let hello = peer.trusted_hello()?;
-            Some((*id, (hello.applied?, hello.state?)))
-        })
-        .collect();
+    let reports = state_reports(&peers, &voters);
     let state = raft_node.replica.state();
-    let state_check =
-        state_check::check(|entry| state.hash_at(entry), &reported_hashes, voters.len());
+    let state_check = state_check::check(|entry| state.hash_at(entry), &reports, voters.len());
 
     let acked = metrics
         .heartbeat
@@ -167,6 +160,24 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         apply_delay: Duration::ZERO,
         members,
     }
+}
+
+/// Returns the state that each trusted voter has reported.
+fn state_reports(
+    peers: &BTreeMap<NodeId, PeerState>,
+    voters: &BTreeSet<NodeId>,
+) -> BTreeMap<NodeId, StateReport> {
+    let mut reports = BTreeMap::new();
+    for (id, peer) in peers {
+        if voters.contains(id)
+            && let Some(hello) = peer.trusted_hello()
+            && let Some(entry) = hello.applied
+            && let Some(hash) = hello.state
+        {
+            reports.insert(*id, StateReport { entry, hash });
+        }
+    }
+    reports
 }
 
 /// Returns the instant `elapsed` ago, to convert from openraft's own instant type.

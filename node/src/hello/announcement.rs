@@ -81,6 +81,16 @@ pub struct LastSigned {
 }
 
 impl Announcement {
+    /// Returns whether the sender reports that it has been fenced, which makes its claims final.
+    pub fn is_fenced(&self) -> bool {
+        !self.fenced_nodes.is_empty()
+    }
+
+    /// Returns whether the sender reports that it can reach a quorum of its own cluster.
+    pub fn has_quorum(&self) -> bool {
+        !self.reachable_quorum.is_empty()
+    }
+
     /// Returns whether a received announcement is within the size limits and contains only
     /// addresses that can be connected to.
     pub(crate) fn is_valid(&self) -> bool {

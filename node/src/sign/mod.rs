@@ -186,16 +186,7 @@ impl SignPath {
             tokio::task::yield_now().await;
             decision_log::write(&context, &reply, path.replica.node_id());
 
-            // The latest signature proves to a competing cluster that this one is using the key.
-            if let SignerRequest::Sign(request) = request
-                && let Reply::Signed { signature, .. } = reply
-            {
-                path.cluster.record_last_signed(LastSigned {
-                    key: request.key,
-                    bytes: request.bytes,
-                    signature,
-                });
-            }
+            path.remember_signature(request, reply);
         });
 
         match timeout_at(deadline, reply_receiver).await {
@@ -207,6 +198,19 @@ impl SignPath {
                 })
             }
             Err(_elapsed) => Failed::TimedOut.into(),
+        }
+    }
+
+    /// Keeps the latest signature, which proves to a competing cluster that this one uses the key.
+    fn remember_signature(&self, request: SignerRequest, reply: Reply) {
+        if let SignerRequest::Sign(request) = request
+            && let Reply::Signed { signature, .. } = reply
+        {
+            self.cluster.record_last_signed(LastSigned {
+                key: request.key,
+                bytes: request.bytes,
+                signature,
+            });
         }
     }
 
@@ -419,10 +423,21 @@ impl SignPath {
             }
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
+
+        self.sign_and_release(grant, threshold_request, context)
+            .await
+    }
+
+    /// Uses a grant. A failure leaves its level and round reserved for the same message.
+    async fn sign_and_release(
+        &self,
+        grant: Grant,
+        threshold_request: Option<ThresholdRequest<'_>>,
+        context: &mut RequestContext<'_>,
+    ) -> Result<Reply, Failed> {
         let grant_entry = grant.entry();
         context.entry = Some(grant_entry);
 
-        // From here on, a failure leaves the level and round reserved for this message.
         let signing = self.sign_grant(grant, threshold_request, context);
         let signed = match self.metrics.time_stage(Stage::Sign, signing).await {
             Ok(signed) => signed,

@@ -197,12 +197,10 @@ impl ThresholdSigner {
             let cluster = self.cluster.clone();
             let request = request.clone();
             responses.spawn(in_current_process(async move {
-                (
-                    node,
-                    cluster
-                        .request_partial_signatures(node, request, timeout)
-                        .await,
-                )
+                let response = cluster
+                    .request_partial_signatures(node, request, timeout)
+                    .await;
+                (node, response)
             }));
         }
         responses

@@ -40,12 +40,10 @@ impl ForwardHandler {
             ForwardedAction::KeyStatus(keys) => {
                 codec::encode(&self.key_holder()?.key_status(&keys))
             }
-            ForwardedAction::SignPartial(request) => codec::encode(
-                &self
-                    .key_holder()?
-                    .sign_partial(from, request, deadline)
-                    .await,
-            ),
+            ForwardedAction::SignPartial(request) => {
+                let signing = self.key_holder()?.sign_partial(from, request, deadline);
+                codec::encode(&signing.await)
+            }
             ForwardedAction::Shares { delete_old } => {
                 codec::encode(&self.key_holder()?.shares(delete_old).await)
             }

@@ -138,7 +138,9 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
         .min_by_key(|&Decision { to, reason }| {
             let is_scheduled = matches!(reason, Reason::Rotation | Reason::Trial);
             if is_scheduled {
-                (Reason::Rotation, to.0.wrapping_sub(situation.leader.0))
+                // IDs below the leader's wrap around, and so come after those above it.
+                let distance = to.0.wrapping_sub(situation.leader.0);
+                (Reason::Rotation, distance)
             } else {
                 (reason, 0)
             }
@@ -296,16 +298,8 @@ impl Situation {
         }
 
         if !is_proven {
-            let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
-            let could_be_much_faster =
-                self.is_much_longer(self.signing_latency(self.leader), with_same_keystore);
-            let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
-            let is_due = is_wanted && self.has_led_for(TRIAL_AFTER);
-            let has_keys = successor.keys_as_leader().is_superset(&own_keys);
-            if is_due && has_keys && !mutant::active(Mutant::NoTrial) {
-                return Some(Reason::Trial);
-            }
-            return None;
+            let is_due = self.is_trial_due(successor, with_same_keystore);
+            return is_due.then_some(Reason::Trial);
         }
 
         if self.own.draining {
@@ -322,13 +316,29 @@ impl Situation {
             return None;
         }
 
-        let latency = self.signing_latency(self.leader);
-        let saving = latency.saturating_sub(self.signing_latency(id));
-        // The saving must also exceed 20% of the current latency.
-        if saving > SAVING_MIN && saving.saturating_mul(5) > latency {
-            return Some(Reason::Faster);
+        self.is_noticeably_faster(id).then_some(Reason::Faster)
+    }
+
+    /// Returns whether to test an unproven successor, which would sign within `hoped_latency` if
+    /// it has recovered.
+    fn is_trial_due(&self, successor: &Capabilities, hoped_latency: Duration) -> bool {
+        let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
+        let could_be_much_faster =
+            self.is_much_longer(self.signing_latency(self.leader), hoped_latency);
+        let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
+        if !is_wanted || !self.has_led_for(TRIAL_AFTER) {
+            return false;
         }
-        None
+
+        let own_keys = self.own.keys_as_leader();
+        successor.keys_as_leader().is_superset(&own_keys) && !mutant::active(Mutant::NoTrial)
+    }
+
+    /// Returns whether `successor` would save over [`SAVING_MIN`] and over a fifth of the latency.
+    fn is_noticeably_faster(&self, successor: NodeId) -> bool {
+        let latency = self.signing_latency(self.leader);
+        let saving = latency.saturating_sub(self.signing_latency(successor));
+        saving > SAVING_MIN && saving.saturating_mul(5) > latency
     }
 
     /// A leader with a stalled disk still commits through its followers, but it signs only what it

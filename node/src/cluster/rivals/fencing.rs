@@ -124,8 +124,7 @@ impl Rivals {
             .members
             .values()
             .any(|member| member.fingerprint == sender);
-        // `fenced_nodes` lists the fenced nodes that a report covers, so an empty one isn't final.
-        if !is_member || ours.fenced_nodes.is_empty() || theirs.fenced_nodes.is_empty() {
+        if !is_member || !ours.is_fenced() || !theirs.is_fenced() {
             return;
         }
 

@@ -3,16 +3,13 @@
 //! Those versions have no announcements, only a single message about a *lost cluster*: one that has
 //! been replaced through recovery. This module translates between the two, so that the same rules
 //! apply to every version.
-//!
-//! In an announcement, `fenced_nodes` is empty unless the sender has been fenced, and `reachable_quorum` is
-//! empty unless the sender can reach a quorum.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raft_store::codec;
 use rules::ClusterId;
-use rules::lost_cluster::FencingSignatures;
+use rules::lost_cluster::{FencingSignatures, LostCluster};
 use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
@@ -35,8 +32,7 @@ struct LegacyMessage {
 impl LegacyMessage {
     /// Extracts what an announcement says about `cluster`.
     fn about(cluster: ClusterId, announcement: &Announcement) -> Self {
-        let is_fenced =
-            announcement.cluster == Some(cluster) && !announcement.fenced_nodes.is_empty();
+        let is_fenced = announcement.cluster == Some(cluster) && announcement.is_fenced();
         let stopped = if is_fenced {
             Some(announcement.highest_levels().collect())
         } else {
@@ -139,10 +135,23 @@ impl Rivals {
         // The node is still running, so assume the worst: that it has all of our keys, and can
         // reach every other running node of its cluster.
         announcement.claims = Claim::all(local.state);
+        announcement.reachable_quorum = self.presumed_quorum(local, sender, cluster, lost);
+        announcement
+    }
+
+    /// Returns `sender` and the other running nodes of its lost cluster, or an empty set if they
+    /// don't form a quorum.
+    fn presumed_quorum(
+        &self,
+        local: &LocalCluster<'_>,
+        sender: Fingerprint,
+        cluster: ClusterId,
+        lost: &LostCluster,
+    ) -> BTreeSet<Fingerprint> {
         let mut running = BTreeSet::from([sender]);
         for other in self.refresh_cache(local) {
             let its_cluster = local.lost_cluster_of(other.sender).map(|(id, _)| id);
-            if other.content.fenced_nodes.is_empty() && its_cluster == Some(cluster) {
+            if !other.content.is_fenced() && its_cluster == Some(cluster) {
                 running.insert(other.sender);
             }
         }
@@ -153,9 +162,9 @@ impl Rivals {
             .values()
             .filter(|node| node.member.fingerprint != Fingerprint::default())
             .count();
-        if running.len().saturating_mul(2) > voter_count {
-            announcement.reachable_quorum = running;
+        if running.len().saturating_mul(2) <= voter_count {
+            return BTreeSet::new();
         }
-        announcement
+        running
     }
 }

@@ -173,7 +173,7 @@ impl Rivals {
         // Current versions answer both protocols. A legacy reply says less, so use it only if the
         // node rejected the announcement or reports having been fenced.
         if let Some((sender, reply)) = legacy_reply
-            && (rejected_by.is_some() || !reply.fenced_nodes.is_empty())
+            && (rejected_by.is_some() || reply.is_fenced())
         {
             self.on_probe_reply(address, sender, reply).await;
             return;

@@ -96,8 +96,7 @@ pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Announceme
     // from before this node joined.
     let is_later =
         own.status != NodeStatus::Joining && announcement.members.keys().any(|id| id > own_id);
-    // `reachable_quorum` is empty unless the sender can reach a quorum.
-    is_later && omits_this_node(local, announcement) && !announcement.reachable_quorum.is_empty()
+    is_later && omits_this_node(local, announcement) && announcement.has_quorum()
 }
 
 #[cfg(test)]

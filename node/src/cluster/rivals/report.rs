@@ -53,11 +53,10 @@ impl Cluster {
 
     /// Returns the nodes from before a recovery that aren't known to have been fenced.
     pub fn old_nodes(&self) -> Vec<OldNode> {
-        // An announcement's `fenced_nodes` is empty unless its sender has been fenced.
         let running: BTreeSet<_> = self.0.rivals.with_announcements(|_, announcements| {
             announcements
                 .iter()
-                .filter(|verified| verified.content.fenced_nodes.is_empty())
+                .filter(|verified| !verified.content.is_fenced())
                 .map(|verified| verified.sender)
                 .collect()
         });

@@ -155,7 +155,7 @@ async fn a_restored_older_copy_is_not_trusted_r11() {
     let leader = world.leader().await;
     let granted = Some(grant.entry().index);
     let acknowledged =
-        |view: &View| view.peers[&NodeId(3)].acked.map(|(_, last)| last.index) >= granted;
+        |view: &View| view.peers[&NodeId(3)].acked.map(|acked| acked.last.index) >= granted;
     world
         .wait_for_view(leader, "an acknowledgement", acknowledged)
         .await;

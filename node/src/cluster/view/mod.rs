@@ -443,28 +443,29 @@ impl View {
         let latencies = self.latencies(times);
         let mut successors = self.live_voters(Liveness::Fresh, times);
         successors.retain(|id, _| {
-            // Require a recent Raft acknowledgment. A fresh hello isn't enough, because the
-            // previous leader's last hello can still be fresh after it has failed.
-            let acked_at = self.acked_at.get(id);
-            let append_time = latencies
-                .rtt(self.own_id.unwrap_or_default(), *id)
-                .saturating_add(latencies.disk(*id));
-            // `acked_at` is a send time, so it is one append old when the acknowledgment arrives,
-            // and can be two old before the next one does. Allowing three leaves a margin. The
-            // first bound counts only the network, and the second also covers a slow disk.
-            let limit = self
-                .plus_round_trips(times.election_max, 3)
-                .max(append_time.saturating_mul(3));
-            let follows = acked_at.is_some_and(|time| time.elapsed() < limit) && self.keeps_up(*id);
+            if !self.has_recent_ack_from(*id, &latencies, times) || !self.keeps_up(*id) {
+                return false;
+            }
 
-            follows
-                && self
-                    .mutually_trusted_voters(*id)
-                    .iter()
-                    .filter(stays)
-                    .count()
-                    >= needed
+            let supporters = self.mutually_trusted_voters(*id);
+            supporters.iter().filter(stays).count() >= needed
         });
         successors
+    }
+
+    /// Returns whether `peer` has recently acknowledged this leader. A fresh hello isn't enough,
+    /// because the previous leader's last hello can still be fresh after it has failed.
+    fn has_recent_ack_from(&self, peer: NodeId, latencies: &Latencies, times: &Times) -> bool {
+        let acked_at = self.acked_at.get(&peer);
+        let append_time = latencies
+            .rtt(self.own_id.unwrap_or_default(), peer)
+            .saturating_add(latencies.disk(peer));
+        // `acked_at` is a send time, so it is one append old when the acknowledgment arrives,
+        // and can be two old before the next one does. Allowing three leaves a margin. The
+        // first bound counts only the network, and the second also covers a slow disk.
+        let limit = self
+            .plus_round_trips(times.election_max, 3)
+            .max(append_time.saturating_mul(3));
+        acked_at.is_some_and(|time| time.elapsed() < limit)
     }
 }

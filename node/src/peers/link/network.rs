@@ -26,13 +26,17 @@ use crate::peers::transport::{RequestKind, SNAPSHOT_MAX};
 
 /// Creates a [`Link`] whenever openraft needs to reach a peer.
 #[derive(Debug)]
-pub struct LinkFactory(pub Clients, pub Log);
+pub struct LinkFactory {
+    pub clients: Clients,
+    /// This node's own log.
+    pub log: Log,
+}
 
 impl RaftNetworkFactory<Types> for LinkFactory {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Link {
-        let Self(clients, log) = self;
+        let Self { clients, log } = self;
         Link {
             client: RaftClient {
                 clients: clients.clone(),

@@ -42,7 +42,7 @@ use tokio::time::Instant;
 pub(crate) use self::liveness::Liveness;
 pub use self::peer_state::PeerState;
 pub(super) use self::peer_state::describe_log_end;
-use self::peer_state::{GrantedVote, RestoredBoot};
+use self::peer_state::{Acknowledgment, GrantedVote, RestoredBoot};
 pub use self::received::NumberedHello;
 pub(crate) use self::received::ReceivedHello;
 use super::transport::Peer;
@@ -228,11 +228,14 @@ impl PeerTable {
         let state = peers.entry(peer).or_default();
 
         // Acknowledgments can arrive out of order, even across terms.
-        if state.acked.is_some_and(|(latest, _)| latest > vote) {
+        if state.acked.is_some_and(|latest| latest.vote > vote) {
             return;
         }
         let highest = state.acked_under_vote(vote).unwrap_or(last).max(last);
-        state.acked = Some((vote, highest));
+        state.acked = Some(Acknowledgment {
+            vote,
+            last: highest,
+        });
     }
 
     /// Records that a peer voted for this node in `term`, with a log that is a prefix of ours.

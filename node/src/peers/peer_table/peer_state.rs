@@ -57,8 +57,7 @@ pub struct PeerState {
     /// Why the last call to the peer failed, if it did.
     pub call_error: Option<String>,
 
-    /// The vote with which this node led, and the last entry that the peer acknowledged to it.
-    pub(crate) acked: Option<(Vote, LogId)>,
+    pub(crate) acked: Option<Acknowledgment>,
     pub(super) granted_vote: Option<GrantedVote>,
 
     /// The trusted boot, once it has confirmed that it trusts this node in return.
@@ -128,7 +127,7 @@ impl PeerState {
     /// Returns the last entry that the peer acknowledged while this node led with `vote`.
     pub(crate) fn acked_under_vote(&self, vote: Vote) -> Option<LogId> {
         match self.acked {
-            Some((leader_vote, acked)) if leader_vote == vote => Some(acked),
+            Some(acked) if acked.vote == vote => Some(acked.last),
             _ => None,
         }
     }
@@ -319,6 +318,13 @@ impl PeerState {
         self.untrusted = Some(boot);
         self.untrusted_because = Some(reason.to_owned());
     }
+}
+
+/// The last entry that the peer acknowledged while this node led with `vote`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Acknowledgment {
+    pub(super) vote: Vote,
+    pub(crate) last: LogId,
 }
 
 /// A vote that the peer granted to this node.

@@ -23,13 +23,11 @@
 //! a member or a lost node. Without either, a claim can at most delay a new key, which gives an
 //! established cluster time to produce the signature for row 3.
 //!
-//! In an announcement, `fenced_nodes` is empty unless the sender has been fenced, and `reachable_quorum` lists
-//! the voters that the sender can reach, provided that they form a quorum. A key's *first level* is
-//! the lowest that it can sign, and the key is *new* until it has signed at or above that level.
+//! A key is *new* until it has signed at or above its first level.
 //!
 //! **Invariant:** only proof can change stored state or stop a key that is already signing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rules::command::OperatorCommand;
 use rules::fencing::FencingOrder;
@@ -85,40 +83,11 @@ impl LocalCluster<'_> {
         announcement: &Announcement,
     ) -> Option<OperatorCommand> {
         let (id, lost) = self.lost_cluster_of(sender)?;
-        if announcement.fenced_nodes.is_empty() {
+        if !announcement.is_fenced() {
             return None;
         }
 
-        // The sender may know of members that the recovery didn't, and those need fencing too.
-        let mut nodes = lost.nodes.clone();
-        for (announced_id, member) in &announcement.members {
-            let is_known = nodes.values().any(|node| node.member == *member);
-            if is_known
-                || nodes.len() >= LOST_NODES_MAX
-                || mutant::active(Mutant::MembersNotHandedOver)
-            {
-                continue;
-            }
-
-            // A cluster that was restored from old disks may have assigned the same ID twice.
-            let free_id = [*announced_id]
-                .into_iter()
-                .chain((1..).map(NodeId))
-                .find(|id| !nodes.contains_key(id))?;
-            nodes.insert(
-                free_id,
-                LostNode {
-                    member: member.clone(),
-                    stopped: false,
-                },
-            );
-        }
-        for node in nodes.values_mut() {
-            node.stopped |= announcement.fenced_nodes.contains(&node.member.fingerprint);
-        }
-
-        // Keep only what the replicated state doesn't reflect yet.
-        nodes.retain(|id, node| lost.nodes.get(id) != Some(node));
+        let nodes = updated_lost_nodes(lost, announcement)?;
         let signed: Vec<_> = announcement
             .highest_levels()
             .filter(|&(key, chain, level)| self.is_open(key, chain, level))
@@ -145,20 +114,13 @@ impl LocalCluster<'_> {
         theirs: &Claim,
         chain: Option<ChainId>,
     ) -> Option<Verdict> {
-        // Members that still list each other are covered by the rollback checks in their hellos.
-        let is_same_cluster = announcement.cluster == self.cluster;
-        let is_member = self.members.contains(&sender);
-        let lists_this_node = announcement
-            .members
-            .values()
-            .any(|member| member.fingerprint == self.own_fingerprint);
-        if self.trusted.contains(&sender) || (is_same_cluster && is_member && lists_this_node) {
+        if self.is_current_peer(sender, announcement) {
             return None;
         }
 
         // Row 2.
         let is_lost = self.lost_cluster_of(sender).is_some();
-        let is_fenced = !announcement.fenced_nodes.is_empty();
+        let is_fenced = announcement.is_fenced();
         if is_lost
             && is_fenced
             && let Some((their_chain, level)) = theirs.chain.zip(theirs.highest_level)
@@ -174,9 +136,9 @@ impl LocalCluster<'_> {
 
         // A quorum that includes a node we trust isn't separate from ours. Without a separate
         // quorum, a node of this cluster is merely behind.
-        let has_quorum = !announcement.reachable_quorum.is_empty()
-            && announcement.reachable_quorum.is_disjoint(&self.trusted);
-        if is_same_cluster && !has_quorum {
+        let has_quorum =
+            announcement.has_quorum() && announcement.reachable_quorum.is_disjoint(&self.trusted);
+        if announcement.cluster == self.cluster && !has_quorum {
             return None;
         }
 
@@ -199,7 +161,7 @@ impl LocalCluster<'_> {
         }
 
         // Row 6.
-        if is_member
+        if self.members.contains(&sender)
             || is_lost
             || (mutant::active(Mutant::RemovedNodePinned) && self.is_removed(sender))
         {
@@ -215,6 +177,18 @@ impl LocalCluster<'_> {
 
         // Row 8.
         Some(Verdict::Page)
+    }
+
+    /// Returns whether the sender is trusted, or is a member that still lists this node. The
+    /// rollback checks in their hellos cover such peers.
+    fn is_current_peer(&self, sender: Fingerprint, announcement: &Announcement) -> bool {
+        let is_same_cluster = announcement.cluster == self.cluster;
+        let is_member = self.members.contains(&sender);
+        let lists_this_node = announcement
+            .members
+            .values()
+            .any(|member| member.fingerprint == self.own_fingerprint);
+        self.trusted.contains(&sender) || (is_same_cluster && is_member && lists_this_node)
     }
 
     /// Returns the most restrictive verdict for a claim on any of the chains that it covers.
@@ -377,6 +351,42 @@ impl LocalCluster<'_> {
             node.status == NodeStatus::Removed && node.member.fingerprint == fingerprint
         })
     }
+}
+
+/// Returns the records in `lost` that a fenced node's report adds or changes.
+fn updated_lost_nodes(
+    lost: &LostCluster,
+    announcement: &Announcement,
+) -> Option<BTreeMap<NodeId, LostNode>> {
+    // The sender may know of members that the recovery didn't, and those need fencing too.
+    let mut nodes = lost.nodes.clone();
+    for (announced_id, member) in &announcement.members {
+        let is_known = nodes.values().any(|node| node.member == *member);
+        if is_known || nodes.len() >= LOST_NODES_MAX || mutant::active(Mutant::MembersNotHandedOver)
+        {
+            continue;
+        }
+
+        // A cluster that was restored from old disks may have assigned the same ID twice.
+        let free_id = [*announced_id]
+            .into_iter()
+            .chain((1..).map(NodeId))
+            .find(|id| !nodes.contains_key(id))?;
+        nodes.insert(
+            free_id,
+            LostNode {
+                member: member.clone(),
+                stopped: false,
+            },
+        );
+    }
+    for node in nodes.values_mut() {
+        node.stopped |= announcement.fenced_nodes.contains(&node.member.fingerprint);
+    }
+
+    // Keep only what the replicated state doesn't reflect yet.
+    nodes.retain(|id, node| lost.nodes.get(id) != Some(node));
+    Some(nodes)
 }
 
 /// Row 3: returns the signed message if it proves that another signer is using `key`.
