@@ -64,12 +64,11 @@ async fn old_node(
         .filter(|cluster| **cluster != old.id);
     let announced_cluster = announcement.cluster.map(|id| id.to_string());
     let is_new_member = new_cluster.is_some() && announced_cluster.as_ref() == new_cluster;
-    let is_fenced = !announcement.stopped.is_empty();
-    if is_this_node || is_new_member || is_fenced {
+    if is_this_node || is_new_member || announcement.is_fenced() {
         return None;
     }
 
-    let advice = if announcement.majority.is_empty() {
+    let advice = if !announcement.has_quorum() {
         "check that cluster's other nodes, shut this one down permanently, and try again"
     } else {
         "that cluster still has a quorum, so run `quorate invite` there to add this machine"

@@ -35,7 +35,7 @@ use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
 use crate::peers::candidate_filter::CandidateFilter;
-use crate::peers::link::{Clients, Links};
+use crate::peers::link::{Clients, LinkFactory};
 use crate::peers::peer_table::PeerTable;
 use crate::peers::pins::{PinSet, Pins};
 use crate::peers::transport::Transport;
@@ -72,65 +72,11 @@ pub struct Bootstrapped {
 impl Cluster {
     /// Opens the peer port, and starts Raft if the data directory belongs to a cluster.
     pub async fn start(setup: Setup) -> Result<Self, ExitError> {
-        let Setup {
-            data_dir,
-            transport,
-            times,
-            snapshots,
-            clock,
-            audit,
-            address,
-        } = setup;
-
-        let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
-        let clients = Clients {
-            transport: Arc::clone(&transport),
-            boot: data_dir.boot(),
-            peers: peers.clone(),
-            heartbeat: times.heartbeat,
-            urgent_commit_index: watch::Sender::default(),
-        };
-        let pins = PinSet::new(Pins::new());
-        let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
-        let context = Arc::new(Context {
-            data_dir,
-            times,
-            ticker: Ticker::start(),
-            clock,
-            address,
-            peers,
-            clients,
-            raft_node: OnceLock::new(),
-            view: watch::Sender::new(View::default()),
-            capabilities: watch::Sender::new(Capabilities::default()),
-            keystore_timing: Mutex::default(),
-            exit_error: watch::Sender::new(None),
-            tasks: Mutex::new(JoinSet::new()),
-        });
-
-        let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));
-        let rivals = Arc::new(Rivals::new(
-            Arc::clone(&context),
-            Arc::clone(&leader_monitor),
-        ));
-        let inner = Arc::new(Inner {
-            gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
-            leadership: Arc::new(Leadership::new(
-                Arc::clone(&context),
-                Arc::clone(&leader_monitor),
-            )),
-            leader_monitor,
-            context,
-            rivals,
-            forward_handler: ForwardHandler::default(),
-            pins: pins.clone(),
-            snapshots,
-            audit,
-            bootstrapping: tokio::sync::Mutex::default(),
-        });
+        let transport = Arc::clone(&setup.transport);
+        let inner = assemble_components(setup);
 
         let server = transport
-            .serve(pins, Arc::new(Arc::downgrade(&inner)))
+            .serve(inner.pins.clone(), Arc::new(Arc::downgrade(&inner)))
             .map_err(|error| {
                 let error = describe(error.as_ref());
                 let message = format!("this node's key cannot be used for TLS: {error}");
@@ -141,7 +87,7 @@ impl Cluster {
         let cluster = Self(inner);
         match cluster.0.context.data_dir.cluster() {
             ClusterState::Bound(binding) => {
-                let _guard = cluster.0.bootstrapping.lock().await;
+                let _guard = cluster.0.binding_lock.lock().await;
                 cluster.start_raft(binding).await?;
             }
             ClusterState::Joining(members) => {
@@ -157,7 +103,7 @@ impl Cluster {
     /// This is idempotent, so repeating it after a crash completes the bootstrap. It fails if the
     /// node is already bound to different members.
     pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<Bootstrapped, ExitError> {
-        let _guard = self.0.bootstrapping.lock().await;
+        let _guard = self.0.binding_lock.lock().await;
         let context = &self.0.context;
         if let ClusterState::Joining(_) = context.data_dir.cluster() {
             return Err(BootstrapError::Joining.into());
@@ -196,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// Starts Raft and the background tasks. The caller must hold the `bootstrapping` lock.
+    /// Starts Raft and the background tasks. The caller must hold `binding_lock`.
     pub(super) async fn start_raft(&self, binding: ClusterBinding) -> Result<(), ExitError> {
         let context = &self.0.context;
         let raft_node = Arc::new(self.open_raft_node(binding).await?);
@@ -245,7 +191,10 @@ impl Cluster {
             .state_including_uncommitted(&log)
             .map_err(|error| raft_error::storage_error(error.to_string()))?;
 
-        let network = Links(context.clients.clone(), log.clone());
+        let network = LinkFactory {
+            clients: context.clients.clone(),
+            log: log.clone(),
+        };
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|error| match error {
@@ -331,6 +280,66 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Creates the components without starting any tasks.
+fn assemble_components(setup: Setup) -> Arc<Inner> {
+    let Setup {
+        data_dir,
+        transport,
+        times,
+        snapshots,
+        clock,
+        audit,
+        address,
+    } = setup;
+
+    let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
+    let clients = Clients {
+        transport,
+        boot: data_dir.boot(),
+        peers: peers.clone(),
+        heartbeat: times.heartbeat,
+        urgent_commit_index: watch::Sender::default(),
+    };
+    let pins = PinSet::new(Pins::new());
+    let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
+    let context = Arc::new(Context {
+        data_dir,
+        times,
+        ticker: Ticker::start(),
+        clock,
+        address,
+        peers,
+        clients,
+        raft_node: OnceLock::new(),
+        view: watch::Sender::new(View::default()),
+        capabilities: watch::Sender::new(Capabilities::default()),
+        keystore_timing: Mutex::default(),
+        exit_error: watch::Sender::new(None),
+        tasks: Mutex::new(JoinSet::new()),
+    });
+
+    let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));
+    let rivals = Arc::new(Rivals::new(
+        Arc::clone(&context),
+        Arc::clone(&leader_monitor),
+    ));
+    Arc::new(Inner {
+        gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
+        leadership: Arc::new(Leadership::new(
+            Arc::clone(&context),
+            Arc::clone(&leader_monitor),
+        )),
+        leader_monitor,
+        context,
+        rivals,
+        forward_handler: ForwardHandler::default(),
+        pins,
+        snapshots,
+        audit,
+        binding_lock: tokio::sync::Mutex::default(),
+    })
 }
 
 /// Returns how long a starting node waits for its peers' hellos before it votes.

@@ -16,8 +16,8 @@
 //!   is trusted by a quorum. The caller checks this, and keys play no part.
 //! - It `can_take_over` if it isn't draining and its disk isn't full. Every transfer that `decide`
 //!   returns requires this, unless the leader is being removed.
-//! - It `may_lead` if it isn't draining and can sign with at least one enabled key, or there are
-//!   none. Despite the name, this says that it would be useful, not that it has permission.
+//! - It `is_useful_leader` if it isn't draining and can sign with at least one enabled key, or
+//!   there are none.
 //!
 //! `decide` finds at most one reason per successor, trying `urgent_reason` before `routine_reason`,
 //! and then picks the successor with the most urgent reason that isn't backed off.
@@ -138,7 +138,9 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
         .min_by_key(|&Decision { to, reason }| {
             let is_scheduled = matches!(reason, Reason::Rotation | Reason::Trial);
             if is_scheduled {
-                (Reason::Rotation, to.0.wrapping_sub(situation.leader.0))
+                // IDs below the leader's wrap around, and so come after those above it.
+                let distance = to.0.wrapping_sub(situation.leader.0);
+                (Reason::Rotation, distance)
             } else {
                 (reason, 0)
             }
@@ -165,7 +167,7 @@ impl Situation {
                 .max(self.times.slow_signature_threshold());
             (
                 Reverse(requested),
-                !node.may_lead(),
+                !node.is_useful_leader(),
                 latency_if_slow,
                 // Most usable keys, then having a keystore, most preferences, and the lowest ID.
                 node.rank(id),
@@ -230,7 +232,7 @@ impl Situation {
         // demand a wide margin.
         let has_faster_disk = self.latencies.disk(id).saturating_mul(4) < delay;
         let loses_service =
-            loses_key || !successor.may_lead() || self.is_much_slower(id, self.leader);
+            loses_key || !successor.is_useful_leader() || self.is_much_slower(id, self.leader);
         let is_indispensable = loses_service && is_delivering;
         if is_stalled && has_faster_disk && !is_indispensable {
             return Some(Reason::Stalled);
@@ -296,16 +298,8 @@ impl Situation {
         }
 
         if !is_proven {
-            let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
-            let could_be_much_faster =
-                self.is_much_longer(self.signing_latency(self.leader), with_same_keystore);
-            let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
-            let is_due = is_wanted && self.has_led_for(TRIAL_AFTER);
-            let has_keys = successor.keys_as_leader().is_superset(&own_keys);
-            if is_due && has_keys && !mutant::active(Mutant::NoTrial) {
-                return Some(Reason::Trial);
-            }
-            return None;
+            let is_due = self.is_trial_due(successor, with_same_keystore);
+            return is_due.then_some(Reason::Trial);
         }
 
         if self.own.draining {
@@ -314,7 +308,7 @@ impl Situation {
         if successor_preferences != own_preferences {
             return Some(Reason::Healthier);
         }
-        if self.is_rotation_due() && successor.may_lead() {
+        if self.is_rotation_due() && successor.is_useful_leader() {
             return Some(Reason::Rotation);
         }
         if self.rotation_interval().is_some() {
@@ -322,13 +316,29 @@ impl Situation {
             return None;
         }
 
-        let latency = self.signing_latency(self.leader);
-        let saving = latency.saturating_sub(self.signing_latency(id));
-        // The saving must also exceed 20% of the current latency.
-        if saving > SAVING_MIN && saving.saturating_mul(5) > latency {
-            return Some(Reason::Faster);
+        self.is_noticeably_faster(id).then_some(Reason::Faster)
+    }
+
+    /// Returns whether to test an unproven successor, which would sign within `hoped_latency` if
+    /// it has recovered.
+    fn is_trial_due(&self, successor: &Capabilities, hoped_latency: Duration) -> bool {
+        let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
+        let could_be_much_faster =
+            self.is_much_longer(self.signing_latency(self.leader), hoped_latency);
+        let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
+        if !is_wanted || !self.has_led_for(TRIAL_AFTER) {
+            return false;
         }
-        None
+
+        let own_keys = self.own.keys_as_leader();
+        successor.keys_as_leader().is_superset(&own_keys) && !mutant::active(Mutant::NoTrial)
+    }
+
+    /// Returns whether `successor` would save over [`SAVING_MIN`] and over a fifth of the latency.
+    fn is_noticeably_faster(&self, successor: NodeId) -> bool {
+        let latency = self.signing_latency(self.leader);
+        let saving = latency.saturating_sub(self.signing_latency(successor));
+        saving > SAVING_MIN && saving.saturating_mul(5) > latency
     }
 
     /// A leader with a stalled disk still commits through its followers, but it signs only what it
