@@ -269,7 +269,7 @@ async fn probes_return_200_or_503() {
     probe
         .monitor
         .latest
-        .wait_for(|(health, _)| !health.is_ready())
+        .wait_for(|evaluation| !evaluation.health.is_ready())
         .await
         .unwrap();
     for path in ["/readyz", "/leader", "/readyz/serving"] {

@@ -92,7 +92,7 @@ impl RaftNetworkV2<Types> for Link {
         };
 
         // If we have the voter's last entry, Raft's log matching property says that its whole log
-        // is a prefix of ours. Should we win, replication can start there without a search.
+        // is a prefix of ours. Should we win, replication can resume there after a conflict.
         if response.vote_granted
             && let Some(last) = response.last_log_id
         {

@@ -90,6 +90,9 @@ impl RaftClient {
     /// Tells openraft where to resume after a conflict. Without a hint, it would bisect the log at
     /// the cost of one round trip per step. Our wire format carries no hints, so we derive one from
     /// what the peer has told us earlier.
+    ///
+    /// Openraft takes the hint for the end of the peer's log, although it is only a lower bound. At
+    /// worst, the peer then receives entries or a snapshot that it already has.
     fn conflict_hint(&self, vote: Vote) -> Option<ConflictHint<Types>> {
         if mutant::active(Mutant::SearchNotEnded) {
             return None;
@@ -158,7 +161,7 @@ pub(super) fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId
 /// Returns the last entry of an earlier term that a peer is expected to share with the leader that
 /// has this vote.
 ///
-/// This only saves round trips: the peer checks the preceding entry of each request anyway.
+/// A wrong guess is safe: the peer checks the preceding entry of each request anyway.
 fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
     let at_vote = peer.log_end_at_vote(vote);
 
