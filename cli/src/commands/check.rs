@@ -39,8 +39,8 @@ pub(super) struct CheckArgs {
 }
 
 impl CheckArgs {
-    pub(super) fn run(&self, file: &Path) -> Result<()> {
-        let reports = check::run(file, self.url.as_deref())?;
+    pub(super) fn run(&self, config_file: &Path) -> Result<()> {
+        let reports = check::run(config_file, self.url.as_deref())?;
         let outcome = reports.iter().try_for_each(Report::outcome);
 
         if self.json {

@@ -16,10 +16,10 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let Self::Check = self;
-        check_config(file)?;
-        output::line(&format!("{} is valid", file.display()));
+        check_config(config_file)?;
+        output::line(&format!("{} is valid", config_file.display()));
         Ok(())
     }
 }

@@ -72,9 +72,9 @@ pub(super) struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let prompt = Prompt::new(self.yes);
-        Machine::run_hardened(file, async |machine| {
+        Machine::run_hardened(config_file, async |machine| {
             if self.follow {
                 return follow::run(machine).await;
             }

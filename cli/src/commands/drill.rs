@@ -26,8 +26,10 @@ pub(super) struct DrillArgs {
 }
 
 impl DrillArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let prompt = Prompt::new(self.yes);
-        Machine::run_hardened(file, async |machine| drill::run(machine, prompt).await)
+        Machine::run_hardened(config_file, async |machine| {
+            drill::run(machine, prompt).await
+        })
     }
 }

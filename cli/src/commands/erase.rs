@@ -29,8 +29,10 @@ pub(super) struct EraseArgs {
 }
 
 impl EraseArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let prompt = Prompt::new(self.yes);
-        Machine::run_hardened(file, async |machine| erase::run(machine, prompt).await)
+        Machine::run_hardened(config_file, async |machine| {
+            erase::run(machine, prompt).await
+        })
     }
 }

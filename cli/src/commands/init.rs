@@ -28,13 +28,13 @@ pub(super) struct InitArgs {
 }
 
 impl InitArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let options = Init {
             join: self.join.iter().map(MemberSpec::member).collect(),
             recreate: self.again,
             prompt: Prompt::new(self.yes),
         };
-        let member = init::run(file, options)?;
+        let member = init::run(config_file, options)?;
 
         output::line(&member);
         output::paragraph(

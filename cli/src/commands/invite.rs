@@ -42,16 +42,16 @@ pub(super) struct InviteArgs {
 }
 
 impl InviteArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         if self.cancel {
-            return Machine::run_hardened(file, cancel);
+            return Machine::run_hardened(config_file, cancel);
         }
 
         let invite = Invite {
             nodes: self.nodes,
             prompt: Prompt::new(self.yes),
         };
-        Machine::run_hardened(file, async |machine| invite.run(machine).await)
+        Machine::run_hardened(config_file, async |machine| invite.run(machine).await)
     }
 }
 

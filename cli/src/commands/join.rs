@@ -47,7 +47,7 @@ pub(super) struct JoinArgs {
 }
 
 impl JoinArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let join = Join {
             inviter: self.inviter,
             code: self.code,
@@ -55,6 +55,6 @@ impl JoinArgs {
             signer: self.signer,
             prompt: Prompt::new(self.yes),
         };
-        Machine::run_hardened(file, async |machine| join.run(machine).await)
+        Machine::run_hardened(config_file, async |machine| join.run(machine).await)
     }
 }

@@ -157,27 +157,27 @@ pub fn main() -> ExitCode {
     }
 
     let is_guided = cli.command.is_guided();
-    let file = &cli.config;
+    let config_file = &cli.config;
     let result = match cli.command {
-        Command::Setup(args) => args.run(file),
-        Command::Recover(args) => args.run(file),
-        Command::Join(args) => args.run(file),
-        Command::Invite(args) => args.run(file),
-        Command::Connect(args) => args.run(file),
-        Command::Drill(args) => args.run(file),
-        Command::Erase(args) => args.run(file),
-        Command::Check(args) => args.run(file),
-        Command::Init(args) => args.run(file),
-        Command::Apply(args) => args.run(file),
-        Command::Cluster(command) => command.run(file),
-        Command::Key(command) => command.run(file),
-        Command::Watermarks(command) => command.run(file),
-        Command::Config(command) => command.run(file),
+        Command::Setup(args) => args.run(config_file),
+        Command::Recover(args) => args.run(config_file),
+        Command::Join(args) => args.run(config_file),
+        Command::Invite(args) => args.run(config_file),
+        Command::Connect(args) => args.run(config_file),
+        Command::Drill(args) => args.run(config_file),
+        Command::Erase(args) => args.run(config_file),
+        Command::Check(args) => args.run(config_file),
+        Command::Init(args) => args.run(config_file),
+        Command::Apply(args) => args.run(config_file),
+        Command::Cluster(command) => command.run(config_file),
+        Command::Key(command) => command.run(config_file),
+        Command::Watermarks(command) => command.run(config_file),
+        Command::Config(command) => command.run(config_file),
         Command::Dev(args) => args.run(),
-        Command::Status(args) => args.run(file),
-        Command::Node => run_node::run(file),
+        Command::Status(args) => args.run(config_file),
+        Command::Node => run_node::run(config_file),
         Command::PackageFiles { dir } => package_files::write(&Cli::command(), &dir),
-        Command::Worker => worker::run(file),
+        Command::Worker => worker::run(config_file),
         Command::Pkcs11Module => return hsm::child::main(),
     };
     // Discard the unread rest of any pasted secret, even after an error, or the shell would read

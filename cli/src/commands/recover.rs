@@ -44,7 +44,7 @@ pub(super) struct RecoverArgs {
 }
 
 impl RecoverArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let setup = Setup {
             goal: Goal::Recovery,
             add: self.add.into(),
@@ -53,6 +53,6 @@ impl RecoverArgs {
             no_key: false,
             backups: self.backup,
         };
-        Machine::run_hardened(file, async |machine| setup.run(machine).await)
+        Machine::run_hardened(config_file, async |machine| setup.run(machine).await)
     }
 }

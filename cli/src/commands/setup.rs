@@ -67,7 +67,7 @@ pub(super) struct SetupArgs {
 }
 
 impl SetupArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let goal = if self.backup.is_empty() {
             Goal::Setup
         } else {
@@ -82,6 +82,6 @@ impl SetupArgs {
             backups: self.backup,
         };
 
-        Machine::run_hardened(file, async |machine| setup.run(machine).await)
+        Machine::run_hardened(config_file, async |machine| setup.run(machine).await)
     }
 }

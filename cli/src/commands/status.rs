@@ -47,9 +47,9 @@ pub(super) struct StatusArgs {
 }
 
 impl StatusArgs {
-    pub(super) fn run(&self, file: &Path) -> Result<()> {
+    pub(super) fn run(&self, config_file: &Path) -> Result<()> {
         let machine = Machine {
-            config_file: file.to_owned(),
+            config_file: config_file.to_owned(),
         };
         if self.json {
             return print_json(&machine);

@@ -71,35 +71,35 @@ enum Format {
 }
 
 impl Command {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         match self {
-            Self::Export(args) => args.run(file),
-            Self::Raise(args) => args.run(file),
+            Self::Export(args) => args.run(config_file),
+            Self::Raise(args) => args.run(config_file),
         }
     }
 }
 
 impl ExportArgs {
-    fn run(self, file: &Path) -> Result<()> {
-        let mut export = self.read(file)?;
+    fn run(self, config_file: &Path) -> Result<()> {
+        let mut export = self.read(config_file)?;
         watermarks::select(&mut export, &self.keys)?;
 
         match self.format {
-            Format::Json => self.export_json(file, &export),
+            Format::Json => self.export_json(config_file, &export),
             Format::Octez => self.export_for_octez(&export),
         }
     }
 
-    fn read(&self, file: &Path) -> Result<WatermarkExport> {
+    fn read(&self, config_file: &Path) -> Result<WatermarkExport> {
         let _progress = Progress::start("Reading the watermarks");
         match &self.data_dir {
             // The main thread keeps its user, because it may have to write where only root can.
             Some(data_dir) => user::on_own_thread(|| watermarks::export_disk(data_dir)),
-            None => with_node(file, async |node| node.watermarks().await),
+            None => with_node(config_file, async |node| node.watermarks().await),
         }
     }
 
-    fn export_json(&self, file: &Path, export: &WatermarkExport) -> Result<()> {
+    fn export_json(&self, config_file: &Path, export: &WatermarkExport) -> Result<()> {
         if !export.confirmed && !export.from_disk {
             output::warning("no quorum confirmed this export, so there may be higher watermarks");
         }
@@ -117,7 +117,9 @@ impl ExportArgs {
 
         // Only a complete export of the running cluster counts as its backup.
         if self.keys.is_empty() && !export.from_disk {
-            let recorded = with_node(file, async |node| backups::record(&node, export).await);
+            let recorded = with_node(config_file, async |node| {
+                backups::record(&node, export).await
+            });
             if let Err(error) = recorded {
                 output::warning(&format!(
                     "`quorate status` will not show this backup: {error}"

@@ -16,9 +16,9 @@ use crate::operations::key::share_import::ShareImport;
 use crate::operations::watermarks::export_disk;
 use crate::ui::Prompt;
 
-pub(super) fn run(file: &Path) -> Result<()> {
+pub(super) fn run(config_file: &Path) -> Result<()> {
     match Task::receive()? {
-        Task::CheckConfig => reply(check_config(file)),
+        Task::CheckConfig => reply(check_config(config_file)),
         Task::CreateNode(join) => {
             // The parent command (`setup`, `join` or `recover`) obtains any confirmation that
             // replacing a node needs before it sends this task.
@@ -27,17 +27,17 @@ pub(super) fn run(file: &Path) -> Result<()> {
                 recreate: true,
                 prompt: Prompt::AssumeYes,
             };
-            reply(init::run(file, options).map(drop))
+            reply(init::run(config_file, options).map(drop))
         }
         Task::ExportDisk => {
-            reply(Config::load(file).and_then(|config| export_disk(&config.data_dir)))
+            reply(Config::load(config_file).and_then(|config| export_disk(&config.data_dir)))
         }
-        Task::ImportKey => reply(import_key(file)),
+        Task::ImportKey => reply(import_key(config_file)),
     }
 }
 
-fn import_key(file: &Path) -> Result<()> {
-    let config = keystore::become_node_user(file)?;
+fn import_key(config_file: &Path) -> Result<()> {
+    let config = keystore::become_node_user(config_file)?;
     let import = Import {
         input: SecretInput::default(),
         share_import: ShareImport::default(),

@@ -97,25 +97,25 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         match self {
-            Self::Bootstrap { members, single } => bootstrap(file, &members, single),
-            Self::Status(args) => show_status(file, args.json),
-            Self::Replace { nodes, yes } => replace(file, &nodes, Prompt::new(yes)),
-            Self::Add { members } => change::run(file, &members, &[], Prompt::AssumeYes),
-            Self::Remove { nodes, yes } => change::run(file, &[], &nodes, Prompt::new(yes)),
-            Self::Recover(args) => args.run(file),
+            Self::Bootstrap { members, single } => bootstrap(config_file, &members, single),
+            Self::Status(args) => show_status(config_file, args.json),
+            Self::Replace { nodes, yes } => replace(config_file, &nodes, Prompt::new(yes)),
+            Self::Add { members } => change::run(config_file, &members, &[], Prompt::AssumeYes),
+            Self::Remove { nodes, yes } => change::run(config_file, &[], &nodes, Prompt::new(yes)),
+            Self::Recover(args) => args.run(config_file),
             Self::Forget {
                 address,
                 yes,
                 all: _,
-            } => forget_nodes(file, address.as_ref(), Prompt::new(yes)),
-            Self::Address { node, address } => set_address(file, &node, address),
+            } => forget_nodes(config_file, address.as_ref(), Prompt::new(yes)),
+            Self::Address { node, address } => set_address(config_file, &node, address),
         }
     }
 }
 
-fn bootstrap(file: &Path, members: &[MemberSpec], single: bool) -> Result<()> {
+fn bootstrap(config_file: &Path, members: &[MemberSpec], single: bool) -> Result<()> {
     let count = members.len();
     if single && count != 1 {
         let message = format!("`--single` takes exactly 1 member, not {count}");
@@ -128,7 +128,7 @@ fn bootstrap(file: &Path, members: &[MemberSpec], single: bool) -> Result<()> {
         return Err(ExitError::new(Exit::Config, message));
     }
 
-    let cluster = with_node(file, async |node| node.bootstrap(members).await)?;
+    let cluster = with_node(config_file, async |node| node.bootstrap(members).await)?;
 
     output::line(&format!(
         "this is node {} of cluster {}",
@@ -152,8 +152,8 @@ fn parse_address(text: &str) -> Result<Address, &'static str> {
     Ok(address)
 }
 
-fn set_address(file: &Path, peer: &str, address: Address) -> Result<()> {
-    with_node(file, async |node| {
+fn set_address(config_file: &Path, peer: &str, address: Address) -> Result<()> {
+    with_node(config_file, async |node| {
         let status = node.status().await?;
         let id = status
             .resolve_node_id(peer)
@@ -171,7 +171,7 @@ fn set_address(file: &Path, peer: &str, address: Address) -> Result<()> {
 }
 
 /// Replaces nodes, given arguments that alternate between an old node and its replacement.
-fn replace(file: &Path, arguments: &[String], prompt: Prompt) -> Result<()> {
+fn replace(config_file: &Path, arguments: &[String], prompt: Prompt) -> Result<()> {
     let mut leave = Vec::new();
     let mut join = Vec::new();
     for pair in arguments.chunks(2) {
@@ -185,11 +185,13 @@ fn replace(file: &Path, arguments: &[String], prompt: Prompt) -> Result<()> {
         join.push(new.parse()?);
     }
 
-    change::run(file, &join, &leave, prompt)
+    change::run(config_file, &join, &leave, prompt)
 }
 
-fn show_status(file: &Path, json: bool) -> Result<()> {
-    let status = with_node(file, async |node| wait_for_settled_status(&node).await)?;
+fn show_status(config_file: &Path, json: bool) -> Result<()> {
+    let status = with_node(config_file, async |node| {
+        wait_for_settled_status(&node).await
+    })?;
     if json {
         return output::json(&status);
     }
@@ -197,8 +199,8 @@ fn show_status(file: &Path, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn forget_nodes(file: &Path, address: Option<&Address>, prompt: Prompt) -> Result<()> {
-    let forgotten = with_node(file, async |node| {
+fn forget_nodes(config_file: &Path, address: Option<&Address>, prompt: Prompt) -> Result<()> {
+    let forgotten = with_node(config_file, async |node| {
         forget::forget(&node, address, prompt).await
     })?;
     output::print(&Text::plain(format!("Forgot {forgotten}.")));

@@ -41,9 +41,9 @@ pub(in crate::commands) struct RecoverArgs {
 }
 
 impl RecoverArgs {
-    pub(super) fn run(mut self, file: &Path) -> Result<()> {
+    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
         let old = backups::read(&self.watermarks)?;
-        let config = Config::load(file)?;
+        let config = Config::load(config_file)?;
         if self.head.is_empty() && self.first_level.is_empty() {
             self.head.extend(config.octez_node.clone());
         }
@@ -55,7 +55,7 @@ impl RecoverArgs {
             margin: self.margin,
             prompt: Prompt::new(self.yes),
         };
-        with_node(file, async |node| {
+        with_node(config_file, async |node| {
             for result in recovery.run(&config, &node).await? {
                 output::line(&result);
             }

@@ -9,11 +9,13 @@ use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::send::send_and_report;
 use crate::ui::Prompt;
 
-pub(super) fn run(file: &Path, args: AddArgs) -> Result<()> {
+pub(super) fn run(config_file: &Path, args: AddArgs) -> Result<()> {
     let add = Add::from(args);
-    Machine::run_hardened(file, async |machine| add.run(machine).await)
+    Machine::run_hardened(config_file, async |machine| add.run(machine).await)
 }
 
-pub(super) fn send(file: &Path, prompt: Prompt) -> Result<()> {
-    Machine::run_hardened(file, async |machine| send_and_report(machine, prompt).await)
+pub(super) fn send(config_file: &Path, prompt: Prompt) -> Result<()> {
+    Machine::run_hardened(config_file, async |machine| {
+        send_and_report(machine, prompt).await
+    })
 }

@@ -20,20 +20,20 @@ pub(in crate::commands) struct EnableArgs {
 }
 
 impl EnableArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let change = self.args.change();
-        self.args.print(&change.enable(file, self.head)?)?;
+        self.args.print(&change.enable(config_file, self.head)?)?;
         if self.args.json {
             return Ok(());
         }
 
-        with_node(file, async |node| {
+        with_node(config_file, async |node| {
             check::report_readiness(&node, &[change.key]).await;
             Ok(())
         })
     }
 }
 
-pub(super) fn disable(file: &Path, args: &KeyArgs) -> Result<()> {
-    args.print(&args.change().disable(file)?)
+pub(super) fn disable(config_file: &Path, args: &KeyArgs) -> Result<()> {
+    args.print(&args.change().disable(config_file)?)
 }

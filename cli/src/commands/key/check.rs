@@ -11,8 +11,8 @@ use crate::operations::key::availability::KeyAvailability;
 use crate::operations::key::check::{self, OldShares};
 use crate::ui::output;
 
-pub(super) fn run(file: &Path, json: bool) -> Result<()> {
-    let (keys, problems) = with_node(file, async |node| {
+pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
+    let (keys, problems) = with_node(config_file, async |node| {
         let enabled = check::enabled_keys(&node).await?;
         let keys = check::availability(&node, &enabled, OldShares::Delete).await?;
         Ok((keys, check::threshold_key_problems(&node).await?))

@@ -73,8 +73,8 @@ pub(in crate::commands) struct LockArgs {
 }
 
 impl Command {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let config = keystore::become_node_user(file)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let config = keystore::become_node_user(config_file)?;
         match self {
             Self::Request(keystore) => request(&config, &keystore),
             Self::Send(send) => send.run(&config),

@@ -22,8 +22,8 @@ pub(in crate::commands) struct DeleteArgs {
 }
 
 impl DeleteArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        delete::run(file, &self.keys, Prompt::new(self.yes))?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        delete::run(config_file, &self.keys, Prompt::new(self.yes))?;
 
         print_done(&format!(
             "this node no longer has the full key of {}",

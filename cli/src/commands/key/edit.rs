@@ -21,12 +21,13 @@ pub(in crate::commands) struct EditArgs {
 }
 
 impl EditArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let request = PolicyEdit {
             replace: self.policy.into_edit(),
             lists: self.lists.into(),
         };
-        self.args.print(&self.args.change().edit(file, &request)?)
+        self.args
+            .print(&self.args.change().edit(config_file, &request)?)
     }
 }
 

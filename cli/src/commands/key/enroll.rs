@@ -71,8 +71,8 @@ pub(in crate::commands) struct EnrollArgs {
 }
 
 impl EnrollArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let config = Config::load(file)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let config = Config::load(config_file)?;
         let enroll = Enroll {
             keys: self.keys,
             companion: self.companion,
@@ -84,7 +84,7 @@ impl EnrollArgs {
             prompt: Prompt::new(self.yes),
         };
 
-        with_node(file, async |node| {
+        with_node(config_file, async |node| {
             let enrolled = enroll.run(&config, &node).await?;
             if self.json {
                 return print_json(&enrolled);

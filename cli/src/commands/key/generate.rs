@@ -26,8 +26,8 @@ pub(in crate::commands) struct GenerateArgs {
 }
 
 impl GenerateArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let config = keystore::become_node_user(file)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let config = keystore::become_node_user(config_file)?;
         let generate = Generate {
             curve: self.curve,
             keystore: self.keystore.number(),

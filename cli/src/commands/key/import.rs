@@ -24,8 +24,8 @@ pub(in crate::commands) struct ImportArgs {
 }
 
 impl ImportArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let (input, config) = self.secret.open_and_become_node_user(file)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let (input, config) = self.secret.open_and_become_node_user(config_file)?;
         let import = Import {
             input,
             share_import: self.shares.into(),

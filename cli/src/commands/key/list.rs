@@ -13,13 +13,13 @@ use crate::local::with_node;
 use crate::operations::key::shares::EXPERIMENTAL;
 use crate::ui::{Style, Table, Text, output};
 
-pub(super) fn run(file: &Path, json: bool) -> Result<()> {
-    let reports = with_node(file, async |node| node.keys().await)?;
+pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
+    let reports = with_node(config_file, async |node| node.keys().await)?;
     if json {
         return output::json(&reports);
     }
 
-    let status = with_node(file, async |node| node.status().await)?;
+    let status = with_node(config_file, async |node| node.status().await)?;
     let mut rivals = status.facts.rivals;
     rivals.retain(|rival| {
         reports

@@ -148,37 +148,37 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         // Disable core dumps, because some of these commands hold a secret key or a PIN in memory.
         harden()?;
 
         match self {
-            Self::Add(args) => add::run(file, args),
-            Self::Rotate(args) => args.run(file),
-            Self::Send { yes } => add::send(file, Prompt::new(yes)),
-            Self::Generate(args) => args.run(file),
+            Self::Add(args) => add::run(config_file, args),
+            Self::Rotate(args) => args.run(config_file),
+            Self::Send { yes } => add::send(config_file, Prompt::new(yes)),
+            Self::Generate(args) => args.run(config_file),
             Self::Split(args) => args.run(),
-            Self::Import(args) => args.run(file),
-            Self::Seal(args) => args.run(file),
-            Self::Trust(args) => args.run(file),
-            Self::Delete(args) => args.run(file),
-            Self::Copy(command) => command.run(file),
-            Self::Check(args) => check::run(file, args.json),
-            Self::Reload => reload::run(file),
-            Self::Enroll(args) => args.run(file),
-            Self::Edit(args) => args.run(file),
-            Self::Disable(args) => change::disable(file, &args),
-            Self::Enable(args) => args.run(file),
-            Self::Apply(args) => args.run(file),
-            Self::Raise(args) => args.run(file),
-            Self::List(args) => list::run(file, args.json),
-            Self::ProvePossession { key } => prove_possession(file, key),
+            Self::Import(args) => args.run(config_file),
+            Self::Seal(args) => args.run(config_file),
+            Self::Trust(args) => args.run(config_file),
+            Self::Delete(args) => args.run(config_file),
+            Self::Copy(command) => command.run(config_file),
+            Self::Check(args) => check::run(config_file, args.json),
+            Self::Reload => reload::run(config_file),
+            Self::Enroll(args) => args.run(config_file),
+            Self::Edit(args) => args.run(config_file),
+            Self::Disable(args) => change::disable(config_file, &args),
+            Self::Enable(args) => args.run(config_file),
+            Self::Apply(args) => args.run(config_file),
+            Self::Raise(args) => args.run(config_file),
+            Self::List(args) => list::run(config_file, args.json),
+            Self::ProvePossession { key } => prove_possession(config_file, key),
         }
     }
 }
 
-fn prove_possession(file: &Path, key: PublicKeyHash) -> Result<()> {
-    let proof = with_node(file, async |node| {
+fn prove_possession(config_file: &Path, key: PublicKeyHash) -> Result<()> {
+    let proof = with_node(config_file, async |node| {
         let _progress = Progress::start("Waiting for the proof of possession");
         node.prove_possession(key).await
     })?;

@@ -8,8 +8,8 @@ use crate::Result;
 use crate::local::with_node;
 use crate::ui::{Progress, output};
 
-pub(super) fn run(file: &Path) -> Result<()> {
-    let loaded = with_node(file, async |node| {
+pub(super) fn run(config_file: &Path) -> Result<()> {
+    let loaded = with_node(config_file, async |node| {
         let _progress = Progress::start("Reloading the keystores");
         node.reload_and_retry_pins().await
     })?;

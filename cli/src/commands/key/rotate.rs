@@ -41,7 +41,7 @@ pub(in crate::commands) struct RotateArgs {
 }
 
 impl RotateArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let rotate = Rotate {
             wallet: self.wallet,
             generate: self.generate,
@@ -51,6 +51,6 @@ impl RotateArgs {
             authorized_key: self.authorized_key,
             prompt: Prompt::new(self.yes),
         };
-        Machine::run_hardened(file, async |machine| rotate.run(machine).await)
+        Machine::run_hardened(config_file, async |machine| rotate.run(machine).await)
     }
 }

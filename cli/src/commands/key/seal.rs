@@ -22,8 +22,8 @@ pub(in crate::commands) struct SealArgs {
 }
 
 impl SealArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let (input, config) = self.secret.open_and_become_node_user(file)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let (input, config) = self.secret.open_and_become_node_user(config_file)?;
         let seal = Seal {
             input,
             share_import: self.shares.into(),

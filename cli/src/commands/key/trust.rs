@@ -23,8 +23,8 @@ pub(in crate::commands) struct TrustArgs {
 }
 
 impl TrustArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let config = keystore::become_node_user(file)?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let config = keystore::become_node_user(config_file)?;
         let shares = ShareImport::from(self.args);
         shares.trust_existing(&config, &self.keys)?;
 

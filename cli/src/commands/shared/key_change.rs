@@ -92,9 +92,9 @@ pub(in crate::commands) struct RaiseArgs {
 }
 
 impl RaiseArgs {
-    pub(in crate::commands) fn run(self, file: &Path) -> Result<()> {
+    pub(in crate::commands) fn run(self, config_file: &Path) -> Result<()> {
         let change = self.args.change();
-        let changed = change.raise(file, self.chain, self.kind, self.level)?;
+        let changed = change.raise(config_file, self.chain, self.kind, self.level)?;
         self.args.print(&changed)
     }
 }

@@ -87,10 +87,10 @@ impl SecretKeyArgs {
     /// Opens the files, which the node's user may be unable to read, and then becomes that user.
     pub(in crate::commands) fn open_and_become_node_user(
         self,
-        file: &Path,
+        config_file: &Path,
     ) -> Result<(SecretInput, Config)> {
         // An invalid configuration takes precedence over a missing file.
-        Config::load(file)?;
+        Config::load(config_file)?;
 
         let PasswordArgs {
             password_file,
@@ -101,7 +101,7 @@ impl SecretKeyArgs {
         if let Some(path) = secret.file() {
             full_key::warn_if_nearby(path);
         }
-        Ok((secret, keystore::become_node_user(file)?))
+        Ok((secret, keystore::become_node_user(config_file)?))
     }
 }
 
