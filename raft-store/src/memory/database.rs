@@ -56,6 +56,7 @@ impl DiskImage {
 pub(super) struct MemoryDatabase {
     pub(super) disk: MemoryDisk,
     pub(super) epoch: u64,
+    /// Tells the log which of its writes are synced. The disk updates it when a sync finishes.
     pub(super) progress: Arc<Progress>,
 }
 

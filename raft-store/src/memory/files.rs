@@ -1,7 +1,7 @@
 //! Implements [`Files`] on a [`MemoryDisk`], so that simulated nodes use the real [`DataDir`].
 //!
 //! The disk has a `live` image, which the process reads, and a `durable` one, which survives a
-//! power cut. An in-place write can be torn until `finish_overwrite` makes it durable.
+//! power cut. An in-place write can be torn for a short time, as `overwrite.rs` explains.
 
 use std::fmt::Debug;
 use std::io;
@@ -55,7 +55,7 @@ impl MemoryDisk {
     }
 
     fn start(&self) -> MemoryFiles {
-        let epoch = self.next_epoch();
+        let epoch = self.begin_process();
         self.state.lock().locked = true;
         MemoryFiles {
             disk: self.clone(),
@@ -75,6 +75,7 @@ impl Files for MemoryFiles {
 
     fn read(&self, name: &'static str) -> Result<Vec<u8>, DataDirError> {
         let mut state = self.disk.lock_for(self.epoch)?;
+        // `Files::read` also syncs the file, so an earlier in-place write can no longer be torn.
         state.finish_overwrite(name);
         let file = state.live.files.get(name).cloned();
         file.ok_or_else(|| DataDirError::damaged(&self.path().join(name), "the file is missing"))
@@ -110,7 +111,7 @@ impl Files for MemoryFiles {
     }
 
     fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {
-        let (database, inventory) = self.disk.load(self.epoch)?;
+        let (database, inventory) = self.disk.sync_and_load(self.epoch)?;
         inventory.check(&database)?;
         Ok(Log::new(database, inventory))
     }

@@ -6,7 +6,11 @@
 //!
 //! As in RocksDB, batches are atomic and a power cut leaves a prefix of them
 //! (`tests/store/wal_matrix.rs` checks this for RocksDB). Replacing a file is atomic and instantly
-//! durable, but a power cut can tear an in-place write.
+//! durable, but a power cut can tear an in-place write, which is how the rollback guard updates its
+//! file. [`MemoryDisk::tear_overwrite`], in `overwrite.rs`, simulates that.
+//!
+//! This file controls syncs and failures. A node accesses the disk through `database.rs` and
+//! `files.rs`, and the simulator observes it through `driver.rs`.
 //!
 //! **Invariant:** no configuration can make a real node use this disk (R7).
 
@@ -62,8 +66,12 @@ struct DiskState {
     pending: Vec<(u64, Batch)>,
     /// The completions that are waiting for a sync, with the sequence numbers of their batches.
     completions: Vec<(u64, Completion)>,
+    /// The latest in-place file write, kept so that [`MemoryDisk::tear_overwrite`] can damage it.
     overwrite: Option<Overwrite>,
+    /// Shared with the current process's log. Tracks its *extent*: the vote and log positions that
+    /// it knows to be synced, and how long the last sync took.
     progress: Arc<Progress>,
+    /// Set by [`MemoryDisk::hold_syncs`].
     syncs_held: bool,
     full: bool,
     /// The disk failure that stopped the last process, if any.
@@ -94,7 +102,7 @@ impl MemoryDisk {
     /// Opens the log without a data directory. This acts as a new process, so it invalidates all
     /// earlier handles and syncs whatever they have written.
     pub fn open_store(&self) -> Result<Log, StoreError> {
-        let (database, inventory) = self.load(self.next_epoch())?;
+        let (database, inventory) = self.sync_and_load(self.begin_process())?;
         Ok(Log::new(database, inventory))
     }
 
@@ -103,7 +111,8 @@ impl MemoryDisk {
         self.state.lock().end_process();
     }
 
-    /// Cuts the power. Only the first `survivors` unsynced batches have reached the disk.
+    /// Cuts the power. Only the first `survivors` unsynced batches have reached the disk. Files
+    /// stay intact unless the caller also uses [`Self::tear_overwrite`].
     pub fn power_cut(&self, survivors: usize) {
         let mut state = self.state.lock();
         state.end_process();
@@ -236,7 +245,8 @@ impl MemoryDisk {
         self.set_image(DiskImage::default());
     }
 
-    fn next_epoch(&self) -> u64 {
+    /// Ends any running process, and returns the epoch that identifies the next one.
+    fn begin_process(&self) -> u64 {
         let mut state = self.state.lock();
         state.end_process();
         state.failed = None;
@@ -244,7 +254,8 @@ impl MemoryDisk {
     }
 
     /// Syncs and reads the database for the process of `epoch`.
-    fn load(&self, epoch: u64) -> Result<(MemoryDatabase, Inventory), StoreError> {
+    fn sync_and_load(&self, epoch: u64) -> Result<(MemoryDatabase, Inventory), StoreError> {
+        // The database and the disk share this, so that `finish_sync` can report to the new log.
         let progress = Arc::<Progress>::default();
         self.lock_for(epoch)?.progress = Arc::clone(&progress);
 
@@ -253,6 +264,7 @@ impl MemoryDisk {
             epoch,
             progress,
         };
+        // `Inventory::read` syncs first, because a crashed process can leave unsynced batches.
         let inventory = Inventory::read(&database)?;
         Ok((database, inventory))
     }
@@ -277,7 +289,7 @@ impl DiskState {
     fn sync(&mut self, batches: usize) -> Vec<Synced> {
         let batches = batches.min(self.pending.len());
         let mut synced = Vec::new();
-        for (_number, batch) in self.pending.drain(..batches) {
+        for (_sequence, batch) in self.pending.drain(..batches) {
             self.durable.apply(&batch);
             if self.driver.is_some() {
                 synced.extend(Synced::from_batch(&batch));
@@ -294,6 +306,7 @@ impl DiskState {
     fn end_process(&mut self) {
         self.epoch = self.epoch.saturating_add(1);
         self.completions.clear();
+        // `Progress` is part of the process's memory, so its pending writes must not carry over.
         self.progress = Arc::default();
         self.locked = false;
     }

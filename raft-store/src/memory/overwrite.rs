@@ -11,7 +11,7 @@ use super::{DiskState, MemoryDisk};
 
 /// How long an in-place write takes to become durable. A simulated writer can't block, so the write
 /// returns immediately and stays vulnerable for this long, or until its file is synced again.
-const DURATION: Duration = Duration::from_millis(50);
+const TEAR_WINDOW: Duration = Duration::from_millis(50);
 
 /// What the rest of an interrupted write reads as, like erased flash memory.
 const ERASED: u8 = 0xff;
@@ -20,6 +20,7 @@ const ERASED: u8 = 0xff;
 pub(super) struct Overwrite {
     name: &'static str,
     offset: usize,
+    /// The bytes that the write replaced.
     previous: Vec<u8>,
     began: Instant,
 }
@@ -34,7 +35,7 @@ impl MemoryDisk {
         let Some(write) = self.state.lock().overwrite.take() else {
             return false;
         };
-        if write.began.elapsed() >= DURATION {
+        if write.began.elapsed() >= TEAR_WINDOW {
             return false;
         }
 
@@ -79,6 +80,7 @@ impl DiskState {
         self.overwrite.take_if(|write| write.name == name);
     }
 
+    /// Writes `bytes` into the file in both images.
     fn patch(&mut self, name: &str, offset: usize, bytes: &[u8]) {
         for image in [&mut self.live, &mut self.durable] {
             if let Some(range) = image
