@@ -45,6 +45,7 @@ pub(crate) fn start_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<
     }
 
     let unit = slot.unit_name();
+    // Keep an existing unit, because its header tells operators that they can edit it.
     if !unit_file(&unit).exists() {
         let template = include_str!("../../../deploy/haproxy.service");
         write(
@@ -121,6 +122,8 @@ pub(crate) fn start_follower() -> Result<()> {
         )));
     }
 
+    // Unlike HAProxy's unit, this one is always rewritten, because it contains this program's path,
+    // which can change. Operators customize it with `systemctl edit` instead.
     let template = include_str!("../../../deploy/quorate-follow.service");
     write(
         &path,

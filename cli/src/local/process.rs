@@ -54,7 +54,8 @@ impl Process {
         Some(self.read("comm")?.trim().to_owned())
     }
 
-    /// Returns the real user rather than the effective one, because anyone can start `su`.
+    /// Returns the real user ID. The effective ID would make a setuid program such as `su` appear
+    /// to belong to root, no matter who started it.
     pub(super) fn user(self) -> Option<Uid> {
         self.status_number("Uid:").map(Uid::from_raw)
     }
@@ -87,6 +88,8 @@ impl Process {
     /// Returns the path of its control group, if that belongs to a service.
     pub(super) fn service_group(self) -> Option<String> {
         let groups = self.read("cgroup")?;
+        // Each line is `hierarchy:controllers:path`. cgroup v1 adds a line per hierarchy, and those
+        // that systemd uses to track services (`name=systemd` and v2) normally come last.
         let line = groups
             .lines()
             .rev()
@@ -108,7 +111,7 @@ impl Process {
     }
 
     pub(super) fn has_own_network(self) -> bool {
-        self.differs_in("ns/net")
+        self.differs_from_ours("ns/net")
     }
 
     /// Returns whether it runs in a container. The mount namespace isn't compared, because ordinary
@@ -116,7 +119,7 @@ impl Process {
     pub(super) fn is_in_container(self) -> bool {
         ["ns/net", "ns/pid", "root"]
             .into_iter()
-            .any(|entry| self.differs_in(entry))
+            .any(|entry| self.differs_from_ours(entry))
     }
 
     /// Returns where the host sees a directory of this process's container, if it does.
@@ -160,7 +163,9 @@ impl Process {
         })
     }
 
-    fn differs_in(self, entry: &str) -> bool {
+    /// Returns whether `/proc/PID/{entry}` leads to a different namespace or directory than our own
+    /// entry does. It also counts as different if only ours is accessible.
+    fn differs_from_ours(self, entry: &str) -> bool {
         inode(&self.path(entry)) != inode(&Path::new("/proc/self").join(entry))
     }
 

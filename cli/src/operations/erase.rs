@@ -1,7 +1,6 @@
 //! Deletes a node and its secrets, after checking that no cluster needs it.
 //!
-//! The fault tolerance is `None` without a quorum. `status.removal`
-//! is another node's claim that the cluster has carried on without this one.
+//! `status.removal` is another node's claim that the cluster has carried on without this one.
 //!
 //! The order of the steps matters. The node stops before its final backup, so that the backup
 //! covers everything that it has stored. Passwords are deleted after the keys that they protect,

@@ -1,7 +1,6 @@
 //! How guided commands end: with the cluster's own list of problems, and the operator's next step.
 //!
-//! The fault tolerance is `None` without a quorum. More serious
-//! severities compare as smaller.
+//! More serious severities compare as smaller.
 //!
 //! **Invariant:** no command judges the cluster's health itself, so none can contradict
 //! `quorate status`.

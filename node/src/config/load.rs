@@ -36,6 +36,7 @@ impl Config {
 }
 
 fn unreadable_file_advice(file: &Path) -> String {
+    // `read_text_file` only returns a message, so open the file again to learn the kind of error.
     match std::fs::File::open(file).map_err(|error| error.kind()) {
         Err(ErrorKind::NotFound) if file == Path::new(DEFAULT_CONFIG_PATH) => {
             "run this command on a node. If you don't have a cluster yet, create one with \

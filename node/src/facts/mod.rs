@@ -76,12 +76,15 @@ impl Observer {
 
     /// Exchanges diagnostics and chain monitor records through status messages, until aborted.
     pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
+        // The chain monitor's saved proofs that another signer has used one of our keys.
         let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
-        for round in 0.. {
+        // A status message carries one batch of records, and this counter rotates through them.
+        for batch_number in 0.. {
             let view = self.cluster.view().borrow().clone();
+            // Peers' diagnostics say how each threshold key is split. Store the newest splits.
             self.sync_threshold_keys(&view);
             self.publish_diagnostics(&view);
-            self.exchange_witness_records(&view, &mut findings, round);
+            self.exchange_witness_records(&view, &mut findings, batch_number);
             self.cluster
                 .ticker()
                 .next(self.config.times.hello_interval)
@@ -102,6 +105,7 @@ impl Observer {
         let identity = self.cluster.data_dir().identity();
         let joining = matches!(identity.cluster(), ClusterState::Joining(_));
 
+        // The leader wrote the keys' timestamps, so measure their ages on its clock.
         let enrolled = self.enrolled_keys(leader_clock(&view).as_secs());
         let enabled: Vec<_> = enrolled
             .values()
@@ -243,8 +247,10 @@ impl Observer {
                 hello.map(|hello| hello.boot.counter)
             },
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
+            // Why we don't trust the peer.
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
             unreachable_reason: call_error.as_deref().and_then(unreachable_reason),
+            // Why the peer doesn't trust us, or else why our last request to it failed.
             error: facts.distrust_reason.clone().or(call_error),
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
@@ -380,10 +386,14 @@ fn is_fencing_impossible(
                 .any(|node| node.device_keys.contains(&key.hash))
     };
 
+    // Enrolled keys include disabled ones. `all` is true when no key is enabled, so `any` keeps us
+    // from blaming threshold keys or hardware signers in a cluster that has neither.
     let mut enabled = enrolled.values().filter(|key| key.enabled);
     enrolled.values().any(cannot_sign_order) && enabled.all(cannot_sign_order)
 }
 
+/// Returns the age of a backup or drill on this node's clock. Unlike the ages that are based on
+/// [`leader_clock`], it includes any skew from the node that recorded the time.
 fn seconds_since(unix_time_s: u64) -> u64 {
     system_clock()().as_secs().saturating_sub(unix_time_s)
 }

@@ -1,6 +1,5 @@
 //! Checks that a membership change won't cost the cluster its quorum or cut off a baker.
 //!
-//! The fault tolerance is `None` without a quorum.
 //! `status.load_balancers` maps each host that sends health checks to the running nodes that it
 //! checks.
 

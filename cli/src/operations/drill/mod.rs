@@ -2,8 +2,7 @@
 //!
 //! A paused node is the hardest failure to detect, because its ports still accept connections.
 //!
-//! The fault tolerance is `None` without a quorum. More serious
-//! severities compare as smaller.
+//! More serious severities compare as smaller.
 
 mod pause;
 mod replies;

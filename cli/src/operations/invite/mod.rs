@@ -3,8 +3,6 @@
 //! The node stores the invitation and does the work of adding the machines and sending them the
 //! keys. This process only creates the invitation, confirms it and watches it, so an interrupted
 //! command can resume.
-//!
-//! The fault tolerance is `None` without a quorum.
 
 pub(crate) mod wait;
 

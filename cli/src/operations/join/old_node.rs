@@ -1,7 +1,6 @@
 //! Decides whether `quorate join` can retire the node that is already on this machine.
 //!
-//! Retiring a node sets its data aside permanently, to make room for a new one. The fault tolerance
-//! is `None` without a quorum.
+//! Retiring a node sets its data aside permanently, to make room for a new one.
 //!
 //! There are two checks. `check_can_leave` runs first, and only for a running node that isn't the
 //! inviter's peer. `confirm_retiring` runs just before any node is replaced, when the inviter's

@@ -15,6 +15,8 @@ pub(crate) fn error_trace(status: StatusCode, message: &str) -> Response<Full<By
 
 /// Wraps `message` in an *error trace*, Octez's JSON format for RPC errors.
 pub(crate) fn error_trace_body(message: &str) -> serde_json::Value {
+    // Octez classifies its generic `failure` error as "temporary". We use it for every error, so it
+    // doesn't mean that a retry will succeed.
     json!([{ "kind": "temporary", "id": "failure", "msg": message }])
 }
 

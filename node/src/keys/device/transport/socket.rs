@@ -42,7 +42,8 @@ pub(super) async fn public_key(
 /// Checks a key by requesting a deterministic nonce hash, which uses the key without signing.
 pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(), UpstreamError> {
     if key.curve() == Curve::Bls12_381 {
-        // Signers disagree about nonce requests for BLS keys, so settle for the public key.
+        // Signer implementations differ in how they handle nonce requests for BLS keys. Requesting
+        // the public key only shows that the signer knows the key, not that it can use it.
         public_key(signer, key.hash()).await?;
     } else {
         let payload = length_prefixed(CHECK_MESSAGE);
@@ -74,7 +75,8 @@ pub(super) async fn sign(
     Signature::from_raw(key.curve(), &response).map_err(UpstreamError::refused)
 }
 
-/// Requests a public key over an open connection, and returns the undecoded response body.
+/// Requests a public key over an open connection, and returns the undecoded response body. The CLI
+/// uses this to probe a baker's previous signer, to which it makes its own connection.
 pub async fn ask_public_key(
     signer: impl AsyncRead + AsyncWrite + Unpin,
     key: PublicKeyHash,
@@ -140,6 +142,7 @@ fn printable_strings(bson: &[u8]) -> String {
 
 async fn connect(signer: &SignerAddress) -> io::Result<Box<dyn Stream>> {
     Ok(match signer {
+        // `Http` only makes the match exhaustive: those signers are handled by the `http` module.
         SignerAddress::Http(socket) | SignerAddress::Tcp(socket) => {
             Box::new(TcpStream::connect(socket).await?)
         }
