@@ -92,18 +92,21 @@ async fn look_up_delegates(
         return delegates;
     };
 
-    let addresses: BTreeSet<_> = own_keys
+    let addresses = own_keys
         .iter()
         .filter_map(|key| Some(key.delegate.as_ref()?.address))
-        .chain(client.aliases.iter().map(|alias| alias.key))
-        .take(DELEGATE_LOOKUPS_MAX)
-        .collect();
-    for address in addresses {
+        .chain(client.aliases.iter().map(|alias| alias.key));
+    for address in limit_lookups(addresses) {
         if let Ok(keys) = octez_node.delegate_keys(address).await {
             delegates.insert(address, keys);
         }
     }
     delegates
+}
+
+/// Returns the first addresses, up to the limit.
+fn limit_lookups<T: Ord>(addresses: impl Iterator<Item = T>) -> BTreeSet<T> {
+    addresses.take(DELEGATE_LOOKUPS_MAX).collect()
 }
 
 /// After a key rotation, the wallet may hold only the replaced key. The roster still links that key
@@ -137,6 +140,15 @@ mod tests {
     use rules::state::KeyRole;
 
     use super::*;
+
+    #[test]
+    fn duplicates_do_not_count_toward_the_lookup_limit() {
+        let addresses = (0..100_usize).flat_map(|address| [address, address]);
+        assert_eq!(
+            limit_lookups(addresses),
+            BTreeSet::from_iter(0..DELEGATE_LOOKUPS_MAX)
+        );
+    }
 
     #[test]
     fn an_outdated_report_does_not_hide_a_pending_key() {

@@ -11,6 +11,8 @@
 //! *deferred*: one that has no enabled key left, because it found another signer or a competing
 //! cluster with its keys. Such a cluster signs nothing, so taking its node interrupts no baker.
 
+use std::path::Path;
+
 use node::exit::ExitError;
 use node::peers::invitation::JoinResponse;
 use node::peers::probe::fetch_fingerprint;
@@ -149,21 +151,7 @@ async fn who_needs_node(machine: &Machine, response: &JoinResponse) -> Result<Ne
         Ok(_) => node.watermarks().await?,
         Err(_stopped) => match machine.export_disk() {
             Ok(export) => export,
-            // A node that was removed or is damaged can never vote again.
-            Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => {
-                return Ok(NeededBy::Nobody);
-            }
-            // Any other error may be temporary, so we fall back on the node's identity file.
-            Err(_) => {
-                let cluster = DataDir::cluster_at(&data_dir);
-                let is_unreadable = cluster.is_none();
-                let is_member = matches!(cluster, Some(ClusterState::Bound(_)));
-                if is_member || is_unreadable {
-                    return Ok(NeededBy::OtherCluster);
-                }
-                // The node has yet to enter a cluster, or has left it permanently.
-                return Ok(NeededBy::Nobody);
-            }
+            Err(error) => return Ok(who_needs_unreadable_node(&error, &data_dir)),
         },
     };
 
@@ -184,5 +172,44 @@ async fn who_needs_node(machine: &Machine, response: &JoinResponse) -> Result<Ne
         Ok(NeededBy::Nobody)
     } else {
         Ok(NeededBy::OtherCluster)
+    }
+}
+
+/// Decides for a stopped node whose disk export failed with `error`.
+fn who_needs_unreadable_node(error: &ExitError, data_dir: &Path) -> NeededBy {
+    // A node that was removed or is damaged can never vote again.
+    if PERMANENT_EXIT_CODES.contains(&error.exit) {
+        return NeededBy::Nobody;
+    }
+
+    // Any other error may be temporary, so we fall back on the node's identity file.
+    let cluster = DataDir::cluster_at(data_dir);
+    let is_unreadable = cluster.is_none();
+    let is_member = matches!(cluster, Some(ClusterState::Bound(_)));
+    if is_member || is_unreadable {
+        return NeededBy::OtherCluster;
+    }
+    // The node has yet to enter a cluster, or has left it permanently.
+    NeededBy::Nobody
+}
+
+#[cfg(test)]
+mod tests {
+    use node::exit::Exit;
+
+    use super::*;
+
+    #[test]
+    fn a_downgraded_node_is_not_retired_without_asking() {
+        let is_unneeded = |message: &str| {
+            let error = ExitError::new(Exit::Damaged, message);
+            let needed_by = who_needs_unreadable_node(&error, Path::new("/nonexistent"));
+            matches!(needed_by, NeededBy::Nobody)
+        };
+
+        assert!(is_unneeded("the checksum is wrong"));
+        assert!(!is_unneeded(
+            "the data is in format 9, but this version reads up to format 4"
+        ));
     }
 }

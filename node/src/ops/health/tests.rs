@@ -342,6 +342,7 @@ async fn the_health_port_is_read_only() {
         "/readyzz",
     ] {
         assert_eq!(probe.status("GET", path).await, "404", "{path}");
+        assert_eq!(probe.status("POST", path).await, "404", "{path}");
     }
 
     let status = probe.send("GET", "/status").await;
