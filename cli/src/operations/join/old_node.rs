@@ -23,6 +23,7 @@ use status::Status;
 
 use crate::Result;
 use crate::local::machine::{Machine, PERMANENT_EXIT_CODES};
+use crate::operations::downgrade::is_data_too_new;
 use crate::operations::key::enrolled;
 use crate::operations::with_progress;
 use crate::ui::Prompt;
@@ -37,6 +38,8 @@ enum NeededBy {
     InvitingCluster,
     /// The node belongs to an unrelated cluster, or we can't rule that out.
     OtherCluster,
+    /// The node may be an intact voter, but only a newer version can read its data.
+    Unknown,
 }
 
 /// Returns whether the running node is in the same cluster as the inviter.
@@ -108,6 +111,12 @@ pub(super) async fn confirm_retiring(
                 "This machine has a node from another cluster. Retire that node permanently?",
                 DECLINED,
             )?,
+            NeededBy::Unknown => prompt.require(
+                "This machine has a node with data from a newer version of Quorate. Its cluster \
+                 may still need it, and reinstalling that version would let it start. Retire that \
+                 node permanently?",
+                DECLINED,
+            )?,
         }
     }
 
@@ -177,6 +186,11 @@ async fn who_needs_node(machine: &Machine, response: &JoinResponse) -> Result<Ne
 
 /// Decides for a stopped node whose disk export failed with `error`.
 fn who_needs_unreadable_node(error: &ExitError, data_dir: &Path) -> NeededBy {
+    // This comes first, because newer data has the same exit code as damaged data.
+    if is_data_too_new(&error.message) {
+        return NeededBy::Unknown;
+    }
+
     // A node that was removed or is damaged can never vote again.
     if PERMANENT_EXIT_CODES.contains(&error.exit) {
         return NeededBy::Nobody;
