@@ -104,9 +104,16 @@ async fn look_up_delegates(
     delegates
 }
 
-/// Returns the first addresses, up to the limit.
+/// Returns the first distinct addresses, up to the limit.
 fn limit_lookups<T: Ord>(addresses: impl Iterator<Item = T>) -> BTreeSet<T> {
-    addresses.take(DELEGATE_LOOKUPS_MAX).collect()
+    let mut distinct = BTreeSet::new();
+    for address in addresses {
+        distinct.insert(address);
+        if distinct.len() == DELEGATE_LOOKUPS_MAX {
+            break;
+        }
+    }
+    distinct
 }
 
 /// After a key rotation, the wallet may hold only the replaced key. The roster still links that key
