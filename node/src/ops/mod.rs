@@ -35,6 +35,49 @@ use crate::request::reply;
 
 pub(crate) const CONNECTIONS_MAX: usize = 32;
 
+#[derive(Clone, Copy)]
+enum Route {
+    Page,
+    Overview,
+    Haproxy,
+    Nodes,
+    Membership,
+    MembershipChanges,
+    BakerHost,
+    Baking,
+    Live,
+    Ready,
+    Leader,
+    Metrics,
+    Status,
+    Check(Check),
+}
+
+impl Route {
+    fn from_path(path: &str) -> Option<Self> {
+        let route = match path {
+            "/" => Self::Page,
+            "/overview" => Self::Overview,
+            "/haproxy.cfg" => Self::Haproxy,
+            "/nodes" => Self::Nodes,
+            "/membership" => Self::Membership,
+            "/membership/changes" => Self::MembershipChanges,
+            "/baker-host" => Self::BakerHost,
+            "/baking" => Self::Baking,
+            "/livez" => Self::Live,
+            "/readyz" => Self::Ready,
+            "/leader" => Self::Leader,
+            "/metrics" => Self::Metrics,
+            "/status" => Self::Status,
+            _ => {
+                let name = path.strip_prefix("/readyz/")?;
+                Self::Check(Check::ALL.into_iter().find(|check| check.name() == name)?)
+            }
+        };
+        Some(route)
+    }
+}
+
 /// The request handler for the ops port.
 pub(crate) struct Ops {
     monitor: Monitor,
@@ -56,8 +99,12 @@ impl Ops {
         })
     }
 
-    /// Returns `None` for an unknown path.
-    async fn route(&self, request: &Request<Incoming>) -> Option<Response<Full<Bytes>>> {
+    /// Returns `None` if the route needs an observer and there is none.
+    async fn respond(
+        &self,
+        route: Route,
+        request: &Request<Incoming>,
+    ) -> Option<Response<Full<Bytes>>> {
         let health = self.monitor.health();
         let observer = self.observer.as_deref();
         let caller = request
@@ -65,30 +112,28 @@ impl Ops {
             .get::<SocketAddr>()
             .map(|address| address.ip().to_canonical());
 
-        let response = match request.uri().path() {
-            "/" => html(status::page(&observer?.status())),
-            "/overview" => reply::json(StatusCode::OK, &json!(Overview::new(&observer?.status()))),
-            "/haproxy.cfg" => haproxy(observer?),
-            "/nodes" => reply::json(StatusCode::OK, &json!(observer?.roster())),
-            "/membership" => membership(observer?, request.uri().query(), caller),
-            "/membership/changes" => membership_changes(observer?, request.uri().query()).await,
-            "/baker-host" => reply::json(StatusCode::OK, &json!(observer?.host_report(caller))),
-            "/baking" => baking(observer?),
-            "/livez" => health_response(self.monitor.is_alive(), &health, &[]),
-            "/readyz" => {
+        let response = match route {
+            Route::Page => html(status::page(&observer?.status())),
+            Route::Overview => {
+                reply::json(StatusCode::OK, &json!(Overview::new(&observer?.status())))
+            }
+            Route::Haproxy => haproxy(observer?),
+            Route::Nodes => reply::json(StatusCode::OK, &json!(observer?.roster())),
+            Route::Membership => membership(observer?, request.uri().query(), caller),
+            Route::MembershipChanges => membership_changes(observer?, request.uri().query()).await,
+            Route::BakerHost => reply::json(StatusCode::OK, &json!(observer?.host_report(caller))),
+            Route::Baking => baking(observer?),
+            Route::Live => health_response(self.monitor.is_alive(), &health, &[]),
+            Route::Ready => {
                 if let Some((observer, client)) = observer.zip(caller) {
                     observer.diagnostics.lock().record_health_check(client);
                 }
                 health_response(health.is_ready(), &health, &health.failed)
             }
-            "/leader" => health_response(health.is_ready_leader, &health, &[]),
-            "/metrics" => self.metrics(request),
-            "/status" => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
-            path => {
-                let name = path.strip_prefix("/readyz/")?;
-                let check = Check::ALL.into_iter().find(|check| check.name() == name)?;
-                health_response(!health.failed.contains(&check), &health, &[])
-            }
+            Route::Leader => health_response(health.is_ready_leader, &health, &[]),
+            Route::Metrics => self.metrics(request),
+            Route::Status => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
+            Route::Check(check) => health_response(!health.failed.contains(&check), &health, &[]),
         };
         Some(response)
     }
@@ -113,7 +158,11 @@ impl Ops {
 
 impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        // Check the method first, because some routes record their caller or wait for a change.
+        let Some(route) = Route::from_path(request.uri().path()) else {
+            return reply::empty(StatusCode::NOT_FOUND);
+        };
+
+        // Check the method before running the route, which may record its caller or wait.
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut response = reply::empty(StatusCode::METHOD_NOT_ALLOWED);
             let allowed = HeaderValue::from_static("GET, HEAD");
@@ -121,7 +170,7 @@ impl Handler for Ops {
             return response;
         }
 
-        self.route(&request)
+        self.respond(route, &request)
             .await
             .unwrap_or_else(|| reply::empty(StatusCode::NOT_FOUND))
     }
