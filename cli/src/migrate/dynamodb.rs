@@ -17,17 +17,18 @@ use super::signatory;
 use super::watermark::{ForeignWatermark, SourceSigner, invalid_file};
 
 pub(super) fn watermarks(file: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
-    let invalid = |reason: String| invalid_file(file, SourceSigner::Tacoinfra, reason);
-    let rows = rows(text).map_err(invalid)?;
+    let rows = rows(text).map_err(|reason| invalid_file(file, "DynamoDB", reason))?;
 
     let mut watermarks = Vec::new();
     for (number, row) in (1_usize..).zip(&rows) {
-        let parsed = if row.get("idx").is_some() {
-            parse_signatory_row(file, row)
+        let (signer, parsed) = if row.get("idx").is_some() {
+            (SourceSigner::Signatory, parse_signatory_row(file, row))
         } else {
-            parse_tacoinfra_row(file, row)
+            (SourceSigner::Tacoinfra, parse_tacoinfra_row(file, row))
         };
-        watermarks.push(parsed.map_err(|reason| invalid(format!("row {number}: {reason}")))?);
+        let invalid =
+            |reason: String| invalid_file(file, signer, format!("row {number}: {reason}"));
+        watermarks.push(parsed.map_err(invalid)?);
     }
     Ok(watermarks)
 }

@@ -91,9 +91,9 @@ pub fn collect_all_errors<T>(
 }
 
 /// Builds the error for a file that isn't in `signer`'s format.
-pub(super) fn invalid_file(file: &str, signer: SourceSigner, reason: impl Display) -> String {
+pub(super) fn invalid_file(file: &str, source: impl Display, reason: impl Display) -> String {
     format!(
-        "{file}: not a valid watermark file from {signer}: {reason}; use a different file, or \
+        "{file}: not a valid watermark file from {source}: {reason}; use a different file, or \
          enter the watermarks manually with `--watermarks KIND:CHAIN=LEVEL`"
     )
 }

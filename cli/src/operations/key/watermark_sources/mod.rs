@@ -165,7 +165,8 @@ impl Collected {
                 // operator can tell whether every table is covered.
                 self.reminders.push(format!(
                     "{name}: make sure that the exports include this signer's table, or the key \
-                     could double sign. To export it, run `{export}`"
+                     could double sign. To export it, use a separate file name in this command, \
+                     so that you don't overwrite another table's export: `{export}`"
                 ));
             }
         }
