@@ -14,7 +14,9 @@ use crate::ui::output;
 
 /// A corrupt format number looks like a newer one, hence the second sentence.
 pub(super) const REINSTALL_ADVICE: &str = "Reinstall the newer version of Quorate that this node last ran, and keep its data. Only if it \
-     never ran a newer version is the data corrupt, and the node must be replaced.";
+     never ran a newer version is the data corrupt. In that case, replace the node by running \
+     `quorate invite` on a working node, or use `quorate recover --backup FILE` if the whole \
+     cluster is permanently lost.";
 
 /// Returns whether a node's exit error says that its data is from a newer version.
 ///

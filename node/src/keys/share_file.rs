@@ -122,8 +122,9 @@ impl ShareFile {
         let text = input::extract_json(text).map_err(|_other| "it is not JSON")?;
         let Header { format } = serde_json::from_str(text).map_err(describe_json_error)?;
         if !(FORMAT_WITHOUT_SPLIT..=FORMAT).contains(&format) {
+            // Avoid the word "reads", by which the CLI and the runbook recognize newer node data.
             return Err(format!(
-                "it has format {format}, and this version reads up to {FORMAT}"
+                "it has format {format}, and this version supports up to {FORMAT}"
             ));
         }
 

@@ -354,15 +354,11 @@ fn no_response_fix(facts: &Facts, node: &NodeReport) -> String {
         let cause = error.split(" (os error").next().unwrap_or(error);
         fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
     }
+    fix.push_str("Start its machine, and run `quorate check` there. ");
     if may_be_downgraded(facts, node) {
-        fix.push_str(
-            "If you downgraded it, reinstall the newer version instead of replacing it.\n",
-        );
+        fix.push_str("If you downgraded it, reinstall the newer version instead of replacing it. ");
     }
-    fix.push_str(
-        "Start its machine, and run `quorate check` there. If it is permanently lost, \
-         replace it by running this on a healthy node",
-    );
+    fix.push_str("If it is permanently lost, replace it by running this on a healthy node");
     fix
 }
 
