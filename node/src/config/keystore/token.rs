@@ -22,7 +22,7 @@ pub struct TokenSource {
     pub token: TokenName,
     /// If empty, every Tezos-compatible key in the token is used.
     pub keys: Vec<WantedKey>,
-    /// The number of concurrent signatures, from 1 to 64. Default 4.
+    /// The number of concurrent signatures, from 1 to 64, of which at most 16 are used. Default 4.
     pub sessions: usize,
     /// The user PIN, if the token requires a login.
     pub pin: Option<PasswordSource>,
