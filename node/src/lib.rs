@@ -18,6 +18,7 @@ pub mod http;
 pub mod http_client;
 pub mod input;
 pub mod keys;
+mod log_limiter;
 pub mod metrics;
 pub mod octez_node;
 pub mod ops;

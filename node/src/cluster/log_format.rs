@@ -90,8 +90,9 @@ pub(super) async fn activate_format_for_forwarded(
         Err(FormatUnavailable::Outdated(_)) if is_active(replica, command.format()) => {
             return Ok(());
         }
-        // Every version takes this to mean that nothing was proposed, and retries.
-        Err(FormatUnavailable::Outdated(_) | FormatUnavailable::Unreported(_)) => {
+        Err(unavailable) => {
+            log_unproposed(context, format, unavailable);
+            // Every version takes this to mean that nothing was proposed, and retries.
             return Err(CommitError::NotLeader { leader: None });
         }
     }
@@ -108,6 +109,25 @@ pub(super) async fn activate_format_for_forwarded(
         .await;
     log_activation(format, &result);
     result.map(drop)
+}
+
+/// The follower's error can't carry the reason, so the operator has to find it in the leader's log.
+fn log_unproposed(context: &Context, format: u16, unavailable: FormatUnavailable) {
+    if !context.unproposed_log.try_acquire() {
+        return;
+    }
+
+    let (node, reason) = match unavailable {
+        FormatUnavailable::Outdated(id) => (id, "runs an older version; upgrade it"),
+        FormatUnavailable::Unreported(id) => (
+            id,
+            "has not reported its version; make sure that it is running",
+        ),
+    };
+    tracing::warn!(
+        format,
+        "cannot propose a forwarded command that needs a new log format: node {node} {reason}"
+    );
 }
 
 /// Treats format 0, where none has been committed yet, as the initial format, as the rules do.

@@ -34,6 +34,7 @@ use super::{
 use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
+use crate::log_limiter::LogLimiter;
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::link::{Clients, LinkFactory};
 use crate::peers::peer_table::PeerTable;
@@ -316,6 +317,7 @@ fn assemble_components(setup: Setup) -> Arc<Inner> {
         view: watch::Sender::new(View::default()),
         capabilities: watch::Sender::new(Capabilities::default()),
         keystore_timing: Mutex::default(),
+        unproposed_log: LogLimiter::per_minute(1),
         exit_error: watch::Sender::new(None),
         tasks: Mutex::new(JoinSet::new()),
     });

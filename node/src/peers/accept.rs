@@ -14,14 +14,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rules::NodeId;
 use rules::member::Fingerprint;
 use rustls::ServerConfig;
 use rustls::server::ClientHello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -35,6 +34,7 @@ use super::transport::{Peer, PeerService};
 use super::unpinned::UnpinnedService;
 use crate::admission::{Admission, AdmissionPermit};
 use crate::http_client::describe;
+use crate::log_limiter::LogLimiter;
 
 /// The limit on connections per member, and separately on handshakes per member address. A member
 /// normally needs three connections, but opens more after timeouts.
@@ -274,35 +274,5 @@ impl Acceptor {
                 Err(format!("closed: {key} is no longer pinned for node {id}").into())
             }
         }
-    }
-}
-
-/// Rate-limits one kind of log line, so that unauthenticated clients can't flood the log.
-#[derive(Debug)]
-struct LogLimiter {
-    lines_max: usize,
-    logged_at: Mutex<Vec<Instant>>,
-}
-
-impl LogLimiter {
-    const WINDOW: Duration = Duration::from_secs(60);
-
-    fn per_minute(lines_max: usize) -> Self {
-        Self {
-            lines_max,
-            logged_at: Mutex::default(),
-        }
-    }
-
-    /// Takes one line from the budget, or returns `false` if it is exhausted.
-    fn try_acquire(&self) -> bool {
-        let mut logged_at = self.logged_at.lock();
-        logged_at.retain(|time| time.elapsed() < Self::WINDOW);
-        if logged_at.len() >= self.lines_max {
-            return false;
-        }
-
-        logged_at.push(Instant::now());
-        true
     }
 }
