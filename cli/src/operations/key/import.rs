@@ -10,12 +10,14 @@ use node::keys::share_file::{ShareFile, ShareSecret};
 use tezos::{PublicKeyHash, SecretKey};
 
 use super::key_files::KeyFiles;
-use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists, facts_or_empty};
+use super::keystore::{KeystoreNumber, StoredKey, StoredSecrets, check_dir_exists};
 use super::secret_input::{Input, SecretInput};
 use super::share_import::ShareImport;
 use super::shares::UNEXPECTED_SHARE;
 use super::token::{self, with_token};
 use crate::Result;
+use crate::local::{AdminClient, runtime};
+use crate::ui::Progress;
 
 pub(crate) struct Import {
     pub(crate) input: SecretInput,
@@ -98,21 +100,24 @@ impl Import {
 
 /// Tells the operator how to continue. If the node is stopped, the key counts as a new one.
 fn next_step_for_key_file(config: &Config, key: PublicKeyHash) -> Result<String> {
-    // `can_sign` has an entry for every enabled key, even on a node that lacks its secret.
-    let facts = facts_or_empty(config)?;
-    let is_enabled = facts
-        .nodes
-        .iter()
-        .any(|node| node.can_sign.contains_key(&key));
-    if is_enabled {
-        return Ok(String::from(
+    let _progress = Progress::start("Contacting the local node");
+    let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    let reports = runtime()?.block_on(node.keys()).ok();
+
+    let next_step = match reports.as_ref().and_then(|reports| reports.enrolled(key)) {
+        Some(enrolled) if enrolled.enabled => String::from(
             "The key is already enrolled. To copy it to nodes that lack it, run `quorate key \
              send`.",
-        ));
-    }
-
-    Ok(format!(
-        "Import it on the other nodes too, then run `quorate key enroll {key}`. If the key comes \
-         from a lost cluster, run `quorate cluster recover` instead."
-    ))
+        ),
+        Some(_) => format!(
+            "The key is already enrolled, but disabled. To sign with it again, import it on the \
+             nodes that lack it, make sure that no other signer uses it, and run `quorate key \
+             enable {key}`."
+        ),
+        None => format!(
+            "Import it on the other nodes too, then run `quorate key enroll {key}`. If the key \
+             comes from a lost cluster, run `quorate cluster recover` instead."
+        ),
+    };
+    Ok(next_step)
 }
