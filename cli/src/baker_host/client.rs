@@ -97,6 +97,12 @@ impl<'a> WalletClient<'a> {
         })
     }
 
+    /// Opens the same wallet as if it had no baker, so that its commands use this host's paths and
+    /// the octez-client in `PATH`.
+    pub(crate) fn without_bakers(&self) -> Option<Self> {
+        Self::open(&[], self.wallet.clone())
+    }
+
     /// Returns the wallet of the only baker here, or the only wallet. Bakers on the host take
     /// precedence over containers.
     pub(crate) fn only_baker(clients: &[Self]) -> Result<&Self> {
@@ -143,16 +149,20 @@ impl<'a> WalletClient<'a> {
 
     /// Returns a harmless command that shows whether octez-client works. If the wallet's directory
     /// is missing, which octez-client rejects, the command creates it instead.
-    pub(crate) fn probe_command(&self) -> ShellCommand {
+    pub(crate) fn probe_or_create_dir_command(&self) -> ShellCommand {
         if self.wallet.dir.exists() {
             self.command(["list", "known", "addresses"])
         } else {
-            self.as_owner(&["mkdir", "-m", "700", &self.wallet.dir.to_string_lossy()])
+            self.create_dir_command()
         }
     }
 
+    pub(crate) fn create_dir_command(&self) -> ShellCommand {
+        self.as_owner(&["mkdir", "-m", "700", &self.wallet.dir.to_string_lossy()])
+    }
+
     /// Returns the command that creates its authorized key, unless it has one.
-    pub(crate) async fn authorized_key_command(&self) -> Option<ShellCommand> {
+    pub(crate) async fn authorized_key_command_if_missing(&self) -> Option<ShellCommand> {
         if self
             .aliases
             .iter()

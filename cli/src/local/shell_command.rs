@@ -1,6 +1,7 @@
 //! Commands that run as a particular user, and that can be shown to the operator first.
 
 use std::process::Command;
+use std::time::Duration;
 
 use nix::unistd::{Uid, User};
 use tezos::sanitize::shell_quote;
@@ -22,19 +23,21 @@ impl ShellCommand {
     }
 
     pub(crate) fn run(&self) -> Result<String> {
-        self.run_with_timeout("600")
+        self.run_with_timeout(Duration::from_mins(10))
     }
 
     /// Runs a quick, read-only command. Its output is empty if it fails.
     pub(super) fn query(&self) -> String {
-        self.run_with_timeout("10").unwrap_or_default()
+        self.run_with_timeout(Duration::from_secs(10))
+            .unwrap_or_default()
     }
 
     /// Runs the command with a time limit. It's detached from our terminal, because another user's
     /// program could otherwise read from the terminal or inject input.
-    pub(crate) fn run_with_timeout(&self, seconds: &str) -> Result<String> {
+    pub(crate) fn run_with_timeout(&self, timeout: Duration) -> Result<String> {
+        let seconds = timeout.as_secs_f64().to_string();
         run(Command::new("setsid")
-            .args(["--wait", "timeout", "--verbose", "-s", "KILL", seconds])
+            .args(["--wait", "timeout", "--verbose", "-s", "KILL", &seconds])
             .args(&self.0)
             .current_dir("/"))
     }

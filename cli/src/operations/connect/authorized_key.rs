@@ -1,6 +1,10 @@
 //! `quorate connect --request-key`: creates the key with which a baker authenticates its requests.
+//!
+//! A `WalletClient` builds octez-client commands for one wallet (an Octez base directory). It has
+//! an `unrunnable_reason` if this host can't run them, as when the baker is in a container.
 
 use std::path::Path;
+use std::time::Duration;
 
 use node::exit::ExitError;
 use tezos::PublicKey;
@@ -28,11 +32,11 @@ pub(crate) async fn run(
     // wallet.
     let from_host = client
         .container()
-        .and_then(|_| WalletClient::open(&[], client.wallet.clone()))
+        .and_then(|_| client.without_bakers())
         .filter(|client| client.unrunnable_reason.is_none());
     let client = from_host.as_ref().unwrap_or(client);
 
-    create(client, prompt).await?;
+    create_if_missing(client, prompt).await?;
     let key = public_key(client)?;
     output::paragraph(&format!(
         "The public key of {AUTHORIZED_KEY_ALIAS} in {} is:",
@@ -42,16 +46,19 @@ pub(crate) async fn run(
     Ok(())
 }
 
-async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
+async fn create_if_missing(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
+    // The baker needs an unencrypted key. Octez takes `--unencrypted` only on Mainnet, so building
+    // the command involves asking octez-node which network it is on.
     let progress = Progress::start("Contacting octez-node");
-    let Some(generate) = client.authorized_key_command().await else {
+    let Some(generate) = client.authorized_key_command_if_missing().await else {
         return Ok(());
     };
     drop(progress);
 
     let mut commands = Vec::new();
+    // octez-client rejects a base directory that doesn't exist.
     if !client.wallet.dir.exists() {
-        commands.push(client.probe_command());
+        commands.push(client.create_dir_command());
     }
     commands.push(generate);
 
@@ -69,6 +76,7 @@ async fn create(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {
     script::run(&commands)
 }
 
+/// Asks octez-client for the public key, or reads the wallet's files if this host can't run it.
 fn public_key(client: &WalletClient<'_>) -> Result<PublicKey> {
     let key = if client.unrunnable_reason.is_some() {
         client.wallet.public_key(AUTHORIZED_KEY_ALIAS)
@@ -76,7 +84,8 @@ fn public_key(client: &WalletClient<'_>) -> Result<PublicKey> {
         let _progress = Progress::start("Reading the public key");
         let shown = client
             .command(["show", "address", AUTHORIZED_KEY_ALIAS])
-            .run_with_timeout("60")?;
+            .run_with_timeout(Duration::from_mins(1))?;
+        // `show address` prints the key among labels and its hash, none of which parse as one.
         shown.split_whitespace().find_map(|word| word.parse().ok())
     };
     key.ok_or_else(|| {

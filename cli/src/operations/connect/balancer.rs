@@ -29,6 +29,9 @@ use crate::ui::{Progress, Prompt, output};
 /// How many ports to try, starting at the default one.
 const DEFAULT_PORT_COUNT: usize = 20;
 
+/// Binding this port lets the kernel choose a free one.
+const ANY_PORT: u16 = 0;
+
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
     machine: &Machine,
@@ -42,7 +45,8 @@ pub(super) async fn select(
     let mut connection = match existing {
         Some(existing) => with_listen(inventory, existing, listen)?,
         None => {
-            let record = ConnectionRecord::new(free_address(inventory, listen)?, [].into());
+            let no_nodes = [].into();
+            let record = ConnectionRecord::new(free_address(inventory, listen)?, no_nodes);
             Connection {
                 slot: ConnectionSlot::first_free(machine),
                 record,
@@ -251,7 +255,7 @@ fn with_listen(
 
     // HAProxy holds the old port, so on that port we can only test whether the IP address is ours.
     let port = if listen.port() == old.record.listen.port() {
-        0
+        ANY_PORT
     } else {
         listen.port()
     };
@@ -291,7 +295,9 @@ fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Res
 
     // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but
     // defaults to ours.
-    let stopped = active_signers(&inventory.programs, &[]).filter(|signer| signer.pid.is_none());
+    let excluded = [];
+    let stopped =
+        active_signers(&inventory.programs, &excluded).filter(|signer| signer.pid.is_none());
     let reserved = Vec::from_iter(stopped.map(|signer| {
         signer
             .address()

@@ -64,7 +64,7 @@ impl<'a> Change<'a> {
                 .iter()
                 .any(|key| key.shared || client.is_authorized_for(key))
         {
-            create_authorized_key = client.authorized_key_command().await;
+            create_authorized_key = client.authorized_key_command_if_missing().await;
         }
 
         Self {
@@ -82,13 +82,17 @@ impl<'a> Change<'a> {
 
     pub(super) fn commands(&self) -> Vec<ShellCommand> {
         let client = self.target.client;
-        let mut lines = Vec::new();
+        let mut commands = Vec::new();
         if let Some(url) = &self.url
             && !self.imports.is_empty()
         {
-            lines.extend(client.backup_command().map(|(line, _)| line));
+            commands.extend(
+                client
+                    .backup_command()
+                    .map(|(command, _destination)| command),
+            );
             for AliasImport { name, key } in &self.imports {
-                lines.push(client.command([
+                commands.push(client.command([
                     "import",
                     "secret",
                     "key",
@@ -98,8 +102,8 @@ impl<'a> Change<'a> {
                 ]));
             }
         }
-        lines.extend(self.create_authorized_key.clone());
-        lines
+        commands.extend(self.create_authorized_key.clone());
+        commands
     }
 
     /// Returns instructions for the operator if we can't safely make this change ourselves.
@@ -114,14 +118,14 @@ impl<'a> Change<'a> {
 
         // An entry that bypasses the load balancer risks slashing. A missing one only costs
         // rewards.
-        let cost = if self.replaced.is_empty() {
+        let severity = if self.replaced.is_empty() {
             Severity::Now
         } else {
             Severity::Stake
         };
         let finding = Finding::new(
             LocalCode::WalletNotConnected,
-            cost,
+            severity,
             format!(
                 "The wallet {} is not connected yet",
                 client.wallet.dir.display()

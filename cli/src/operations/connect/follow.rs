@@ -109,6 +109,8 @@ impl Follower<'_> {
             config: Some(addresses::configure(&config, &servers).await),
         };
         let is_unchanged = !needs_reload && before.as_ref() == Some(&after);
+        // Without a record file, `load` derives the record from HAProxy's configuration, and we
+        // still have to save it.
         if is_unchanged && self.slot.record_file().exists() {
             return Ok(outcome);
         }

@@ -161,7 +161,7 @@ impl Connect {
 
             errors.extend(match roster {
                 Ok(roster) => self.connect(machine, inventory, &roster).await.err(),
-                Err(reason) => Some(lost_cluster_error(machine, connection, &reason).await),
+                Err(reason) => Some(no_roster_error(machine, connection, &reason).await),
             });
         }
 
@@ -212,15 +212,17 @@ impl Connect {
         }
 
         let mut report = Report::for_connect();
-        report.extend(earlier_balancer(inventory, &connection).await);
-        self.install_haproxy()?;
+        report.extend(manual_balancer_hint(inventory, &connection).await);
+        self.install_haproxy_if_missing()?;
         balancer::start(machine, &mut connection, roster).await?;
 
         let frontend = connection.frontend().preferring(self.listen);
         if has_ready_node(&frontend.url, roster).await {
             let progress = Progress::start("Searching for other signers");
             let local_node = LocalNode::on_baker_host(machine, &keys);
-            let signers = old_signer::search(&inventory.programs, &[], &keys, &local_node).await;
+            let named_signers = [];
+            let signers =
+                old_signer::search(&inventory.programs, &named_signers, &keys, &local_node).await;
 
             let migrated_keys = wallets.migrated_keys(&keys);
             let plan = Plan::new(&targets?, &frontend, &signers, migrated_keys).await;
@@ -304,7 +306,7 @@ impl Connect {
             .transpose()
     }
 
-    fn install_haproxy(&self) -> Result<()> {
+    fn install_haproxy_if_missing(&self) -> Result<()> {
         if Path::new(services::HAPROXY).exists() {
             return Ok(());
         }
@@ -327,6 +329,7 @@ fn warn_about_guessed_wallet() {
     );
 }
 
+/// Lists this host's bakers, signers and connections, skipping any unreadable connection.
 pub(crate) fn collect_inventory(machine: &Machine) -> HostInventory {
     HostInventory::collect(Connection::all(machine).into_iter().flatten().collect())
 }
@@ -371,7 +374,7 @@ fn leaves_baker_behind(
         .any(may_use_other_signer)
 }
 
-async fn lost_cluster_error(
+async fn no_roster_error(
     machine: &Machine,
     connection: &Connection,
     reason: &NoRoster,
@@ -453,8 +456,9 @@ async fn has_ready_node(url: &str, roster: &Roster) -> bool {
 
 /// Removes the wallets whose octez-node is on another chain, and returns whether there were any.
 async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Roster) -> bool {
-    let verdicts = join_all(clients.iter().map(|client| client.has_other_chain(roster))).await;
-    for (client, has_other_chain) in std::mem::take(clients).into_iter().zip(&verdicts) {
+    let on_other_chain =
+        join_all(clients.iter().map(|client| client.has_other_chain(roster))).await;
+    for (client, has_other_chain) in std::mem::take(clients).into_iter().zip(&on_other_chain) {
         if *has_other_chain {
             output::paragraph(&format!(
                 "Skipping the wallet {}: its octez-node is on another network. Use a separate \
@@ -465,7 +469,7 @@ async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Ros
             clients.push(client);
         }
     }
-    verdicts.contains(&true)
+    on_other_chain.contains(&true)
 }
 
 /// Adds the bakers' wallets to the record.
@@ -482,7 +486,10 @@ fn record_wallets(connection: &mut Connection, targets: &[Target<'_>]) {
 }
 
 /// Points out a load balancer that the operator has set up manually at the default address.
-async fn earlier_balancer(inventory: &HostInventory, connection: &Connection) -> Option<Finding> {
+async fn manual_balancer_hint(
+    inventory: &HostInventory,
+    connection: &Connection,
+) -> Option<Finding> {
     if inventory
         .connections
         .iter()

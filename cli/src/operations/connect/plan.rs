@@ -11,6 +11,7 @@
 //! doesn't block the plan. The caller keeps its old signer running through `migrated_keys`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use node::exit::ExitError;
 use status::Severity;
@@ -125,9 +126,9 @@ impl Plan {
             .extend(change.target.start_command_if_stopped(signers));
 
         if !change.imports.is_empty() {
-            output::paragraph(&introduce(client));
+            output::paragraph(&describe_baker(client));
             // Find out whether octez-client works before anything is stopped.
-            self.changes.insert(0, client.probe_command());
+            self.changes.insert(0, client.probe_or_create_dir_command());
 
             // A baker keeps its keys in memory. If we are interrupted, it must be off rather than
             // signing the old way.
@@ -168,7 +169,7 @@ impl Plan {
         for test in &self.tests {
             report.record(
                 "your baker's wallet received a test signature",
-                failed_test(test),
+                run_signature_test(test),
             );
         }
         report.extend(self.manual_steps);
@@ -203,9 +204,10 @@ fn has_only_migrated_keys(signer: &Program, migrated_keys: &[PublicKeyHash]) -> 
         .is_some_and(|keys| !keys.is_empty() && keys.iter().all(|key| migrated_keys.contains(key)))
 }
 
-fn failed_test(test: &ShellCommand) -> Option<Finding> {
+/// Returns a finding if the test fails.
+fn run_signature_test(test: &ShellCommand) -> Option<Finding> {
     let _progress = Progress::start("Requesting a test signature");
-    let error = test.run_with_timeout("60").err()?;
+    let error = test.run_with_timeout(Duration::from_mins(1)).err()?;
 
     let diagnosis = "Your baker's wallet could not get a test signature";
     Some(
@@ -216,7 +218,7 @@ fn failed_test(test: &ShellCommand) -> Option<Finding> {
     )
 }
 
-fn introduce(client: &WalletClient<'_>) -> String {
+fn describe_baker(client: &WalletClient<'_>) -> String {
     let dir = client.wallet.dir.display();
     let user = account(client.user)
         .map(|account| account.name)

@@ -215,6 +215,7 @@ async fn bakes_elsewhere(
     false
 }
 
+/// Returns whether a remote signer that the wallet names for `key` responds, or can't be tested.
 async fn may_reach_signer(client: &WalletClient<'_>, key: PublicKeyHash) -> bool {
     for alias in client.aliases.iter().filter(|alias| alias.key == key) {
         let SigningMethod::Remote(url) = &alias.signing_method else {

@@ -48,11 +48,12 @@ fn describe(program: &Program) -> Text {
         .unwrap_or_default();
     let subject = format!("The {role} {} (user {user}{wallet})", program.name());
 
-    if program.pid.is_none()
-        && active_signers(slice::from_ref(program), &[])
-            .next()
-            .is_none()
-    {
+    // A stopped signer counts as active if it will start again, so it still needs a stop command.
+    let excluded = [];
+    let is_active_signer = active_signers(slice::from_ref(program), &excluded)
+        .next()
+        .is_some();
+    if program.pid.is_none() && !is_active_signer {
         return Text::plain(format!("{subject} is not running."));
     }
 
