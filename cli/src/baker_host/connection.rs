@@ -130,7 +130,7 @@ impl Connection {
         }
 
         let mut config = HaproxyConfig::new(roster, self.record.listen);
-        if !machine.is_installed() {
+        if !machine.uses_standard_paths() {
             config = config.without("user haproxy").without("group haproxy");
         }
         if !Path::new("/etc/resolv.conf").exists() {

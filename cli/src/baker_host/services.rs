@@ -22,7 +22,7 @@ pub(crate) const FOLLOWER_UNIT: &str = "quorate-follow.service";
 const FOLLOWER_PID_FILE: &str = "follow.pid";
 
 pub(crate) fn uses_systemd(machine: &Machine) -> bool {
-    machine.is_installed() && has_systemd()
+    machine.uses_standard_paths() && has_systemd()
 }
 
 pub(super) fn validate(config: &Path) -> Result<()> {

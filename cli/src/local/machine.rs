@@ -59,7 +59,9 @@ impl Machine {
         let machine = Self {
             config_file: std::path::absolute(file).map_err(ExitError::io)?,
         };
-        if (machine.is_installed() || machine.is_data_dir_forbidden()) && !geteuid().is_root() {
+        if (machine.uses_standard_paths() || machine.is_data_dir_forbidden())
+            && !geteuid().is_root()
+        {
             return Err(user::needs_root());
         }
 
@@ -77,13 +79,13 @@ impl Machine {
 
     /// Returns whether the node uses the package's standard directories. Otherwise, all of its
     /// files are next to its configuration file.
-    pub(crate) fn is_installed(&self) -> bool {
+    pub(crate) fn uses_standard_paths(&self) -> bool {
         self.config_file == Path::new(DEFAULT_CONFIG_PATH)
     }
 
     /// Returns whether systemd manages the node.
     pub(crate) fn is_service(&self) -> bool {
-        self.is_installed()
+        self.uses_standard_paths()
             && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
     }
 

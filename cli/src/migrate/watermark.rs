@@ -90,7 +90,7 @@ pub fn collect_all_errors<T>(
     Ok(values)
 }
 
-/// Builds the error for a file that isn't in `signer`'s format.
+/// Builds the error for a file that isn't in the format of `source`.
 pub(super) fn invalid_file(file: &str, source: impl Display, reason: impl Display) -> String {
     format!(
         "{file}: not a valid watermark file from {source}: {reason}; use a different file, or \

@@ -36,7 +36,7 @@ pub(crate) async fn add_keystore(machine: &Machine, keystore: Table) -> Result<(
         restart_and_load_keys(machine).await?;
     }
 
-    // Either way, give the node time to reconnect to its peers.
+    // Either way, the node has restarted. `status` waits for it to reconnect to its peers.
     machine.status().await?;
     outcome
 }
@@ -65,7 +65,8 @@ pub(crate) async fn update_address(
 
     let has_changed = match host.address {
         Some(new) => new != old,
-        // Behind NAT, a node advertises a public address that was never its own.
+        // Behind NAT, a node advertises a public address that was never its own, so only a
+        // private address can count as lost.
         None => !is_own(old) && is_private(old),
     };
     if !has_changed {
@@ -73,6 +74,8 @@ pub(crate) async fn update_address(
     }
 
     let new = host.choose_address(config.octez_node.as_ref()).await?;
+    // Even if the old address was public, we only move to a private one, as in setup. On a public
+    // address, anyone could request signatures.
     if !is_private(new) {
         return Err(needs_private_address());
     }
@@ -88,8 +91,9 @@ pub(crate) async fn update_address(
 
 /// Asks before restarting a node whose peers may be unable to sign without it.
 pub(crate) fn confirm_restart(status: &Status, prompt: Prompt) -> Result<()> {
-    let is_needed = status.fault_tolerance == Some(0) && status.nodes.len() > 1;
-    if !is_needed {
+    // A single node has no fault tolerance either, but its restart always interrupts signing.
+    let peers_may_need_node = status.fault_tolerance == Some(0) && status.nodes.len() > 1;
+    if !peers_may_need_node {
         return Ok(());
     }
 

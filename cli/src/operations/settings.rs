@@ -51,7 +51,7 @@ pub(crate) struct InitialConfig<'a> {
 impl InitialConfig<'_> {
     /// Writes the machine's first `node.toml`, and a password for its keystore.
     pub(crate) fn write(&self, machine: &Machine) -> Result<()> {
-        let data_dir = if machine.is_installed() {
+        let data_dir = if machine.uses_standard_paths() {
             PACKAGE_DIR
         } else {
             "data"

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::replica::Clock;
-use raft_store::runtime::in_current_process;
+use raft_store::runtime::in_simulated_process;
 use rules::names::Address;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -46,12 +46,13 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Returns this node's capabilities with `reached_by` filled in, for comparison with its peers.
+    /// Returns this node's capabilities for comparison with its peers, including which voters can
+    /// reach it.
     pub(super) fn own_capabilities(&self) -> Capabilities {
         let view = self.view.borrow();
-        let reached_by = view.own_id.map(|own_id| view.reached_by(own_id));
+        let reachable_from = view.own_id.map(|own_id| view.voters_reaching(own_id));
         Capabilities {
-            reached_by: reached_by.unwrap_or_default(),
+            reachable_from: reachable_from.unwrap_or_default(),
             ..self.capabilities.borrow().clone()
         }
     }
@@ -91,7 +92,7 @@ impl Context {
 
     /// Spawns a background task, which is aborted at shutdown.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().spawn(in_current_process(task));
+        self.tasks.lock().spawn(in_simulated_process(task));
     }
 
     /// Returns the Raft node, or an error if this node hasn't joined a cluster yet.

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use raft_store::data_dir::RECREATE_ADVICE;
 use raft_store::hello::Hello;
 use raft_store::identity::ClusterState;
-use raft_store::runtime::in_current_process;
+use raft_store::runtime::in_simulated_process;
 use rules::NodeId;
 use rules::command::FORMAT;
 use rules::member::Member;
@@ -111,9 +111,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
             let exchange = Exchange {
                 started: Instant::now(),
                 is_outdated: false,
-                // `in_current_process` lets the simulator pause or kill the task together with its
-                // node. It has no effect in production.
-                task: tasks.spawn(in_current_process(async move {
+                task: tasks.spawn(in_simulated_process(async move {
                     gossip.exchange(&raft_node, id, &member).await
                 })),
             };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::hello::Boot;
-use raft_store::runtime::in_current_process;
+use raft_store::runtime::in_simulated_process;
 use rules::NodeId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -57,7 +57,7 @@ pub(super) async fn run(context: Arc<Context>) {
 
         for (id, boot) in boots {
             watchers.entry(id).or_insert_with(|| {
-                let task = tasks.spawn(in_current_process(watch(Arc::clone(&context), id, boot)));
+                let task = tasks.spawn(in_simulated_process(watch(Arc::clone(&context), id, boot)));
                 Watcher { boot, task }
             });
         }

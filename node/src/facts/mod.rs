@@ -322,7 +322,7 @@ impl Observer {
             view.leader.is_some() && view.responding_voters(times).count() == view.voters.len();
         let is_accepted = |id: &NodeId| {
             view.mutually_trusted_voters(*id).len() == view.voters.len()
-                && view.reached_by(*id) == view.voters
+                && view.voters_reaching(*id) == view.voters
         };
 
         // If a peer's process is known to have exited, waiting won't improve the status.

@@ -163,6 +163,7 @@ impl Signer for TokenSigner {
         let key = self.public_key.hash();
 
         async move {
+            // Only BLS (tz4) keys have a proof of possession, and PKCS#11 has no BLS keys.
             if permit.is_possession() {
                 return Err(SignError::no_proof_of_possession());
             }

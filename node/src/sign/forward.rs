@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_store::replica::CommitError;
-use raft_store::runtime::in_current_process;
+use raft_store::runtime::in_simulated_process;
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use tokio::sync::Semaphore;
@@ -42,7 +42,7 @@ impl Forwarder {
     pub(super) fn new(cluster: Cluster, wait_max: Duration) -> Self {
         let leaderless = Arc::new(AtomicBool::new(false));
         let mut watcher = JoinSet::new();
-        watcher.spawn(in_current_process(watch_for_leader(
+        watcher.spawn(in_simulated_process(watch_for_leader(
             cluster.clone(),
             Arc::clone(&leaderless),
         )));

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::replica::{AuthenticatedRequest, Grant, PartialGrant, Replica, Signed};
-use raft_store::runtime::{in_current_process, run_blocking};
+use raft_store::runtime::{in_simulated_process, run_blocking};
 use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
@@ -196,7 +196,7 @@ impl ThresholdSigner {
         for node in holders {
             let cluster = self.cluster.clone();
             let request = request.clone();
-            responses.spawn(in_current_process(async move {
+            responses.spawn(in_simulated_process(async move {
                 let response = cluster
                     .request_partial_signatures(node, request, timeout)
                     .await;

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 pub use self::blocking::{lock_blocking, run_blocking};
 pub use self::openraft::Runtime;
-pub use self::process::{Process, in_current_process};
+pub use self::process::{Process, in_simulated_process};
 pub use self::random::{SeedGuard, seed};
 
 /// Spawns a task in the current [`Process`]. Use this instead of `tokio::spawn`, whose tasks would
@@ -25,5 +25,5 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(in_current_process(future))
+    tokio::spawn(in_simulated_process(future))
 }

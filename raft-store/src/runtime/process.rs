@@ -17,7 +17,7 @@ thread_local! {
 /// The tasks of one run of a simulated node. Clones refer to the same process.
 ///
 /// A process owns the futures passed to [`Self::run`], and everything that they start through
-/// [`spawn`](super::spawn) or [`in_current_process`]. They're polled only while the process is
+/// [`spawn`](super::spawn) or [`in_simulated_process`]. They're polled only while the process is
 /// running.
 #[derive(Clone, Debug, Default)]
 pub struct Process(Arc<Mutex<Shared>>);
@@ -141,9 +141,11 @@ impl Drop for Current {
     }
 }
 
-/// Attaches `future` to the current process, for use with another spawner such as a `JoinSet`.
+/// Attaches `future` to the current simulated process, so that it is paused or killed with its
+/// node. Use this with another spawner, such as a `JoinSet`.
+///
 /// Outside the simulator, this simply runs `future`.
-pub fn in_current_process<F: Future + Send>(
+pub fn in_simulated_process<F: Future + Send>(
     future: F,
 ) -> impl Future<Output = F::Output> + Send + use<F> {
     // Look the process up now, because the future is first polled from a different task.

@@ -14,7 +14,8 @@ use crate::{BLOCK_TIME_S, Facts, KeyFacts, Reason};
 const OBSERVED_LEVELS: u32 = 40;
 /// No command skips this many levels by default, so a longer wait is probably a mistake.
 const SUSPICIOUS_LEVELS: u32 = 200;
-/// How long a new key is assumed to be waiting if the chain's level is unknown.
+/// How long a new key is assumed to be waiting if the chain's level is unknown. Tests can
+/// shorten a minute, which is why `Facts` converts this to seconds.
 const ASSUMED_WAIT_MINUTES: u64 = 5;
 
 /// Says when a key will start signing, as a phrase that follows the key's name.
@@ -31,9 +32,11 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     let Some((head, age_s)) = highest_level_seen(facts, key) else {
         // Nothing will tell us when the wait ends, so the notice has to expire. Otherwise, it would
         // hide a baker that never sends a request.
-        let is_new = matches!(key.policy.chains, Chains::Listed(_))
-            && key.enrollment_age_s < facts.minutes_to_seconds(ASSUMED_WAIT_MINUTES);
-        return is_new.then_some(notice);
+        let is_recently_enrolled =
+            key.enrollment_age_s < facts.minutes_to_seconds(ASSUMED_WAIT_MINUTES);
+        // The alternative, `Chains::Any`, is meant for development.
+        let has_listed_chains = matches!(key.policy.chains, Chains::Listed(_));
+        return (has_listed_chains && is_recently_enrolled).then_some(notice);
     };
 
     // Without an octez-node, only the estimated time can tell us that the wait is over.
@@ -71,5 +74,6 @@ fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
         .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)
         .filter_map(|requests| Some((key.requested_level(requests)?, requests.last.age_s)));
 
+    // These are `(level, age_s)` pairs, so the highest level wins, with its earliest sighting.
     signed.chain(requested_early).chain(key.head).max()
 }

@@ -11,7 +11,7 @@ use crate::phrasing::{capitalize, duration};
 use crate::{BLOCK_TIME_S, Code, DelegateKey, Facts, KeyFacts, Problem, Rival, Severity, Verdict};
 
 /// Reports the other keys that this key's delegate needs and the cluster can't use.
-pub(super) fn needed_alongside(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
+pub(super) fn diagnose_needed_keys(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     let Some((delegate, chain)) = key.delegate.as_ref().zip(key.chain) else {
         return Vec::new();
     };

@@ -32,7 +32,7 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     // If the chain says that the delegate needs a key, that is the most useful diagnosis for it.
     let mut needed: Vec<_> = keys
         .iter()
-        .flat_map(|key| delegate::needed_alongside(facts, key))
+        .flat_map(|key| delegate::diagnose_needed_keys(facts, key))
         .collect();
     needed.retain(|problem| problem.key.is_some_and(|key| !explained.contains(&key)));
     let is_needed = |key| needed.iter().any(|problem| problem.key == Some(key));

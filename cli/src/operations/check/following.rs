@@ -175,7 +175,7 @@ fn stopped_follower_process(machine: &Machine) -> Option<Finding> {
         return None;
     }
 
-    let command = if machine.is_installed() {
+    let command = if machine.uses_standard_paths() {
         "quorate connect --follow".to_owned()
     } else {
         format!(

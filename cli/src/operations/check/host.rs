@@ -41,7 +41,7 @@ impl Host {
         }
 
         let is_config_missing = machine.config_file.try_exists().is_ok_and(|exists| !exists);
-        let is_config_optional = machine.is_installed() || host.is_baker_host();
+        let is_config_optional = machine.uses_standard_paths() || host.is_baker_host();
         host.expects_node = !(is_config_missing && is_config_optional);
         host
     }

@@ -41,7 +41,7 @@ pub struct Capabilities {
     pub disk: DiskHealth,
     pub power: Power,
     /// The voters that can reach it.
-    pub reached_by: BTreeSet<NodeId>,
+    pub reachable_from: BTreeSet<NodeId>,
 }
 
 /// A property that makes a node a better leader than another one with the same keys.
@@ -71,7 +71,7 @@ impl Capabilities {
             disk: hello.disk,
             power: hello.power,
             // This depends on the other voters' hellos, so `View::live_voters` fills it in.
-            reached_by: BTreeSet::new(),
+            reachable_from: BTreeSet::new(),
         })
     }
 
@@ -121,7 +121,7 @@ impl Capabilities {
 
     pub(super) fn preferences(&self) -> BTreeSet<Preference> {
         let mut preferences: BTreeSet<_> = self
-            .reached_by
+            .reachable_from
             .iter()
             .copied()
             .map(Preference::ReachedBy)

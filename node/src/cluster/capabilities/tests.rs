@@ -66,14 +66,20 @@ fn view(unreachable: &[u64]) -> View {
 #[test]
 fn links_to_a_silent_voter_are_assumed_to_be_symmetric() {
     let partitioned = view(&[]);
-    assert_eq!(partitioned.reached_by(NodeId(1)), [1, 3].map(NodeId).into());
     assert_eq!(
-        partitioned.reached_by(NodeId(3)),
+        partitioned.voters_reaching(NodeId(1)),
+        [1, 3].map(NodeId).into()
+    );
+    assert_eq!(
+        partitioned.voters_reaching(NodeId(3)),
         [1, 2, 3].map(NodeId).into()
     );
 
     let dead = view(&[2]);
-    assert_eq!(dead.reached_by(NodeId(1)), dead.reached_by(NodeId(3)));
+    assert_eq!(
+        dead.voters_reaching(NodeId(1)),
+        dead.voters_reaching(NodeId(3))
+    );
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn keys(numbers: &[u8]) -> BTreeSet<PublicKeyHash> {
 fn healthy() -> Situation {
     let node = Capabilities {
         can_sign: [(key(ACTIVE), true), (key(UNUSED), true)].into(),
-        reached_by: [1, 2, 3].map(NodeId).into(),
+        reachable_from: [1, 2, 3].map(NodeId).into(),
         ..Capabilities::default()
     };
     let latency = Latency {
@@ -106,7 +106,7 @@ impl Situation {
 
     fn cut_off(self, id: u64, from: u64) -> Self {
         self.node(id, |node| {
-            node.reached_by.retain(|voter| *voter != NodeId(from))
+            node.reachable_from.retain(|voter| *voter != NodeId(from))
         })
     }
 

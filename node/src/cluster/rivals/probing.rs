@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::codec;
-use raft_store::runtime::in_current_process;
+use raft_store::runtime::in_simulated_process;
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
@@ -49,7 +49,7 @@ pub(super) async fn run(cluster: &Cluster) {
         for address in rivals.update_probe_targets() {
             let probe = match previous.remove(&address) {
                 Some(probe) => probe,
-                None => tasks.spawn(in_current_process(
+                None => tasks.spawn(in_simulated_process(
                     Arc::clone(rivals).probe_repeatedly(address.clone()),
                 )),
             };

@@ -204,7 +204,7 @@ impl View {
             self.has_recent_quorum_ack(times)
         } else {
             let peer = self.peers.get(&leader)?;
-            let has_quorum = self.reached_by(leader).len() >= self.quorum_size();
+            let has_quorum = self.voters_reaching(leader).len() >= self.quorum_size();
             peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_quorum
         };
         is_followed.then_some(leader)
@@ -392,7 +392,7 @@ impl View {
                 continue;
             }
             if let Some(mut capabilities) = Capabilities::from_peer(peer) {
-                capabilities.reached_by = self.reached_by(id);
+                capabilities.reachable_from = self.voters_reaching(id);
                 live.insert(id, capabilities);
             }
         }
@@ -410,7 +410,7 @@ impl View {
     }
 
     /// Returns the voters that can reach `node`, as far as this node knows.
-    pub(crate) fn reached_by(&self, node: NodeId) -> BTreeSet<NodeId> {
+    pub(crate) fn voters_reaching(&self, node: NodeId) -> BTreeSet<NodeId> {
         self.voters
             .iter()
             .copied()

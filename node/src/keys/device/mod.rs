@@ -60,7 +60,7 @@ impl DeviceKeystore {
     ) -> Self {
         let device = Arc::new(Device::new(transport, keys, timeout, changes));
         let mut health_checks = JoinSet::new();
-        health_checks.spawn(runtime::in_current_process(
+        health_checks.spawn(runtime::in_simulated_process(
             Arc::clone(&device).run_health_checks(),
         ));
 

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raft_store::runtime::in_current_process;
+use raft_store::runtime::in_simulated_process;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -38,7 +38,7 @@ impl Connection {
         let in_flight = Arc::<InFlight>::default();
 
         let mut task = JoinSet::new();
-        task.spawn(in_current_process(run(
+        task.spawn(in_simulated_process(run(
             stream,
             receiver,
             Arc::clone(&in_flight),

@@ -4,16 +4,21 @@
 //! belongs to a cluster that this one has replaced through recovery. A removed node is treated as
 //! an outsider, because its disk may have been stolen.
 //!
-//! | Row | The other node | Evidence | Response |
+//! | Row | The other node | Evidence | Response (`Verdict`) |
 //! |---|---|---|---|
 //! | 1 | Presents a fencing order for this cluster | Baking key | Shut down permanently |
-//! | 2 | Is a lost node that has been fenced | Node key | Close its levels, probe its members |
-//! | 3 | Presents a newer signature that isn't ours | Baking key | Disable the key |
-//! | 4 | Has been fenced, or the key isn't enabled on both sides | None | Change nothing |
-//! | 5 | Has no quorum | None | Keep signing, and warn |
-//! | 6 | Is a member or a lost node | Node key | Suspend signing, and alert |
-//! | 7 | Had the key first, and the key is new here | None | Defer for three levels |
-//! | 8 | Claims the key in any other way | None | Keep signing, and alert |
+//! | | Is a current peer | Node key | No conflict |
+//! | 2 | Is a lost node that has been fenced | Node key | `Close` its levels, probe its members |
+//! | 3 | Presents a newer signature that isn't ours | Baking key | `Disable` the key |
+//! | | Has our cluster ID, but no separate quorum | None | No conflict |
+//! | 4a | Has been fenced, or doesn't have the key enabled | None | No conflict |
+//! | 4b | Has the key enabled, but we don't | None | Note it (`Elsewhere` or `Stranded`) |
+//! | 5 | Has no separate quorum | None | Keep signing, and `Warn` |
+//! | 6 | Is a member or a lost node | Node key | Suspend signing, and alert (`Wait`) |
+//! | 7 | Had the key first, and the key is new here | None | Defer for three levels (`GiveWay`) |
+//! | 8 | Claims the key in any other way | None | Keep signing, and alert (`Page`) |
+//!
+//! The unnumbered rows keep this cluster's own nodes from counting as rivals.
 //!
 //! *Closing* a level raises the watermarks past all of its rounds.
 //!
@@ -114,6 +119,7 @@ impl LocalCluster<'_> {
         theirs: &Claim,
         chain: Option<ChainId>,
     ) -> Option<Verdict> {
+        // The unnumbered row after row 1.
         if self.is_current_peer(sender, announcement) {
             return None;
         }
@@ -134,33 +140,33 @@ impl LocalCluster<'_> {
             return Some(Verdict::Disable);
         }
 
-        // A quorum that includes a node we trust isn't separate from ours. Without a separate
-        // quorum, a node of this cluster is merely behind.
-        let has_quorum =
+        // The unnumbered row after row 3. A quorum that includes a node we trust isn't separate
+        // from ours. Without a separate quorum, a node of this cluster is merely behind.
+        let has_separate_quorum =
             announcement.has_quorum() && announcement.reachable_quorum.is_disjoint(&self.trusted);
-        if announcement.cluster == self.cluster && !has_quorum {
+        if announcement.cluster == self.cluster && !has_separate_quorum {
             return None;
         }
 
-        // Row 4.
+        // Row 4a.
         if is_fenced || !theirs.enabled {
             return None;
         }
-        // If only they have the key enabled, there is no conflict. `Elsewhere` makes us fail
-        // requests instead of refusing them, so that a load balancer tries their nodes. That is
-        // pointless if they have no quorum (`Stranded`).
+
+        // Row 4b. `Elsewhere` makes us fail requests instead of refusing them, so that a load
+        // balancer tries their nodes. That is pointless if they have no quorum (`Stranded`).
         let ours = match self.claim(theirs.key, chain) {
             Some(ours) if ours.enabled => ours,
-            _ if has_quorum => return Some(Verdict::Elsewhere),
+            _ if has_separate_quorum => return Some(Verdict::Elsewhere),
             _ => return Some(Verdict::Stranded),
         };
 
         // Row 5.
-        if !has_quorum {
+        if !has_separate_quorum {
             return Some(Verdict::Warn);
         }
 
-        // Row 6.
+        // Row 6. Signing waits for as long as the announcements continue.
         if self.members.contains(&sender)
             || is_lost
             || (mutant::active(Mutant::RemovedNodePinned) && self.is_removed(sender))
@@ -175,7 +181,7 @@ impl LocalCluster<'_> {
             return Some(Verdict::GiveWay);
         }
 
-        // Row 8.
+        // Row 8. Page the operator, but keep signing.
         Some(Verdict::Page)
     }
 
