@@ -236,7 +236,7 @@ fn machine(results: &Results) -> Option<String> {
 }
 
 /// Returns a table, unless it has no rows.
-fn table<const N: usize>(
+pub(crate) fn table<const N: usize>(
     headers: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> Option<String> {

@@ -24,7 +24,7 @@ pub struct Cli {
 enum Command {
     /// Inject faults into three real nodes under load, and check the invariants
     Run(crate::real::Args),
-    /// Repeat `run` with new seeds for a given duration
+    /// Repeat `run` with new seeds for a given duration, or run the soak test
     Long(crate::real::LongArgs),
     /// Run random operator actions on real nodes, and check for double signing
     Operator(crate::operator::Args),

@@ -118,6 +118,14 @@ impl ScenarioContext {
         Ok(())
     }
 
+    /// Changes the executable of a node on the virtual network, from its next start on.
+    pub(crate) fn install(&mut self, node: u64, executable: &Path) -> Result<(), ScenarioError> {
+        let (Some(network), Some(world)) = (&self.network, &mut self.world) else {
+            return Err(ScenarioError::step("the nodes are on loopback"));
+        };
+        network.install(world, node, executable)
+    }
+
     /// Creates a cluster on new machines: `init`, `cluster bootstrap`, `key enroll`, and bakers.
     pub(crate) async fn create_cluster(&mut self) -> Result<(), ScenarioError> {
         self.world()?.init().await?;
@@ -275,7 +283,7 @@ impl ScenarioContext {
             Event::Fault {
                 fault,
                 name: name.to_owned(),
-                nodes: nodes.to_vec(),
+                nodes: self.node_ids(nodes),
                 proof: proof.to_owned(),
             },
         );
@@ -290,10 +298,7 @@ impl ScenarioContext {
     /// entries, and the cluster must sign with every key.
     pub(crate) async fn heal(&mut self) -> Result<(), ScenarioError> {
         let nodes = self.surviving_nodes();
-        self.journal.record(Event::Healed {
-            bound_us: u64::try_from(HEAL_TIMEOUT.as_micros()).unwrap_or(u64::MAX),
-            nodes: nodes.clone(),
-        });
+        self.record_healed(&nodes);
 
         // Stop the bakers even if a wait fails, so that their last requests are in the history.
         let signed = self.load()?.wait_for_each_key(2, HEAL_TIMEOUT).await;
@@ -306,13 +311,29 @@ impl ScenarioContext {
         self.record_states(&nodes).await
     }
 
+    /// Records that all faults have ended, which obliges the cluster to sign a new level.
+    pub(crate) fn record_healed(&self, nodes: &[u64]) {
+        self.journal.record(Event::Healed {
+            bound_us: u64::try_from(HEAL_TIMEOUT.as_micros()).unwrap_or(u64::MAX),
+            nodes: self.node_ids(nodes),
+        });
+    }
+
+    fn node_ids(&self, machines: &[u64]) -> Vec<u64> {
+        match &self.world {
+            Some(world) => machines.iter().map(|id| world.node_id(*id)).collect(),
+            None => machines.to_vec(),
+        }
+    }
+
     /// Waits until these nodes have applied the same entries, and records their watermarks.
-    async fn record_states(&self, nodes: &[u64]) -> Result<(), ScenarioError> {
+    pub(crate) async fn record_states(&self, nodes: &[u64]) -> Result<(), ScenarioError> {
         let deadline_us = monotonic_us().saturating_add(CONVERGENCE_TIMEOUT_US);
         loop {
             let mut reports = Vec::new();
             for id in nodes {
-                reports.push((*id, self.world()?.keys(*id).await?));
+                let world = self.world()?;
+                reports.push((world.node_id(*id), world.keys(*id).await?));
             }
 
             let applied: BTreeSet<u64> = reports.iter().map(|(_, (applied, _))| *applied).collect();

@@ -25,6 +25,10 @@ pub(crate) struct Conditions {
     pub(crate) loss_percent: f64,
     /// The hosts that are subject to latency and packet loss.
     pub(crate) remote_hosts: BTreeSet<u64>,
+    /// A host with a congested uplink, and the time that this adds to each of its round trips.
+    pub(crate) slow_uplink: Option<(u64, Duration)>,
+    /// The number of packets that `slow_uplink` has delayed.
+    pub(crate) slowed: u64,
     /// The links that drop every packet.
     pub(crate) cut: BTreeSet<(u64, u64)>,
     /// A host is unreachable while its disk has no power.
@@ -124,7 +128,14 @@ impl Conditions {
         }
 
         let one_way = self.round_trip.mul_f64(random.random_range(0.45..0.55));
-        Some(if is_remote { one_way } else { Duration::ZERO })
+        let mut delay = if is_remote { one_way } else { Duration::ZERO };
+        if let Some((host, round_trip)) = self.slow_uplink
+            && (host == from || host == to)
+        {
+            self.slowed = self.slowed.saturating_add(1);
+            delay = delay.saturating_add(round_trip.mul_f64(0.5));
+        }
+        Some(delay)
     }
 
     fn is_powered_off(&self, host: u64) -> bool {

@@ -23,6 +23,7 @@ pub(crate) mod requirement;
 mod runner;
 pub(crate) mod scenario;
 mod scenarios;
+mod soak;
 pub(crate) mod stale;
 mod stop;
 pub(crate) mod test_keys;
@@ -57,6 +58,9 @@ pub struct Args {
     /// Where to write the results [default: `run.json` in the results directory]
     #[arg(long, value_name = "FILE")]
     pub results: Option<PathBuf>,
+    /// The `quorate` executable to test [default: the one next to this program]
+    #[arg(long, value_name = "PATH")]
+    pub program: Option<PathBuf>,
     /// List the scenarios instead of running them
     #[arg(long)]
     pub list: bool,
@@ -68,14 +72,26 @@ pub struct LongArgs {
     /// How long to run, such as 90s, 20m or 8h. Stops early if a scenario fails
     #[arg(value_name = "DURATION", value_parser = parse_duration)]
     pub limit: Duration,
+    /// Run the soak test instead: upgrade one cluster from this earlier `quorate` executable, and
+    /// inject one fault at a time. `--only` then selects faults
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["list", "results"])]
+    soak_from: Option<PathBuf>,
     #[command(flatten)]
     args: Args,
 }
 
-/// Repeats scenarios with new seeds. Like [`run`], it must be called on the main thread.
+/// Repeats scenarios with new seeds, or runs the soak test. Like [`run`], it must be called on the
+/// main thread.
 #[must_use]
 pub fn long(args: &LongArgs) -> ExitCode {
-    run_rounds(&args.args, Some(args.limit))
+    let Some(earlier) = &args.soak_from else {
+        return run_rounds(&args.args, Some(args.limit));
+    };
+    exit_code(start(
+        &args.args,
+        TestKeys::generate_tz4_pair,
+        async |runner| soak::run(runner, &args.args, earlier, args.limit).await,
+    ))
 }
 
 /// Runs each scenario once. It must be called on the main thread, because the kernel kills a node
@@ -104,7 +120,13 @@ fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
         return ExitCode::FAILURE;
     }
 
-    match start(args, limit, &chosen) {
+    exit_code(start(args, TestKeys::generate, async |runner| {
+        run_all(args, limit, runner, &chosen).await
+    }))
+}
+
+fn exit_code(result: Result<ExitCode, ScenarioError>) -> ExitCode {
+    match result {
         Ok(code) => code,
         Err(error) => {
             screen::error(&error);
@@ -115,14 +137,19 @@ fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
 
 fn start(
     args: &Args,
-    limit: Option<Duration>,
-    chosen: &[Scenario],
+    generate_keys: fn() -> Result<TestKeys, ScenarioError>,
+    test: impl AsyncFnOnce(&ScenarioRunner) -> Result<ExitCode, ScenarioError>,
 ) -> Result<ExitCode, ScenarioError> {
     let dir = results_dir();
     let scratch_root = test_kit::node_base_dir(&dir);
     stale::sweep(scratch_root);
     let scratch = Scratch::of_this_process(scratch_root);
-    let runner = create_runner(&dir, &scratch)?;
+    let runner = ScenarioRunner {
+        program: find_program(args)?,
+        scratch: scratch.path().to_owned(),
+        histories: dir.join("histories"),
+        test_keys: Arc::new(generate_keys()?),
+    };
 
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -135,7 +162,7 @@ fn start(
         let mut stop =
             StopSignals::listen().map_err(ScenarioError::system("cannot handle signals"))?;
         tokio::select! {
-            code = run_all(args, limit, &runner, chosen) => code,
+            code = test(&runner) => code,
             code = stop.wait() => {
                 screen::note("\nstopped: all nodes have exited, all disks are unmounted");
                 Ok(code)
@@ -234,7 +261,11 @@ fn choose(only: &[String]) -> Vec<Scenario> {
     scenarios::all().into_iter().filter(is_wanted).collect()
 }
 
-fn create_runner(dir: &Path, scratch: &Scratch) -> Result<ScenarioRunner, ScenarioError> {
+fn find_program(args: &Args) -> Result<PathBuf, ScenarioError> {
+    if let Some(program) = &args.program {
+        return program.canonicalize().map_err(ScenarioError::file(program));
+    }
+
     let current_exe = env::current_exe().map_err(ScenarioError::file("this program"))?;
     let program = current_exe.with_file_name("quorate");
     if !program.exists() {
@@ -242,13 +273,7 @@ fn create_runner(dir: &Path, scratch: &Scratch) -> Result<ScenarioRunner, Scenar
         let text = format!("{program} does not exist; build it with `make build`");
         return Err(ScenarioError::step(text));
     }
-
-    Ok(ScenarioRunner {
-        program,
-        scratch: scratch.path().to_owned(),
-        histories: dir.join("histories"),
-        test_keys: Arc::new(TestKeys::generate()?),
-    })
+    Ok(program)
 }
 
 /// Parses `90s`, `20m` or `8h`.

@@ -78,7 +78,7 @@ impl Network {
         let mut devices = BTreeMap::new();
         for host in NODES.into_iter().chain([LOAD_BALANCER]) {
             let namespace = create_namespace()?;
-            let device = create_tun_device(&namespace)
+            let device = in_namespace(&namespace, || Iface::without_packet_info("eth0", Mode::Tun))
                 .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")))?;
             devices.insert(host, Arc::new(device));
             namespaces.insert(host, namespace);
@@ -110,21 +110,38 @@ impl Network {
         disk::write_atomically(&config, &[text.as_bytes()])
             .map_err(ScenarioError::file(&config))?;
 
-        let program = machine.directory().join("quorate");
+        if let Ok(disk) = machine.disk() {
+            self.conditions().disks.insert(id, disk);
+        }
+        let executable = machine.process().program.clone();
+        self.install(world, id, &executable)
+    }
+
+    /// Makes a node run `executable` in its namespace, from its next start on.
+    pub(crate) fn install(
+        &self,
+        world: &mut World,
+        id: u64,
+        executable: &Path,
+    ) -> Result<(), ScenarioError> {
+        let program = world.machine(id)?.directory().join("quorate");
         let script = format!(
             "#!/bin/sh\nexec nsenter --net={} '{}' \"$@\"\n",
             self.path(id)?,
-            machine.process().program.display()
+            executable.display()
         );
         disk::write_atomically(&program, &[script.as_bytes()])
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .map_err(ScenarioError::file(&program))?;
 
-        if let Ok(disk) = machine.disk() {
-            self.conditions().disks.insert(id, disk);
-        }
         world.process_mut(id)?.program = program;
         Ok(())
+    }
+
+    /// Listens on a port of `host`, so that this process can serve the nodes.
+    pub(crate) fn listen(&self, host: u64, port: u16) -> Result<TcpListener, ScenarioError> {
+        let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
+        in_namespace(self.namespace(host)?, bind).map_err(ScenarioError::system("cannot listen"))
     }
 
     /// Starts HAProxy with the configuration from `deploy/`.
@@ -214,9 +231,13 @@ impl Network {
         Ok(command)
     }
 
-    fn path(&self, host: u64) -> Result<String, ScenarioError> {
+    fn namespace(&self, host: u64) -> Result<&File, ScenarioError> {
         let namespace = self.namespaces.get(&host);
-        let namespace = namespace.ok_or_else(|| ScenarioError::step(format!("no host {host}")))?;
+        namespace.ok_or_else(|| ScenarioError::step(format!("no host {host}")))
+    }
+
+    fn path(&self, host: u64) -> Result<String, ScenarioError> {
+        let namespace = self.namespace(host)?;
         let pid = std::process::id();
         Ok(format!("/proc/{pid}/fd/{}", namespace.as_raw_fd()))
     }
@@ -292,12 +313,15 @@ impl InheritedListeners {
     }
 }
 
-/// Creates `eth0` in a namespace. A temporary thread enters the namespace, so that the rest of the
-/// process stays outside it.
-fn create_tun_device(namespace: &File) -> io::Result<Iface> {
+/// Opens a device or socket in a namespace. A temporary thread enters the namespace, so that the
+/// rest of the process stays outside it.
+fn in_namespace<T: Send>(
+    namespace: &File,
+    open: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     let create = || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Iface::without_packet_info("eth0", Mode::Tun)
+        open()
     };
     let created = thread::scope(|scope| scope.spawn(create).join());
     created.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

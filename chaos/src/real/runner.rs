@@ -67,7 +67,7 @@ impl ScenarioRunner {
             ScenarioOutcome::Broken | ScenarioOutcome::Failed(_)
         );
         let history = if is_failure {
-            self.save_history(scenario, seed, &lines)
+            self.save_history(scenario.name, seed, &lines)
         } else {
             None
         };
@@ -88,13 +88,7 @@ impl ScenarioRunner {
     }
 
     async fn run_and_check(&self, scenario: &Scenario, seed: u64) -> CheckedHistory {
-        let mut context = ScenarioContext::new(
-            scenario.name,
-            seed,
-            &self.dir(seed),
-            &self.program,
-            Arc::clone(&self.test_keys),
-        );
+        let mut context = self.context(scenario.name, seed);
         let mut result = run_and_heal(scenario, &mut context).await;
 
         let logs = context.last_log_lines();
@@ -123,13 +117,18 @@ impl ScenarioRunner {
         }
     }
 
+    pub(super) fn context(&self, name: &'static str, seed: u64) -> ScenarioContext {
+        let test_keys = Arc::clone(&self.test_keys);
+        ScenarioContext::new(name, seed, &self.dir(seed), &self.program, test_keys)
+    }
+
     fn dir(&self, seed: u64) -> PathBuf {
         self.scratch.join(seed.to_string())
     }
 
     /// Saves a history, and the configuration and log of each node. Returns its name.
-    fn save_history(&self, scenario: &Scenario, seed: u64, lines: &[Line]) -> Option<String> {
-        let stem = format!("{}-{seed}", scenario.name.replace([' ', ',', '\''], "-"));
+    pub(super) fn save_history(&self, name: &str, seed: u64, lines: &[Line]) -> Option<String> {
+        let stem = format!("{}-{seed}", name.replace([' ', ',', '\''], "-"));
 
         for node in NODES {
             let node = format!("node{node}");
@@ -171,7 +170,7 @@ async fn run_and_heal(
     result.unwrap_or(Err(ScenarioError::TimedOut(scenario.limit)))
 }
 
-fn violations(lines: &[Line]) -> Vec<ViolationRecord> {
+pub(super) fn violations(lines: &[Line]) -> Vec<ViolationRecord> {
     let first = lines.first().map_or(0, |line| line.at_us);
     let violations = checker::check(lines).violations.into_iter();
     let violations = violations.map(|violation| ViolationRecord {
@@ -235,7 +234,7 @@ fn check_evidence(violations: &[ViolationRecord], lines: &[Line]) -> ScenarioOut
 
 /// Finds a response that the bakers should never receive, given that all their requests are valid
 /// and allowed.
-fn find_unexpected_response(lines: &[Line]) -> Option<String> {
+pub(super) fn find_unexpected_response(lines: &[Line]) -> Option<String> {
     lines.iter().find_map(|line| {
         let Event::Answered {
             status,

@@ -46,12 +46,12 @@ enum KeyMaterial {
 #[derive(Clone, Debug)]
 pub(crate) struct TestKeys {
     password: String,
-    /// A threshold consensus key and companion key, followed by one full key for each curve.
     pub(crate) keys: Vec<TestKey>,
 }
 
 impl TestKeys {
-    /// Generates the keys. The signatures of the P-256 key are recorded.
+    /// Generates a threshold consensus key and companion key, followed by one full key for each
+    /// curve. The signatures of the P-256 key are recorded.
     pub(crate) fn generate() -> Result<Self, ScenarioError> {
         let password = format!("chaos {}", node::run::audit::monotonic_us());
         let threshold_keys =
@@ -69,6 +69,18 @@ impl TestKeys {
             .chain(full_keys)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| ScenarioError::step(error.to_string()))?;
+        Ok(Self { password, keys })
+    }
+
+    /// Generates a full tz4 consensus key and companion key, in the default signature mode of 0.7.0.
+    pub(crate) fn generate_tz4_pair() -> Result<Self, ScenarioError> {
+        let password = format!("chaos {}", node::run::audit::monotonic_us());
+        let mut keys = Vec::new();
+        for role in ["consensus", "companion"] {
+            let key = TestKey::full(Curve::Bls12_381, state::SignatureMode::Recorded, &password)
+                .map_err(|error| ScenarioError::step(error.to_string()))?;
+            keys.push(TestKey { role, ..key });
+        }
         Ok(Self { password, keys })
     }
 

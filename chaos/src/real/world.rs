@@ -32,11 +32,15 @@ pub(super) fn http() -> Result<reqwest::Client, ScenarioError> {
 }
 
 /// Three machines. Dropping them kills their processes.
+///
+/// Methods identify a machine by the ID of its first node, even after that node was replaced.
 #[derive(Debug)]
 pub(crate) struct World {
     // Fields are dropped in order, so the processes exit before their disks are unmounted.
     cluster: Cluster,
     disks: BTreeMap<u64, Mount>,
+    /// The current node ID of each machine whose node was replaced.
+    replacements: BTreeMap<u64, u64>,
     test_keys: Arc<TestKeys>,
     journal: Arc<Journal>,
 }
@@ -81,6 +85,7 @@ impl World {
         Ok(Self {
             cluster: Cluster::from_nodes(nodes),
             disks,
+            replacements: BTreeMap::new(),
             test_keys,
             journal,
         })
@@ -88,6 +93,11 @@ impl World {
 
     pub(crate) fn machine(&self, id: u64) -> Result<Machine<'_>, ScenarioError> {
         Ok(Machine::new(self.cluster.get(id)?, self.disks.get(&id)))
+    }
+
+    /// Returns the ID under which a machine's node appears in the cluster and in the history.
+    pub(crate) fn node_id(&self, machine: u64) -> u64 {
+        self.replacements.get(&machine).copied().unwrap_or(machine)
     }
 
     /// Returns all machines, sorted by ID.
@@ -146,7 +156,7 @@ impl World {
 
             if was_running {
                 self.journal.record(Event::Ended {
-                    node: *id,
+                    node: self.node_id(*id),
                     code: None,
                 });
             }
@@ -162,7 +172,10 @@ impl World {
     ) -> Result<Option<i32>, ScenarioError> {
         let status = self.cluster.node(id)?.wait_for_exit(limit).await?;
         let code = status.code();
-        self.journal.record(Event::Ended { node: id, code });
+        self.journal.record(Event::Ended {
+            node: self.node_id(id),
+            code,
+        });
         Ok(code)
     }
 
@@ -191,7 +204,7 @@ impl World {
             .await?;
         if let WaitOutcome::Exited(status) = outcome {
             self.journal.record(Event::Ended {
-                node: id,
+                node: self.node_id(id),
                 code: status.code(),
             });
         }
@@ -212,6 +225,26 @@ impl World {
     /// Waits until all nodes answer, and returns the members as `quorate init` printed them.
     pub(crate) async fn members(&mut self) -> Result<Vec<String>, ScenarioError> {
         Ok(self.cluster.members().await?)
+    }
+
+    /// Creates a node on a machine whose disk is empty, and has `peer` swap the old node for it.
+    pub(crate) async fn replace(&mut self, machine: u64, peer: u64) -> Result<(), ScenarioError> {
+        let peer_member = self.status(peer).await?.facts.member;
+        let member = self
+            .quorate(machine, &["init", "--join", &peer_member])
+            .await?;
+        self.write_key_files(machine)?;
+        self.start(&[machine])?;
+        self.first_status(machine).await?;
+
+        let old_id = self.node_id(machine).to_string();
+        self.quorate(peer, &["cluster", "replace", &old_id, &member, "--yes"])
+            .await?;
+
+        let new_id = self.status(machine).await?.me;
+        let new_id = new_id.ok_or_else(|| ScenarioError::step("the new node has not joined"))?;
+        self.replacements.insert(machine, new_id.0);
+        Ok(())
     }
 
     /// Runs `quorate key enroll` for each of these keys.
@@ -256,7 +289,9 @@ impl World {
 
     /// Waits until all running nodes name the same leader, and returns it.
     pub(crate) async fn leader(&self) -> Result<u64, ScenarioError> {
-        Ok(self.cluster.leader().await?)
+        let leader = self.cluster.leader().await?;
+        let machine = NODES.into_iter().find(|id| self.node_id(*id) == leader);
+        machine.ok_or_else(|| ScenarioError::step(format!("the leader, node {leader}, is unknown")))
     }
 
     /// Returns the leader and its running followers.

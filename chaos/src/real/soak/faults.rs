@@ -1,0 +1,172 @@
+//! Injects one fault of the soak test, and clears it again.
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, mem};
+
+use lossyfs::FsyncDelay;
+use node::run::audit::monotonic_us;
+use rand::RngExt as _;
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use super::baker::LEVEL_TIME;
+use super::plan::{Fault, FaultKind, LONG_LIVED};
+use crate::real::context::ScenarioContext;
+use crate::real::copies;
+use crate::real::error::ScenarioError;
+use crate::real::world::STEP_TIMEOUT;
+
+/// Long enough to tell a cluster that loses one level from one that keeps losing them.
+const SLOW_TIME: Duration = LEVEL_TIME.saturating_mul(5);
+const DOWNTIME_MAX: Duration = LEVEL_TIME.saturating_mul(2);
+
+pub(super) struct Injection<'a> {
+    pub(super) context: &'a mut ScenarioContext,
+    pub(super) fault: Fault,
+    pub(super) machine: u64,
+}
+
+impl Injection<'_> {
+    /// Returns a description of what happened. An upgrade installs `program`.
+    pub(super) async fn run(mut self, program: &Path) -> Result<String, ScenarioError> {
+        let began_us = monotonic_us();
+        let proof = match self.fault.kind {
+            FaultKind::Upgrade => self.upgrade(program).await?,
+            FaultKind::Restart => self.restart().await?,
+            FaultKind::Kill => self.kill().await?,
+            FaultKind::SlowLink => self.slow_link().await?,
+            FaultKind::SlowDisk => self.slow_disk().await?,
+            // Restoring the disk adds these two to the history.
+            FaultKind::PowerCut => return self.power_cut().await,
+            FaultKind::Replacement => return self.replace().await,
+        };
+
+        let name = self.fault.to_string();
+        let number = self
+            .context
+            .record_fault(began_us, &name, &[self.machine], &proof);
+        self.context.record_fault_end(number);
+        Ok(proof)
+    }
+
+    async fn upgrade(&mut self, program: &Path) -> Result<String, ScenarioError> {
+        self.context.install(self.machine, program)?;
+        let proof = self.restart().await?;
+
+        // Version numbers can't prove an upgrade, because they only change with a release.
+        self.context.world_mut()?.first_status(self.machine).await?;
+        let pid = self
+            .context
+            .process(self.machine)?
+            .pid()
+            .unwrap_or_default();
+        let link = format!("/proc/{pid}/exe");
+        if fs::read_link(&link).map_err(ScenarioError::file(&link))? != program {
+            return Err(self.no_effect("the node is running another executable"));
+        }
+        Ok(proof)
+    }
+
+    async fn restart(&mut self) -> Result<String, ScenarioError> {
+        self.context.process(self.machine)?.signal(Signal::TERM)?;
+        let world = self.context.world_mut()?;
+        let code = world.wait_for_exit(self.machine, STEP_TIMEOUT).await?;
+        if code != Some(0) {
+            return Err(ScenarioError::step(format!(
+                "{}: the node exited with {code:?}",
+                self.fault
+            )));
+        }
+
+        world.start(&[self.machine])?;
+        Ok("exited cleanly".to_owned())
+    }
+
+    async fn kill(&mut self) -> Result<String, ScenarioError> {
+        self.context.world_mut()?.kill(&[self.machine])?;
+        let proof = self.stay_down().await;
+        self.context.world_mut()?.start(&[self.machine])?;
+        Ok(proof)
+    }
+
+    async fn power_cut(&mut self) -> Result<String, ScenarioError> {
+        let proof = self.power_cycle().await?;
+        self.context.world_mut()?.start(&[self.machine])?;
+        Ok(proof)
+    }
+
+    async fn replace(&mut self) -> Result<String, ScenarioError> {
+        let proof = self.power_cycle().await?;
+        copies::clear(&self.context.process(self.machine)?.data_dir())?;
+
+        let world = self.context.world_mut()?;
+        world.replace(self.machine, LONG_LIVED).await?;
+        Ok(format!(
+            "{proof}, and rejoined as node {}",
+            world.node_id(self.machine)
+        ))
+    }
+
+    /// Unlike the scenarios, this doesn't insist on unsynced writes, because the disk is often idle.
+    async fn power_cycle(&mut self) -> Result<String, ScenarioError> {
+        let began_us = monotonic_us();
+        self.context.disk(self.machine)?.cut_power();
+        let cut =
+            self.context
+                .kill_after_cut(&self.fault.to_string(), &[self.machine], began_us)?;
+        let proof = self.stay_down().await;
+
+        let survival = self.context.draw_survival();
+        self.context.restore_disks(cut, survival)?;
+        Ok(proof)
+    }
+
+    async fn stay_down(&mut self) -> String {
+        let downtime = DOWNTIME_MAX.mul_f64(self.context.random.random_range(0.1..1.0));
+        sleep(downtime).await;
+        format!("down for {} ms", downtime.as_millis())
+    }
+
+    async fn slow_link(&mut self) -> Result<String, ScenarioError> {
+        let delay = self.draw_delay();
+        let network = self.context.network()?;
+        network.conditions().slow_uplink = Some((self.machine, delay));
+        sleep(SLOW_TIME).await;
+        network.conditions().slow_uplink = None;
+
+        let slowed = mem::take(&mut network.conditions().slowed);
+        if slowed == 0 {
+            return Err(self.no_effect("no packet was delayed"));
+        }
+        Ok(format!(
+            "{} ms more per round trip for {slowed} packets",
+            delay.as_millis()
+        ))
+    }
+
+    async fn slow_disk(&mut self) -> Result<String, ScenarioError> {
+        let delay = self.draw_delay();
+        let disk = self.context.disk(self.machine)?;
+        let slowed_before = disk.stats().slowed;
+        disk.set_fsync_delay(FsyncDelay::Fixed(delay));
+        sleep(SLOW_TIME).await;
+        disk.set_fsync_delay(FsyncDelay::Not);
+
+        let slowed = disk.stats().slowed.saturating_sub(slowed_before);
+        if slowed == 0 {
+            return Err(self.no_effect("no fsync was delayed"));
+        }
+        Ok(format!("{} ms more for {slowed} fsyncs", delay.as_millis()))
+    }
+
+    /// Draws 0.1 to 3.2 s on a logarithmic scale, which covers both sides of every timeout.
+    fn draw_delay(&mut self) -> Duration {
+        let doublings: f64 = self.context.random.random_range(0.0..5.0);
+        Duration::from_millis(100).mul_f64(doublings.exp2())
+    }
+
+    fn no_effect(&self, instead: &str) -> ScenarioError {
+        ScenarioError::no_effect(&self.fault.to_string(), instead)
+    }
+}

@@ -1,0 +1,350 @@
+//! The soak test upgrades one cluster and keeps it baking at Mainnet's pace, while injecting one
+//! fault at a time. See `docs/dev/chaos.md` for its targets.
+
+mod baker;
+mod faults;
+mod plan;
+mod report;
+mod resources;
+mod verdict;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use cli::dev::deadline::Deadline;
+use node::run::audit::monotonic_us;
+use raft_store::disk;
+use rand::RngExt as _;
+use test_kit::octez_node::{Facts, MockOctezNode};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::config::Settings;
+use super::context::ScenarioContext;
+use super::error::ScenarioError;
+use super::machine::{DiskKind, NODES};
+use super::network::{LOAD_BALANCER, NEEDS_WITH_FUSE, Routing};
+use super::runner::{ScenarioRunner, find_unexpected_response, violations};
+use super::test_keys::{CHAIN, FIRST_LEVEL};
+use super::{Args, remove_old_results};
+use crate::results::{Origin, results_dir};
+use crate::screen;
+use baker::{Baking, LEVEL_TIME, LevelResult};
+use faults::Injection;
+use plan::{Fault, FaultKind, LONG_LIVED, Plan};
+use resources::Sample;
+use verdict::{Episode, Observations, count_lost};
+
+const NAME: &str = "soak";
+const ROUND_TRIP_MS: u64 = 40;
+const OCTEZ_PORT: u16 = 8732;
+
+/// Roughly how long a level's first request is in flight.
+const REQUEST_TIME: Duration = Duration::from_millis(150);
+
+/// How long the nodes may keep reporting a problem after its cause is gone.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Only meant to catch hangs. Even the shortest run must have time to inject every fault once.
+const OVERTIME_MAX: Duration = Duration::from_secs(3_600);
+
+/// Runs the test, and writes `soak.json` and, unless the test was cut short, `soak.md`.
+pub(super) async fn run(
+    runner: &ScenarioRunner,
+    args: &Args,
+    earlier: &Path,
+    duration: Duration,
+) -> Result<ExitCode, ScenarioError> {
+    if let Some(missing) = NEEDS_WITH_FUSE.iter().find_map(|need| need.missing()) {
+        return Err(ScenarioError::Missing(missing));
+    }
+    let plan =
+        Plan::new(&args.only).ok_or_else(|| ScenarioError::step("no fault has this name"))?;
+    let earlier = earlier
+        .canonicalize()
+        .map_err(ScenarioError::file(earlier))?;
+    let directory = results_dir();
+    fs::create_dir_all(&directory).map_err(ScenarioError::file(&directory))?;
+    remove_old_results(&directory.join("soak.md"))?;
+    remove_old_results(&directory.join("soak.json"))?;
+
+    let origin = Origin::here();
+    let began = Instant::now();
+    let seed = args.seed.unwrap_or_else(monotonic_us);
+    screen::note(&format!("soak test with seed {seed}"));
+
+    let mut context = runner.context(NAME, seed);
+    let mut observed = Observations::default();
+    let steps = Box::pin(async {
+        let soak = Soak {
+            baking: start_cluster(&mut context, &earlier).await?,
+            context: &mut context,
+            program: &runner.program,
+            observed: &mut observed,
+            counted_levels: 0,
+        };
+        soak.run(plan, Deadline::after(duration)).await
+    });
+    let limit = duration.saturating_add(OVERTIME_MAX);
+    let result = timeout(limit, steps)
+        .await
+        .unwrap_or(Err(ScenarioError::TimedOut(limit)));
+    let elapsed = began.elapsed();
+
+    // Keep the logs even if the run passes, because they explain its figures.
+    let lines = context.history()?;
+    drop(context);
+    if let Some(history) = runner.save_history(NAME, seed, &lines) {
+        screen::note(&format!("history: {}", directory.join(history).display()));
+    }
+
+    for violation in violations(&lines) {
+        observed.violations.push(format!(
+            "{} at {} ms: {}",
+            violation.invariant, violation.at_ms, violation.text
+        ));
+    }
+    observed.violations.extend(find_unexpected_response(&lines));
+    let json = serde_json::to_string_pretty(&observed)
+        .map_err(|error| ScenarioError::step(error.to_string()))?;
+    write(&directory.join("soak.json"), &json)?;
+
+    let failures = observed.failures();
+    if let Err(error) = result {
+        screen::note(&failures.join("\n"));
+        return Err(error);
+    }
+
+    let section = report::render(&observed, &origin, seed, elapsed);
+    screen::line(&section);
+    write(&directory.join("soak.md"), &section)?;
+    Ok(if failures.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+fn write(file: &Path, text: &str) -> Result<(), ScenarioError> {
+    disk::write_atomically(file, &[text.as_bytes()]).map_err(ScenarioError::file(file))
+}
+
+/// Starts three nodes of the earlier release, HAProxy, a mock octez-node and the bakers.
+async fn start_cluster(
+    context: &mut ScenarioContext,
+    earlier: &Path,
+) -> Result<Baking, ScenarioError> {
+    let settings = Settings {
+        lines: vec![format!(
+            "octez_node = \"{CHAIN}=http://10.0.0.{LOAD_BALANCER}:{OCTEZ_PORT}\""
+        )],
+        ..Settings::default()
+    };
+    context.create_machines(DiskKind::Lossy, &settings)?;
+    context.connect(Routing::Balanced)?;
+    for machine in NODES {
+        context.install(machine, earlier)?;
+    }
+
+    let network = context.network()?;
+    network.set_latency_and_loss(&NODES, ROUND_TRIP_MS, 0.0);
+    let listener = network.listen(LOAD_BALANCER, OCTEZ_PORT)?;
+    let chain = MockOctezNode::start_on(listener, Facts::new(CHAIN, FIRST_LEVEL));
+
+    let keys = context.test_keys();
+    context.record_run_start(&keys);
+    let world = context.world_mut()?;
+    world.init().await?;
+    world.start(&NODES)?;
+    world.bootstrap().await?;
+    world.enroll(LONG_LIVED, &keys).await?;
+    world.wait_until_ready(&NODES).await?;
+
+    Baking::start(context, chain)
+}
+
+struct Soak<'a> {
+    context: &'a mut ScenarioContext,
+    /// The executable to upgrade to.
+    program: &'a Path,
+    baking: Baking,
+    observed: &'a mut Observations,
+    /// How many levels `observed` contains.
+    counted_levels: usize,
+}
+
+impl Soak<'_> {
+    async fn run(mut self, mut plan: Plan, end: Deadline) -> Result<(), ScenarioError> {
+        self.baking.bake_level().await?;
+        self.upgrade().await?;
+
+        while !end.has_expired() || !plan.has_completed_round() {
+            let (leader, mut followers) = self.wait_for_next_fault().await?;
+            let fault = plan.next(leader, &mut self.context.random);
+            followers.retain(|machine| fault.kind.is_slow() || *machine != LONG_LIVED);
+            let machine = if fault.on_leader {
+                leader
+            } else {
+                self.context.pick_node(&followers)?
+            };
+            self.inject(fault, machine).await?;
+
+            let sample = Sample::take(self.context.world()?, self.counted_levels)?;
+            self.observed.samples.push(sample);
+        }
+
+        self.context.record_healed(&NODES);
+        self.baking.bake_level().await?;
+        self.baking.stop().await;
+        self.count_quiet_levels();
+        self.context.record_states(&NODES).await
+    }
+
+    /// Upgrades the followers and then the leader, as the manual recommends.
+    async fn upgrade(&mut self) -> Result<(), ScenarioError> {
+        self.observed.earlier_version = self.version().await?;
+
+        let mut upgraded = BTreeSet::new();
+        while upgraded.len() < NODES.len() {
+            let (leader, followers) = self.wait_for_next_fault().await?;
+            let machine = followers
+                .into_iter()
+                .find(|id| !upgraded.contains(id))
+                .unwrap_or(leader);
+            upgraded.insert(machine);
+            self.inject(
+                Fault {
+                    kind: FaultKind::Upgrade,
+                    on_leader: machine == leader,
+                },
+                machine,
+            )
+            .await?;
+        }
+
+        self.observed.version = self.version().await?;
+        Ok(())
+    }
+
+    async fn version(&self) -> Result<String, ScenarioError> {
+        Ok(self
+            .context
+            .world()?
+            .status(LONG_LIVED)
+            .await?
+            .facts
+            .version)
+    }
+
+    /// Waits for a random moment in the next level, and returns the leader and its followers.
+    async fn wait_for_next_fault(&mut self) -> Result<(u64, Vec<u64>), ScenarioError> {
+        self.baking.next_level().await?;
+
+        // The cluster is idle for most of a level, so aim half of the faults at a request.
+        let random = &mut self.context.random;
+        let window = if random.random_bool(0.5) {
+            REQUEST_TIME
+        } else {
+            LEVEL_TIME
+        };
+        sleep(window.mul_f64(random.random())).await;
+        self.context.world()?.leader_and_followers().await
+    }
+
+    /// Injects a fault, waits for the cluster to recover, and records the episode.
+    async fn inject(&mut self, fault: Fault, machine: u64) -> Result<(), ScenarioError> {
+        self.count_quiet_levels();
+        let number = self.observed.episodes.len().saturating_add(1);
+        screen::note(&format!("fault {number}: {fault}, on machine {machine}"));
+
+        let injection = Injection {
+            context: self.context,
+            fault,
+            machine,
+        };
+        let details = injection.run(self.program).await?;
+
+        // The first faults are the upgrades, and versions differ until the last of them.
+        let is_upgrading = number < NODES.len();
+        let cleared = Instant::now();
+        self.wait_for_recovery(is_upgrading, cleared).await?;
+        let mut recovery = cleared.elapsed();
+
+        // Some problems only show once the baker sends another request.
+        self.baking.bake_level().await?;
+        let mut problems = self.problems(is_upgrading).await?;
+        if !problems.is_empty() {
+            problems = self.wait_for_recovery(is_upgrading, cleared).await?;
+            recovery = cleared.elapsed();
+        }
+
+        let levels = self.take_levels();
+        screen::note(&format!(
+            "  {details}; lost {} of {} levels; waited {} s for recovery",
+            count_lost(&levels),
+            levels.len(),
+            recovery.as_secs()
+        ));
+        for problem in &problems {
+            screen::note(&format!("  unresolved: {problem}"));
+        }
+        self.observed.episodes.push(Episode {
+            fault,
+            details,
+            levels,
+            recovery,
+            problems,
+        });
+
+        // With a node still out, the next fault would be a second one.
+        self.context.world_mut()?.wait_until_ready(&NODES).await
+    }
+
+    /// Waits until there are no problems, and returns those that remain on a timeout.
+    async fn wait_for_recovery(
+        &mut self,
+        is_upgrading: bool,
+        cleared: Instant,
+    ) -> Result<Vec<String>, ScenarioError> {
+        loop {
+            let problems = self.problems(is_upgrading).await?;
+            if problems.is_empty() || cleared.elapsed() > RECOVERY_TIMEOUT {
+                return Ok(problems);
+            }
+            sleep(STATUS_INTERVAL).await;
+        }
+    }
+
+    /// Returns the unexpected problems that any node reports. Fails if a node has exited.
+    async fn problems(&mut self, is_upgrading: bool) -> Result<Vec<String>, ScenarioError> {
+        let mut problems = BTreeSet::new();
+        for machine in NODES {
+            let status = self.context.world_mut()?.first_status(machine).await?;
+            if status.may_fail != Some(1) {
+                problems.insert(format!("machine {machine} reports no fault tolerance"));
+            }
+            for problem in status.problems() {
+                if !verdict::is_expected(problem.code, is_upgrading) {
+                    problems.insert(format!("{} (`{}`)", problem.what, problem.code.name()));
+                }
+            }
+        }
+        Ok(problems.into_iter().collect())
+    }
+
+    fn count_quiet_levels(&mut self) {
+        let levels = self.take_levels();
+        self.observed.quiet_levels.extend(levels);
+        self.observed.refused_conflicts = self.baking.refused_conflicts();
+    }
+
+    /// Returns the levels that have ended since the last call.
+    fn take_levels(&mut self) -> Vec<LevelResult> {
+        let levels = self.baking.results().split_off(self.counted_levels);
+        self.counted_levels = self.counted_levels.saturating_add(levels.len());
+        levels
+    }
+}

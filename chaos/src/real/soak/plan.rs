@@ -1,0 +1,144 @@
+//! Chooses the soak test's next fault.
+
+use std::fmt;
+
+use rand::seq::SliceRandom as _;
+use rand_chacha::ChaCha8Rng;
+use serde::Serialize;
+
+/// The machine that is never stopped after the upgrade, because a restart would hide a leak. It
+/// isn't the first one, which HAProxy prefers, so that HAProxy still has to fail over.
+pub(super) const LONG_LIVED: u64 = 2;
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(super) enum FaultKind {
+    Upgrade,
+    Restart,
+    Kill,
+    PowerCut,
+    Replacement,
+    SlowLink,
+    SlowDisk,
+}
+
+impl FaultKind {
+    const REPEATABLE: [Self; 6] = [
+        Self::Restart,
+        Self::Kill,
+        Self::PowerCut,
+        Self::Replacement,
+        Self::SlowLink,
+        Self::SlowDisk,
+    ];
+
+    /// Returns whether the fault slows a node down instead of stopping it.
+    pub(super) const fn is_slow(self) -> bool {
+        matches!(self, Self::SlowLink | Self::SlowDisk)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(super) struct Fault {
+    pub(super) kind: FaultKind,
+    pub(super) on_leader: bool,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            FaultKind::Upgrade => "upgrade of",
+            FaultKind::Restart => "graceful restart of",
+            FaultKind::Kill => "kill -9 of",
+            FaultKind::PowerCut => "power cut of",
+            FaultKind::Replacement => "replacement of",
+            FaultKind::SlowLink => "slow link on",
+            FaultKind::SlowDisk => "slow disk on",
+        };
+        let role = if self.on_leader {
+            "the leader"
+        } else {
+            "a follower"
+        };
+        write!(formatter, "{kind} {role}")
+    }
+}
+
+/// Deals faults in shuffled rounds, so that every kind hits both roles about equally often.
+pub(super) struct Plan {
+    faults: Vec<Fault>,
+    remaining: Vec<Fault>,
+    has_completed_round: bool,
+}
+
+impl Plan {
+    /// Selects the faults whose names contain one of `only`, or all faults if it's empty. Returns
+    /// `None` if nothing matches.
+    pub(super) fn new(only: &[String]) -> Option<Self> {
+        let faults: Vec<_> = FaultKind::REPEATABLE
+            .into_iter()
+            .flat_map(|kind| [true, false].map(|on_leader| Fault { kind, on_leader }))
+            .filter(|fault| {
+                only.is_empty() || only.iter().any(|part| fault.to_string().contains(part))
+            })
+            .collect();
+        (!faults.is_empty()).then_some(Self {
+            faults,
+            remaining: Vec::new(),
+            has_completed_round: false,
+        })
+    }
+
+    pub(super) const fn has_completed_round(&self) -> bool {
+        self.has_completed_round
+    }
+
+    pub(super) fn next(&mut self, leader: u64, random: &mut ChaCha8Rng) -> Fault {
+        if self.remaining.is_empty() {
+            self.remaining.clone_from(&self.faults);
+            self.remaining.shuffle(random);
+        }
+
+        let is_possible =
+            |fault: &Fault| fault.kind.is_slow() || !fault.on_leader || leader != LONG_LIVED;
+        let Some(index) = self.remaining.iter().position(is_possible) else {
+            // Every remaining fault would stop the long-lived node, so make it step down.
+            return Fault {
+                kind: FaultKind::SlowDisk,
+                on_leader: true,
+            };
+        };
+
+        let fault = self.remaining.remove(index);
+        self.has_completed_round |= self.remaining.is_empty();
+        fault
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use rand::SeedableRng as _;
+
+    use super::*;
+
+    #[test]
+    fn a_round_contains_every_fault_but_never_stops_the_long_lived_node() {
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        let mut plan = Plan::new(&[]).unwrap();
+
+        let mut faults: BTreeSet<_> = (0..20)
+            .map(|_| plan.next(LONG_LIVED, &mut random))
+            .collect();
+        assert!(
+            faults
+                .iter()
+                .all(|fault| fault.kind.is_slow() || !fault.on_leader)
+        );
+        assert!(!plan.has_completed_round());
+
+        faults.extend((0..4).map(|_| plan.next(1, &mut random)));
+        assert!(plan.has_completed_round());
+        assert_eq!(faults.len(), 12);
+    }
+}

@@ -1,0 +1,224 @@
+//! Judges what a soak test observed.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use status::Code;
+
+use super::baker::LevelResult;
+use super::plan::Fault;
+use super::resources::{RESOURCES, Sample};
+
+/// Returns whether the test itself causes a problem: it sends conflicting requests, and sets up
+/// neither backups nor monitoring pings.
+pub(super) const fn is_expected(code: Code, is_upgrading: bool) -> bool {
+    matches!(code, Code::Conflict | Code::NoBackup | Code::NoAlert)
+        || (is_upgrading && matches!(code, Code::VersionsDiffer))
+}
+
+/// A fault, and everything that happened until the cluster had recovered from it.
+#[derive(Debug, Serialize)]
+pub(super) struct Episode {
+    pub(super) fault: Fault,
+    pub(super) details: String,
+    pub(super) levels: Vec<LevelResult>,
+    /// The time from clearing the fault until no node reported a problem.
+    pub(super) recovery: Duration,
+    /// The problems that didn't resolve in time.
+    pub(super) problems: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Observations {
+    pub(super) earlier_version: String,
+    pub(super) version: String,
+    pub(super) episodes: Vec<Episode>,
+    /// The levels that belong to no episode.
+    pub(super) quiet_levels: Vec<LevelResult>,
+    pub(super) refused_conflicts: u64,
+    pub(super) samples: Vec<Sample>,
+    /// What is wrong with the history.
+    pub(super) violations: Vec<String>,
+}
+
+impl Observations {
+    /// Describes each target that was missed.
+    pub(super) fn failures(&self) -> Vec<String> {
+        let mut failures = self.violations.clone();
+        if self.refused_conflicts == 0 {
+            failures.push("No conflicting request was refused".to_owned());
+        }
+
+        for (number, episode) in (1_usize..).zip(&self.episodes) {
+            let name = format!("Fault {number} ({}; {})", episode.fault, episode.details);
+            let lost = count_lost(&episode.levels);
+            if lost > usize::from(episode.fault.kind.is_slow()) {
+                failures.push(format!(
+                    "{name} lost {lost} of {} levels",
+                    episode.levels.len()
+                ));
+            }
+            for problem in &episode.problems {
+                failures.push(format!("{name} left a problem: {problem}"));
+            }
+        }
+
+        let lost = count_lost(&self.quiet_levels);
+        if lost > 0 {
+            failures.push(format!("Levels lost without a fault: {lost}"));
+        }
+
+        failures.extend(
+            RESOURCES
+                .iter()
+                .filter_map(|resource| resource.failure(&self.samples)),
+        );
+        failures
+    }
+}
+
+pub(super) fn count_lost(levels: &[LevelResult]) -> usize {
+    levels.iter().filter(|level| level.error.is_some()).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::{FaultKind, LONG_LIVED};
+    use super::super::resources::Usage;
+    use super::*;
+
+    fn passes(change: impl FnOnce(&mut Observations)) -> bool {
+        let mut run = Observations {
+            refused_conflicts: 1,
+            ..Observations::default()
+        };
+        change(&mut run);
+        run.failures().is_empty()
+    }
+
+    fn lost_levels(count: usize) -> Vec<LevelResult> {
+        vec![
+            LevelResult {
+                waited: Duration::ZERO,
+                error: Some("late".to_owned())
+            };
+            count
+        ]
+    }
+
+    fn episode(kind: FaultKind, lost: usize) -> Episode {
+        Episode {
+            fault: Fault {
+                kind,
+                on_leader: true,
+            },
+            details: String::new(),
+            levels: lost_levels(lost),
+            recovery: Duration::ZERO,
+            problems: Vec::new(),
+        }
+    }
+
+    /// `usage` maps a level to a machine's memory, file descriptors and disk use.
+    fn usage_passes(machine: u64, duration: u64, usage: fn(u64) -> [u64; 3]) -> bool {
+        let samples = (0..duration).step_by(6).map(|levels| {
+            let [memory_kib, descriptors, disk_kib] = usage(levels);
+            Sample {
+                levels,
+                machines: [(
+                    machine,
+                    Usage {
+                        memory_kib,
+                        descriptors,
+                        disk_kib,
+                    },
+                )]
+                .into(),
+            }
+        });
+        passes(|run| run.samples = samples.collect())
+    }
+
+    #[test]
+    fn only_a_slow_fault_may_lose_a_level() {
+        for (kind, allowed) in [
+            (FaultKind::Upgrade, 0),
+            (FaultKind::Restart, 0),
+            (FaultKind::Kill, 0),
+            (FaultKind::PowerCut, 0),
+            (FaultKind::Replacement, 0),
+            (FaultKind::SlowLink, 1),
+            (FaultKind::SlowDisk, 1),
+        ] {
+            assert!(passes(|run| run.episodes = vec![episode(kind, allowed)]));
+            // One fault can't use the allowance of another.
+            let episodes = vec![episode(kind, 0), episode(kind, allowed + 1)];
+            assert!(!passes(|run| run.episodes = episodes), "{kind:?}");
+        }
+        assert!(!passes(|run| run.quiet_levels = lost_levels(1)));
+    }
+
+    #[test]
+    fn a_violation_or_a_run_without_conflicts_fails() {
+        assert!(!passes(|run| run.violations.push("I1".to_owned())));
+        assert!(!passes(|run| run.refused_conflicts = 0));
+    }
+
+    #[test]
+    fn an_unresolved_problem_fails() {
+        let mut episode = episode(FaultKind::SlowDisk, 0);
+        episode.problems.push("disk_slow".to_owned());
+        assert!(!passes(|run| run.episodes.push(episode)));
+    }
+
+    #[test]
+    fn versions_may_differ_only_during_the_upgrade() {
+        assert!(is_expected(Code::VersionsDiffer, true));
+        assert!(!is_expected(Code::VersionsDiffer, false));
+        assert!(!is_expected(Code::NodeSilent, true));
+    }
+
+    #[test]
+    fn warm_up_spikes_and_a_filling_log_are_not_leaks() {
+        let hour_passes = |usage| usage_passes(LONG_LIVED, 600, usage);
+        assert!(hour_passes(|level| [level.min(100) * 300, 40, 0]));
+        assert!(hour_passes(|level| [
+            0,
+            if level > 570 { 90 } else { 40 },
+            0
+        ]));
+        assert!(hour_passes(|level| [level * 4, 40, level * 4]));
+        assert!(hour_passes(|level| [
+            level % 120 * 100,
+            40,
+            level % 120 * 100
+        ]));
+    }
+
+    #[test]
+    fn a_leak_fails_even_under_a_sawtooth() {
+        let hour_passes = |usage| usage_passes(LONG_LIVED, 600, usage);
+        assert!(!hour_passes(|level| [
+            level % 120 * 100 + level * 25,
+            40,
+            0
+        ]));
+        assert!(!hour_passes(|level| [0, 40 + level / 40, 0]));
+        assert!(!hour_passes(|level| [0, 40, level * 15]));
+    }
+
+    #[test]
+    fn the_log_does_not_excuse_growth_forever() {
+        assert!(!usage_passes(LONG_LIVED, 28_800, |level| [
+            level * 4,
+            40,
+            0
+        ]));
+    }
+
+    #[test]
+    fn nodes_that_restart_must_stay_below_the_ceilings() {
+        assert!(usage_passes(1, 600, |_| [20_000, 40, 75_000]));
+        assert!(!usage_passes(1, 600, |_| [20_000, 40, 120_000]));
+    }
+}
