@@ -17,7 +17,7 @@ pub enum Exit {
     Damaged,
     /// The data directory is missing, or belongs to another node or cluster (`EX_NOINPUT`).
     Identity,
-    /// The disk failed (`EX_IOERR`).
+    /// An I/O error, such as a failed disk, an unreachable HSM or a port in use (`EX_IOERR`).
     Io,
     /// A password is missing or wrong (`EX_NOPERM`).
     Password,

@@ -146,6 +146,9 @@ impl ClusterProfile {
         !self.chains.is_empty() && self.chains.is_subset(&new.chains)
     }
 
+    /// Returns whether switching to `new` needs confirmation. Replacing a node or recovering on a
+    /// survivor keeps some addresses and keys, whereas an unrelated cluster that reuses one of the
+    /// machines has only that address in common.
     fn looks_different_from(&self, new: &Self) -> bool {
         if self.addresses.is_disjoint(&new.addresses) {
             return true;

@@ -231,6 +231,7 @@ impl Machine {
     /// Runs the node in the background, for machines on which systemd doesn't manage it.
     fn spawn_node(&self) -> Result<Child> {
         let log = self.path_in_config_dir("node.log");
+        // We may be root, and another user's symlink could redirect the log into any file.
         user::check_links(&log)?;
         if !log.exists() {
             output::paragraph(
@@ -258,6 +259,7 @@ impl Machine {
     /// Returns the ID of the process that listens on the admin socket, if any.
     pub(crate) fn pid(&self) -> Result<Option<Pid>> {
         let path = self.config()?.admin_socket();
+        // Another user's symlink could otherwise make root signal an unrelated process.
         user::check_links(&path)?;
 
         let Ok(socket) = UnixStream::connect(path) else {

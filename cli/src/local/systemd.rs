@@ -168,6 +168,7 @@ impl Unit {
     /// Searches the scripts that `ExecStart=` names for a regular expression, outside of comments,
     /// and says where it is. The line itself isn't quoted, because it may contain a password.
     pub(super) fn locate_in_script(&self, pattern: &str) -> Option<String> {
+        // A user's unit can name any path, so search with that user's permissions, not root's.
         let reader = self.user().unwrap_or_else(Uid::effective);
         let pattern = format!("^[^#]*({pattern})");
         let exec_start = self.property("ExecStart");

@@ -132,6 +132,7 @@ async fn log_in_and_find_keys(
         wanted: config.keys.iter().map(|key| key.name.clone()).collect(),
         sessions: config.sessions,
     };
+    // The frame's secret part is empty, because this request carries no PIN or key.
     let keys = process.call(request, &[], config.timeouts.connect).await?;
     Ok(OpenedToken {
         process,

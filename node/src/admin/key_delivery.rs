@@ -143,7 +143,7 @@ impl Admin {
         Ok(receipt.map(drop))
     }
 
-    /// Reloads the keystores and checks that this node can now sign with `key`.
+    /// Reloads the keystores and checks that `key` is now available, regardless of its policy.
     async fn load_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
         let keyring = Arc::clone(&self.keyring);
         let timeout = self.config.times.operator_deadline;

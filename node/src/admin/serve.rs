@@ -350,6 +350,8 @@ async fn prove(
         .cluster
         .key_holder()
         .ok_or_else(ApiError::no_cluster)?;
+    // Without `bls_pk`, the proof covers the key itself. `authorized_only` protects plain HTTP
+    // listeners, whereas this socket is protected by its file permissions.
     let request = PossessionRequest {
         key,
         bls_pk: None,
@@ -357,6 +359,7 @@ async fn prove(
         authorized_only: false,
     };
 
+    // The request originates here, so it has no forwarding context.
     match keys.sign(SignerRequest::Prove(request), None).await {
         Reply::Proven { proof } => Ok(Json(proof)),
         Reply::Signed { .. } => Err(ApiError::new(

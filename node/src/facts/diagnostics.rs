@@ -189,7 +189,8 @@ impl Observer {
     fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
         let extra_authorized_keys = self.extra_authorized_keys();
-        // Full keys are reported only in a cluster that has threshold keys.
+        // Each reported full key becomes a problem, because compromising this one node would expose
+        // it. In a cluster without threshold keys, that is the normal state.
         let full_keys = if self.threshold_keys(view).is_empty() {
             Vec::new()
         } else {

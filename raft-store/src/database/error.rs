@@ -51,8 +51,9 @@ impl StoreError {
         let kind = error.kind();
         let text = error.as_ref();
 
-        // A database that refers to a nonexistent file is corrupt, although RocksDB reports that
-        // as an I/O error.
+        // A database that refers to a nonexistent file is corrupt, although RocksDB reports that as
+        // an I/O error. Likewise, it reports a lost `CURRENT` file or column family as an invalid
+        // argument.
         let is_missing = kind == ErrorKind::IOError && text.contains("No such file or directory");
         if is_missing || matches!(kind, ErrorKind::Corruption | ErrorKind::InvalidArgument) {
             Self::damaged(&damaged_file(path, text), text)

@@ -54,6 +54,7 @@ fn key(key: &KeyRow) -> Markup {
     }
 }
 
+/// The view box fits a full history of 100 levels, with the bars 10 units apart.
 fn chart(history: &LevelHistory) -> Markup {
     let missed = history
         .outcomes

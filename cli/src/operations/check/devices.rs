@@ -45,6 +45,10 @@ pub(crate) fn check(report: &mut Report, machine: &Machine) {
 
 /// Checks that the old baker has lost access to a signer, before the node starts using it.
 pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()> {
+    // Moving a signer to a new address locks old wallets out, but a device on a USB link can't
+    // move, so it needs the firewall rule. We can test that rule only as a user other than the
+    // node's, as we are if the node is a service. In all other cases, we look for a baker that uses
+    // the address.
     let has_fixed_address = signer.socket() == Some(SignerAddress::USB_LINK_ADDRESS);
     let bypass = if has_fixed_address && machine.is_service() {
         unprotected(signer)

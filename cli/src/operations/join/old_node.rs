@@ -54,6 +54,7 @@ pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
 
 /// Refuses to take the running node away from a different cluster that depends on it.
 pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Result<()> {
+    // The fault tolerance is `None` if this node has no quorum.
     let has_stopped_signing =
         status.fault_tolerance.is_none() || status.has_deferred_to_other_signer();
     if has_stopped_signing {

@@ -300,6 +300,7 @@ impl Split {
             return Ok((file.decrypt(&input.passwords)?, Some(file)));
         }
 
+        // The offline computer has no keystore whose password we could try.
         let key = input.parse_key(&text, None)?;
         if key.public_key().curve() != Curve::Bls12_381 {
             return Err(sharing_error(SharingError::Curve));

@@ -45,6 +45,8 @@ pub(super) async fn enroll_or_defer<'a>(
         .iter()
         .any(|policy| policy.role != KeyRole::Companion);
     if setup.no_key || (is_enrolled && old_cluster.is_none()) {
+        // `--no-key` abandons any unfinished recovery. Move its files aside, or the next run would
+        // resume it.
         recovery_files::archive(machine)?;
         return Ok(None);
     }

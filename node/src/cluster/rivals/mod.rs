@@ -264,7 +264,7 @@ impl Rivals {
         };
 
         // After a crash, the last entries stay unapplied until a leader confirms them, but the
-        // cluster may already have signed what they granted.
+        // cluster may already have signed what they granted. `startup_state` includes them.
         let state = raft_node.replica.state();
         let applied = state.applied().map(|id| id.index);
         if applied < Some(raft_node.startup_index) {

@@ -35,7 +35,8 @@ impl UpstreamError {
     }
 
     /// Returns whether this could be an unfamiliar signer's way of saying that it signs only
-    /// consensus messages.
+    /// consensus messages. Such a signer can bake even though it refuses our health check, which
+    /// asks it to sign a `failing_noop`.
     pub(in crate::keys::device) fn may_be_policy_refusal(&self) -> bool {
         /// Signatory's errors for a key that is missing from its configuration, and for a vault
         /// that denies access.
