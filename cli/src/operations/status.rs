@@ -218,6 +218,8 @@ async fn cluster_status(machine: &Machine, connection: &Connection, mode: Mode) 
 
     let mut problems = Vec::new();
     if health.is_none() {
+        // The roster is requested only for its error, which tells unreachable nodes from those of
+        // another cluster. If it succeeds, the nodes are up but gave no usable status.
         let remaining = mode.time_limit().saturating_sub(started.elapsed());
         let roster = timeout(remaining, nodes::best_roster(&connection.record))
             .await

@@ -215,7 +215,8 @@ pub(crate) fn password(question: &str) -> Result<Password> {
     Ok(Password::new(typed.trim_matches('\n').as_bytes()))
 }
 
-/// Ends the dialog. A secret may have been pasted at any question, and be longer than its answer.
+/// Discards unread input, so that the rest of a pasted secret doesn't reach the shell. The operator
+/// may have pasted one at any question.
 pub(crate) fn finish() {
     if HAS_ASKED.load(Ordering::Relaxed) {
         terminal::discard_input();

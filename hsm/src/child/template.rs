@@ -86,6 +86,7 @@ pub(super) fn name_attributes(name: &KeyName) -> impl Iterator<Item = Attribute>
 pub(super) fn key_type(curve: Curve) -> KeyType {
     match curve {
         Curve::Ed25519 => KeyType::EC_EDWARDS,
+        // PKCS#11 has no BLS key type. `curve::params` is what rejects that curve.
         Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => KeyType::EC,
     }
 }

@@ -380,6 +380,7 @@ impl Gossip {
             id,
             key: member.fingerprint,
         };
+        // Our own verdict isn't needed here. The peer gets one in our reply to its next hello.
         self.receive_hello(raft_node, peer, &reply.decode());
         Ok(trust)
     }

@@ -40,8 +40,7 @@ impl Latencies {
             return rtt;
         }
 
-        // An unmeasured link must not look attractive, so assume that it is as bad as the worst
-        // one.
+        // An unmeasured link must not look attractive, so treat it like the worst measured one.
         self.nodes
             .values()
             .flat_map(|latency| latency.rtts.values())

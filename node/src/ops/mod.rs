@@ -308,7 +308,7 @@ fn status(facts: &HealthFacts, health: &Health) -> Value {
     })
 }
 
-/// Serves the routes on `listener` until `stop` is true.
+/// Serves the routes on `listener`, without TLS, until `stop` is true.
 pub(crate) async fn serve_ops(listener: TcpListener, ops: Arc<Ops>, stop: watch::Receiver<bool>) {
     let limits = Limits {
         connections_max: CONNECTIONS_MAX,

@@ -97,6 +97,7 @@ impl PolicyArgs {
         let chains = match self.any_chain_from {
             Some(first_level) => Some(Chains::Any { first_level }),
             None if self.chains.is_empty() => None,
+            // If a chain is given twice, the higher first level is the safe one.
             None => Some(Chains::Listed(highest(self.chains))),
         };
         Edit {

@@ -185,6 +185,8 @@ impl Program {
                 has_own_network: process.has_own_network(),
             });
         } else {
+            // A missing wallet would read as empty, and so make a signer look harmless. With
+            // `None`, its keys count as unreadable.
             program.wallet = wallet.filter(|dir| program.is_baker || dir.exists());
         }
         Some(program)
@@ -396,6 +398,7 @@ impl Program {
             host = format!("[{host}]");
         }
 
+        // `http` also covers a socket signer, because the probe tries both protocols on a port.
         let scheme = if protocol == "https" { "https" } else { "http" };
         let default_port = if protocol == "socket" { "7732" } else { "6732" };
         let port = self

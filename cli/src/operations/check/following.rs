@@ -70,7 +70,8 @@ fn unusable_address(advertised: &RosterNode, kept: &Node) -> Finding {
     ))
 }
 
-/// Returns the cluster's nodes that the load balancer knows.
+/// Checks that the load balancer lists every node, and that the follower is running. Returns the
+/// listed nodes under their HAProxy server names, by which a probe selects them.
 pub(super) async fn check(
     report: &mut Report,
     machine: &Machine,
@@ -81,6 +82,7 @@ pub(super) async fn check(
     let mut known = Vec::new();
     let mut unknown = Vec::new();
     for node in roster.nodes.iter().map(Node::from) {
+        // A `server` line contains an IP address if HAProxy can't resolve the node's host name.
         let resolved = addresses::server_for(&node, &servers).await;
         match servers
             .iter()

@@ -1,5 +1,4 @@
-//! Checks the local node's configuration, secrets and service, and explains why it is down if it
-//! is.
+//! Checks the local node's configuration, secrets and service, and diagnoses an outage.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -30,8 +29,8 @@ const SERVICE_LIMITS: [(&str, u64); 3] = [
 
 /// Returns the node's status if it is running.
 pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Status> {
-    // The progress thread can stay root, because only a child process and a thread of their own
-    // become the node's user.
+    // The progress thread can stay root, because the checks that become the node's user run in a
+    // child process or on their own thread.
     let _progress = Progress::start("Checking this node");
 
     let is_config_valid = check_config(report, machine);
@@ -55,6 +54,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     } else {
         false
     };
+    // Only root can decrypt systemd credentials, so cache them before dropping privileges.
     credential::load(&config.keystores);
     let secrets = user::on_own_thread(|| open_secrets(&config, node_opens_files));
 

@@ -65,6 +65,7 @@ pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
     let runtime = runtime()?;
     let mut reports = Vec::new();
     for connection in &inventory.connections {
+        // Unlike `connect`, this command has no wallet argument to pass on.
         runtime.block_on(baker::check(
             &mut report,
             &machine,

@@ -88,6 +88,8 @@ impl KeyAvailability {
             }
 
             if let Some(can_sign) = can_sign {
+                // A node's status covers only its own share. It ignores both a full key that is
+                // still there and whether enough peers have shares of the same split.
                 if distribution.has_full_key(id) {
                     *can_sign = true;
                 } else if distribution.can_sign(id) == Some(false) {

@@ -87,6 +87,7 @@ pub(crate) async fn from_survivor(
     };
     preflight.clear_with_prompt(&keys, confirm).await?;
 
+    // Set aside any files from an earlier recovery, which would be read as part of this one.
     recovery_files::archive(machine)?;
     machine.stop().await?;
     // Save the watermarks before replacing the node, so that an interrupted recovery can resume.
@@ -208,6 +209,7 @@ pub(crate) async fn working_octez_node(machine: &Machine, options: &Add) -> Resu
             machine.config_file.display()
         ));
         machine.restart().await?;
+        // Give the restarted node time to reconnect to any peers.
         machine.status().await?;
     }
     Ok(replacement)

@@ -58,6 +58,8 @@ impl Rivals {
         );
         self.context.retire(ClusterState::Removed);
         if !mutant::active(Mutant::ReportsBeforeStop) {
+            // Let an append in progress finish and block later ones, so that this node can't
+            // acknowledge an entry that its report misses.
             self.leader_monitor.block_appends().await;
             raft_node.raft.shutdown().await.ok();
         }

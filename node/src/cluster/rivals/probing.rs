@@ -154,8 +154,7 @@ impl Rivals {
         }
     }
 
-    /// Exchanges announcements once. `lost_node` is the unfenced node expected at `address`, if
-    /// any.
+    /// Exchanges announcements once. `lost_node` is any unfenced node expected at `address`.
     async fn probe(self: &Arc<Self>, address: &Address, lost_node: Option<Fingerprint>) {
         let Ok(body) = codec::encode(&self.own_announcement().await) else {
             return;

@@ -97,6 +97,7 @@ pub(super) fn check(
     let token = TokenName {
         label: setting_or_uri(table.token, uri.token.label, prefix, "token", checker),
         serial: setting_or_uri(table.serial, uri.token.serial, prefix, "serial", checker),
+        // Unlike the others, a slot can be set in both places, which released versions accept.
         slot: table.slot.or(uri.token.slot),
         ..uri.token
     };

@@ -173,8 +173,7 @@ impl Device {
             state.outage.clone()
         };
 
-        // Check for an outage first, so that no request starts during one even if the queue is
-        // free.
+        // Check for an outage first, so that no request starts during one even with a free queue.
         tokio::select! {
             biased;
             Some(outage) = outage => Err(UpstreamError::NoResponse(outage.reason)),
