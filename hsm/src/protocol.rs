@@ -87,9 +87,8 @@ pub(crate) enum HsmRequest {
     },
     /// Deletes the keys with this ID, to roll back a failed change.
     Discard { id: Vec<u8> },
-    /// Encrypts the secret part, and returns the result in the secret part.
-    /// `label` selects the sealing key, and `bound_to` is associated data that `Unseal` must
-    /// repeat.
+    /// Encrypts the secret part, and returns the result in the secret part. `label` selects the
+    /// sealing key, and `bound_to` is associated data that `Unseal` must repeat.
     Seal { label: String, bound_to: String },
     /// Reverses `Seal`.
     Unseal { label: String, bound_to: String },

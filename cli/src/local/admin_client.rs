@@ -198,6 +198,7 @@ impl AdminClient {
     }
 
     /// Replaces the invitation if it still equals `seen`, so that concurrent changes are not lost.
+    /// If `new` is `None`, revokes the invitation regardless of `seen`.
     pub async fn replace_invitation(
         &self,
         seen: Option<&Invitation>,

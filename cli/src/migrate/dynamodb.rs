@@ -93,6 +93,7 @@ fn parse_tacoinfra_row(file: &str, row: &Value) -> Result<ForeignWatermark, Stri
         unknown => Err(unknown.to_owned()),
     };
     let level = number(row, "lastblock")?;
+    // Without a round, the whole level counts as signed.
     let round = match row.get("lastround") {
         Some(_) => Some(number(row, "lastround")?),
         None => None,
@@ -117,6 +118,7 @@ fn parse_signatory_row(file: &str, row: &Value) -> Result<ForeignWatermark, Stri
 
     let request = string(row, "request")?;
     let kind = signatory::parse_kind(&request);
+    // For a block, Signatory stores the payload's round, which can be below the one it signed.
     let round = signatory::signed_round(kind, Some(number(row, "round")?));
 
     Ok(ForeignWatermark {

@@ -149,6 +149,8 @@ impl Inner {
     ) -> Result<Vec<u8>, CallError> {
         let request: Request = codec::decode_form(body).map_err(CallError::not_handled)?;
         check_same_sender(peer, request.sender())?;
+        // Raft compares the candidate's log only with ours, which may have lost its last entries.
+        // Also check it against what our peers have reported.
         if let Request::Vote(request) | Request::PreVote(request) = &request {
             self.leader_monitor
                 .check_candidate(raft_node, request.last_log_id)?;
@@ -156,6 +158,8 @@ impl Inner {
 
         let raft = &raft_node.raft;
         let response = match request {
+            // The permit lets one append or snapshot through at a time, because openraft can stop
+            // if they overlap.
             Request::Append(request) => {
                 let _permit = self.leader_monitor.acquire_append_permit().await?;
                 let appended = raft

@@ -1,4 +1,5 @@
-//! Pins each member's node key, so that only current members can connect as peers.
+//! Pins the node keys of current and former members, so that nobody else can connect as a peer. A
+//! removed node stays pinned only so that it can learn of its removal.
 //!
 //! A *node key* identifies a node in TLS handshakes, and is unrelated to any baking key.
 

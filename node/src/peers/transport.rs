@@ -3,8 +3,8 @@
 //! A real node uses [`TlsTransport`](super::tls_transport::TlsTransport). The simulator substitutes
 //! a network that delays, drops and duplicates messages.
 //!
-//! Each node is identified by its *node key*, and the keys of the current members are *pinned*. An
-//! *unpinned* call skips that check, so that competing clusters can discover each other.
+//! A node accepts only the pinned node keys of current and former members. An *unpinned* call skips
+//! that check, so that competing clusters can discover each other.
 
 use std::error::Error;
 use std::fmt::Debug;

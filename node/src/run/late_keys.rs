@@ -47,8 +47,7 @@ impl LateKeys {
 
         let error = match opened {
             Ok(()) => None,
-            // systemd passes credentials only at startup, so exit with a code that causes a
-            // restart.
+            // systemd passes credentials only at startup, so exit with a code that restarts us.
             Err(error) if systemd::is_supervisor() && lacks_credential(config) => {
                 return Err(ExitError::io(error.message));
             }

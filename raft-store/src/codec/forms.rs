@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::error::CodecError;
 use crate::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
-// These fail to compile if openraft's `serde` feature is ever enabled.
+// A new openraft release could reorder these types' fields, so they must never be serialized
+// directly. The assertions fail to compile if its `serde` feature is enabled.
 static_assertions::assert_not_impl_any!(Vote: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(LogId: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(Entry: Serialize, DeserializeOwned);

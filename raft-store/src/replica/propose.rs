@@ -120,8 +120,8 @@ impl Replica {
             .is_ok()
     }
 
-    /// Acts as a read barrier: waits until a quorum has confirmed this node's leadership, and the
-    /// node has applied everything that was committed before the call.
+    /// Waits until a quorum has confirmed this node's leadership, and the node has applied
+    /// everything that was committed before the call.
     ///
     /// A refusal based on the local state must be checked again after this barrier, because that
     /// state could have been stale. A grant needs no barrier, since it comes from a commit.

@@ -1,7 +1,7 @@
 //! Turns facts into a list of problems.
 //!
-//! Lower severities are more serious: `Stake` (a slashing risk),
-//! then `Now`, `Soon`, `Later`, `Little` and `Nothing`.
+//! Lower severities are more serious: `Stake` (a slashing risk), then `Now`, `Soon`, `Later`,
+//! `Little` and `Nothing`.
 //!
 //! **Invariant:** each node and each key is reported with one root cause. Its consequences are left
 //! out, because their fixes would send the operator in the wrong direction.

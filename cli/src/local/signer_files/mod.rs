@@ -34,6 +34,7 @@ impl SignerFile {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
         let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
+        // Octez's directories are private, and `read_text_file` wouldn't suggest running as root.
         fs::metadata(path).map_err(unreadable)?;
 
         let text = input::read_text_file(path, EXPORT_BYTES_MAX)?;
@@ -174,7 +175,8 @@ pub(crate) fn read_octez_baker(
     read_all(files, "the baker", now)
 }
 
-/// Reads a DynamoDB table that was exported to a directory.
+/// Reads a DynamoDB table that was exported to a directory. Recent files are accepted, because
+/// their age shows when the export was made, not when the signer last wrote to the table.
 pub(crate) fn read_dynamodb_export(path: &Path) -> Result<Vec<SignerFile>, String> {
     // An export to S3 keeps the rows in `data`, and adds manifests and marker files.
     let data = path.join("data");

@@ -27,6 +27,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Statu
     let _progress = Progress::start("Checking the chain and searching for other signers");
     let config = machine.config()?;
     let node = machine.admin_client()?;
+    // Versions up to 0.7.0 don't serve an overview.
     let is_older_node = node.overview().await.is_err();
     report.set_headline(if is_older_node {
         Headline::from_older_node(&status.signing, &status.problems())
@@ -182,8 +183,7 @@ impl Cluster<'_> {
             return Ok(Attestation::Absent);
         };
 
-        // Watermarks that a quorum confirms after we read the chain cover everything that we
-        // signed.
+        // Fetch the watermarks after reading the chain, so that they cover all that we had signed.
         let export = self.node.watermarks().await?;
         // Unconfirmed watermarks may lag, which would make our own attestation look foreign.
         if !export.confirmed {
@@ -214,6 +214,7 @@ impl Cluster<'_> {
             return;
         }
 
+        // Only a packaged node also considers containers that hide both their wallet and ports.
         let mut programs = Program::find(self.machine.is_service());
         programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
         let local_node = LocalNode::running(&self.config, &self.keys);

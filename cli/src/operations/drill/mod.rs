@@ -102,6 +102,7 @@ fn check_safe_to_pause(status: &Status) -> Result<()> {
 
     let mut problems = status.problems();
     problems.retain(|problem| {
+        // This problem is `Soon` only if no load balancer has a second node to fail over to.
         let affects_failover = problem.code == Code::Balancer && problem.severity == Severity::Soon;
         problem.severity <= Severity::Now || affects_failover
     });

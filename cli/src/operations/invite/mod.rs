@@ -142,11 +142,11 @@ impl Invite {
         if self.prompt == Prompt::Unavailable {
             return Err(prompt::missing_options_error("--yes"));
         }
+        // A baker host whose load balancer knows only these nodes would lose the cluster.
         confirm_stranding(status, &replaces, self.prompt)?;
 
         let keys = enrolled::enabled(machine).await?;
-        // A confirmation lists the keys that the new nodes may receive. `--yes` gives it in
-        // advance.
+        // A confirmation lists the keys that new nodes may receive. `--yes` gives it in advance.
         let confirmed = self.prompt.assumes_yes().then_some(keys);
         if let Some(pending) = pending
             && pending.replaces == replaces
@@ -209,6 +209,7 @@ impl Invite {
 pub(crate) async fn revoke(machine: &Machine) -> Result<Option<Invitation>> {
     let node = machine.admin_client()?;
     let current = node.invitation().await?;
+    // Unlike an update, a revocation doesn't have to name the invitation that it replaces.
     node.replace_invitation(None, None).await?;
     Ok(current)
 }

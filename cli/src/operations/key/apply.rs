@@ -80,7 +80,7 @@ pub(super) async fn check_plan(
 ) -> Result<()> {
     plan::check(reports, steps).map_err(nothing_changed)?;
 
-    // `deterministic` mode is unsafe for a key in an HSM (a token), whose signatures can vary.
+    // `deterministic` mode is unsafe for a key in an HSM, whose signatures can vary.
     let deterministic: Vec<_> = steps
         .iter()
         .filter_map(|step| key_set_to_deterministic(&step.command))
@@ -122,12 +122,14 @@ async fn adjust_first_levels(
         return Ok(Vec::new());
     }
 
+    // Without an explicit octez-node, this reads the chain head from the one in `node.toml`.
     let period = ObservationPeriod::fetch(config, node, None).await?;
     let mut notices = Vec::new();
     for declared in affected {
         let key = declared.enrollment.public_key.hash();
         let chains = &mut declared.enrollment.policy.chains;
         notices.extend(match reports.enrolled(key) {
+            // The file can't account for what another signer has signed since it was written.
             None => period.raise_to_head(key, chains),
             Some(enrolled) if declared.enabled && !enrolled.enabled => {
                 Some(period.begin(key, enrolled, chains)?)

@@ -71,8 +71,7 @@ impl Setup {
         invite::wait::finish_adding_nodes(machine).await?;
 
         let mut status = machine.status().await?;
-        // A node that is still waiting for a bootstrap or a join must not start a cluster of its
-        // own.
+        // A node that is still waiting for a bootstrap or a join must not start its own cluster.
         if !status.bootstrap_on.is_empty() || status.is_stuck_joining() {
             return Err(next_steps::no_quorum(&status));
         }
@@ -113,6 +112,8 @@ impl Setup {
         } else if status.keys.is_empty() {
             recovery_files::store_backups(machine, &self.backups)?;
             if status.me.is_none() {
+                // Give an existing cluster time to announce itself, so that the preflight check
+                // knows about it before we enroll the same keys.
                 machine.listen_for_other_clusters().await?;
             }
         } else {
@@ -131,6 +132,7 @@ impl Setup {
         let has_working_peers = status.nodes.len() > 1 && status.fault_tolerance.is_some();
         match &self.add.sources.signer {
             Some(choice @ SignerChoice::VotingOnly) if has_working_peers => {
+                // A voting-only node has no upstream signer, so there are no keys to look for.
                 choice.apply(machine, &[], self.add.prompt).await?;
                 return next_steps::show_health(machine).await;
             }

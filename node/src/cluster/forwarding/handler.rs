@@ -16,6 +16,7 @@ use crate::peers::transport::CallError;
 /// Dispatches forwarded requests to the parts of the node that register here as they start.
 #[derive(Default)]
 pub(in crate::cluster) struct ForwardHandler {
+    /// Cleared at shutdown to break a reference cycle, since the key holder owns a `Cluster`.
     pub(in crate::cluster) key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
     pub(in crate::cluster) key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
 }
@@ -49,6 +50,7 @@ impl ForwardHandler {
             }
             ForwardedAction::Propose(command) => {
                 let commit = async {
+                    // Followers up to version 0.7.0 leave activating the log format to the leader.
                     activate_format_for_forwarded(context, replica, &command, deadline).await?;
                     replica.propose(command, deadline).await
                 };

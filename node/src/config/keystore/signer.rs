@@ -66,6 +66,7 @@ impl SignerAddress {
         };
 
         let port = socket.port();
+        // A USB device's address is fixed, so a firewall rule has to keep bakers away instead.
         if socket != Self::USB_LINK_ADDRESS && Self::COMMON_SIGNER_PORTS.contains(&port) {
             return Err(format!(
                 "{port} is a well-known signer port, so a baker could still connect to it and \
