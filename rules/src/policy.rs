@@ -9,9 +9,7 @@
 //! The first check uses the local state, which can be stale. Before reporting a refusal from it,
 //! the caller must confirm with a quorum that the state is current.
 //!
-//! A key's *first level* is the lowest level that it can sign on a chain, and its *authorized keys*
-//! are the client keys that can authenticate its requests. `mutant::active` guards a deliberate bug
-//! for the simulator to find, and is always false in production.
+//! A key's *authorized keys* are the client keys that can authenticate its requests.
 
 use std::collections::BTreeSet;
 
@@ -267,6 +265,7 @@ fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<()
     // With neither a first level nor a watermark, the rate limit has no baseline, so one bad
     // request could block the key until the chain reached its level. `apply` can't make this check,
     // because it also replays the logs of older versions, in which such keys have signed.
+    // `Chains::Any` is exempt: it is meant for development, and zero is a valid first level there.
     let is_listed = matches!(key.policy.chains, Chains::Listed(_));
     if is_listed && first_level == Level::ZERO && key.highest_watermark(chain).is_none() {
         return Err(Refusal::NoFirstLevel { chain });

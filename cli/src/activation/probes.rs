@@ -53,6 +53,7 @@ async fn old_node(
 ) -> Option<Hazard> {
     let address = &member.address;
     let (fingerprint, announcement) = fetch_announcement(address).await?;
+    // A version that is too old to send an announcement is judged by its fingerprint alone.
     let announcement = announcement.unwrap_or_default();
 
     // The new cluster may reuse old addresses. A surviving node also runs this check before it

@@ -63,6 +63,7 @@ pub(crate) async fn record(node: &AdminClient, export: &WatermarkExport) -> Resu
 
 /// Deletes all but the newest backups of the node that made this export.
 pub(crate) fn prune(export: &WatermarkExport, dir: &Path, keep: usize) -> Result<()> {
+    // The list is sorted by name, which puts the lowest log index first.
     let mut backups = list_dir(dir).map_err(ExitError::io)?;
     backups.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -141,6 +142,7 @@ fn diagnose(file: &SignerFile, error: &serde_json::Error) -> String {
 
     let problem = match find_invalid_policy(&file.text) {
         Some(problem) => problem,
+        // Every policy has a role, so a backup without any role predates the export of policies.
         None if file.text.contains("\"role\"") => error.to_string(),
         None => {
             return format!(

@@ -67,7 +67,8 @@ pub async fn initialize(
         HsmError::unusable("the security officer's PIN is longer than 255 bytes")
     })?;
 
-    // Reserve room for both PINs, because a reallocation would leave a copy in freed memory.
+    // A request carries only one secret, so join the PINs behind the length of the first. Reserve
+    // room for both, because a reallocation would leave a copy in freed memory.
     let mut pins = Zeroizing::new(Vec::with_capacity(512));
     pins.push(length);
     pins.extend_from_slice(so_pin.as_bytes());
@@ -415,6 +416,7 @@ impl Ceremony {
         self.call(request, secret).await
     }
 
+    /// Sends a request along with its `secret`, which is empty unless a key is being imported.
     async fn call<T: DeserializeOwned>(
         &self,
         request: HsmRequest,

@@ -94,6 +94,7 @@ async fn wait_for_exit(context: &Context, peer: NodeId) -> bool {
         .await;
     tracing::debug!(peer = peer.0, ?result, "the watch request has returned");
 
+    // `Unknown` means that the request was sent but never answered, which includes our own timeout.
     let connection_broke =
         matches!(result, Err(CallError::Unknown(_))) && started.elapsed() < WATCH_TIMEOUT;
     if !connection_broke {

@@ -144,6 +144,8 @@ impl Connection {
         H: Handler,
     {
         let permit = &self.permit;
+        // hyper doesn't expose the declared size of a chunk, so we watch the raw bytes. That lets a
+        // handler reject an oversized body before its data arrives.
         let (reader, writer) = tokio::io::split(stream);
         let (reader, declared_size) = ChunkObserver::new(reader);
         let stream = tokio::io::join(reader, writer);
@@ -160,6 +162,7 @@ impl Connection {
             .header_read_timeout(self.limits.header_time)
             .max_headers(HEADER_LINES_MAX)
             .max_header_size(self.limits.header_bytes_max)
+            // hyper answers an unparsable request with an empty error; the wrapper adds a body.
             .serve_connection(ParseErrors::new(TokioIo::new(stream)), service);
 
         let mut connection = pin!(connection);

@@ -18,7 +18,7 @@ pub trait Signer: Send + Sync {
     /// is consumed even if signing fails.
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>>;
 
-    /// Like [`Self::sign`], but for a generic operation or a proof of possession.
+    /// Like [`Self::sign`], but for a generic operation, a proof of possession or a fencing order.
     fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>>;
 
     fn public_key(&self) -> &PublicKey;

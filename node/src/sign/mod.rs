@@ -11,9 +11,7 @@
 //! | Release the signature, committing it first if it is recorded  | `Released`         |
 //! | Write the audit event                                         | `Reply`            |
 //!
-//! Each step requires the value that the previous one produces, so none can be skipped. Labels such
-//! as R23 refer to `docs/dev/requirements.md`, and those such as P3 to the guarantees in the
-//! README.
+//! Each step requires the value that the previous one produces, so none can be skipped.
 //!
 //! **Invariant:** nothing in this module authorizes signing at a level and round. Permission comes
 //! only from a committed log entry, which the replica turns into a grant. Leadership merely
@@ -91,6 +89,7 @@ impl SignPath {
         metrics: Arc<Metrics>,
         head: ChainHead,
     ) -> Arc<Self> {
+        // From here on, the keyring won't use shares that were made for other nodes.
         keyring.set_node(replica.node_id());
 
         let path = Arc::new(Self {
@@ -223,8 +222,6 @@ impl SignPath {
                 Err(no_leader) => return self.finish(context, no_leader.into()),
             };
 
-            // Mutants are deliberate bugs that test the simulator, and are never active in a
-            // release.
             let is_leader =
                 leader == self.replica.node_id() || mutant::active(Mutant::FollowerSigns);
             let reply = if is_leader {

@@ -107,6 +107,7 @@ fn record_error(
         last: RejectedRequest {
             reason: error.reason,
             kind: request.label().to_owned(),
+            // Rejections are grouped by this field, so made-up keys must all share `None`.
             key: enrolled.map(|_| request.key()),
             text: error.text,
             sender: client.to_string(),

@@ -53,6 +53,7 @@ impl MemoryDisk {
 
 impl DiskState {
     /// Behaves like [`disk::overwrite`](crate::disk::overwrite).
+    /// Returns `false` without writing unless the file equals `expected` and covers the range.
     pub(super) fn begin_overwrite(
         &mut self,
         name: &'static str,

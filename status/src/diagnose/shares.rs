@@ -49,6 +49,8 @@ fn group_nodes<T: Ord>(
     groups
 }
 
+/// Nodes report full keys only if the cluster has a threshold key, but then they also report keys
+/// that were never split.
 fn full_key(facts: &Facts, key: PublicKeyHash, nodes: &str) -> Problem {
     let diagnosis =
         format!("The full key for {key} is on {nodes}, so compromising one node would expose it");

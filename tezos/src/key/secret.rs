@@ -172,6 +172,7 @@ impl SecretKey {
                 let signature: p256::ecdsa::Signature = sign_rfc6979(key, digest);
                 signature.to_bytes().to_vec()
             }
+            // The proof-of-possession scheme prepends nothing, so the augmentation is empty.
             Secret::Bls12_381(key) => key.sign(message, SIGNATURE_TAG, &[]).compress().to_vec(),
         };
 

@@ -100,6 +100,8 @@ impl SplitArgs {
             }
         }
 
+        // Only a key that wasn't saved with `--whole-key` gets the flat layout. Its password wasn't
+        // generated, and a new key's file is in the same directory as the shares.
         if report.is_flat {
             let file = report.whole_key_file.as_ref().or(split.key_file.as_ref());
             output::danger(&format!(
@@ -157,6 +159,7 @@ fn print_import_instructions(split: &Split, report: &SplitReport) {
 }
 
 fn print_next_commands(commands: Option<&str>, file: Option<&Path>) {
+    // There are no commands for an existing key without `--role`, which we assume is registered.
     let Some(commands) = commands else {
         output::paragraph(
             "Once all nodes have their shares, run `quorate key check` to delete the old ones.\n",

@@ -189,6 +189,8 @@ async fn bakes_elsewhere(
         return true;
     }
 
+    // A stopped baker without a watermark has never used this key. That doesn't follow for a
+    // companion key, for which Octez keeps no watermarks.
     let has_never_run = requested.is_none()
         && key.role != KeyRole::Companion
         && client.is_in_use()

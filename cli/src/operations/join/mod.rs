@@ -63,6 +63,7 @@ impl Join {
         let source_ip = inviter.source_ip().await?;
         let ip = self.host.address.unwrap_or(source_ip);
 
+        // This machine may already run a node, in the inviter's cluster or in another one.
         let mut status = machine.status().await.ok();
         let is_member = match &status {
             Some(status) => old_node::is_peer_of(status, &inviter.address).await,
@@ -74,6 +75,7 @@ impl Join {
             }
             let has_moved = reconfigure::update_address(machine, &self.host, self.prompt).await?;
             if has_moved {
+                // Changing the address has stopped the node.
                 status = None;
             }
         }

@@ -25,8 +25,8 @@ pub(crate) struct FullKeyFile {
     whole_key_format: u32,
     #[serde(rename = "splits")]
     pub(crate) last_split_number: u64,
-    /// Whether it was created without `--whole-key`. Scripts that do so expect all shares in one
-    /// directory.
+    /// Whether the operator chose the password, as happens without `--whole-key`. Later splits of
+    /// such a key put all shares in one directory, where scripts for version 0.6.0 expect them.
     pub(crate) chosen_password: bool,
     /// The consensus key, followed by its companion key if there is one.
     keys: Vec<Key>,
@@ -46,6 +46,7 @@ impl FullKeyFile {
         chosen_password: bool,
         last_split_number: u64,
     ) -> Result<Self> {
+        // This adds a prefix, so that Octez can't decrypt a secret that is copied out of the file.
         let password = SecretKind::FullKey.cipher_password(password);
         let keys = keys.iter().map(|key| {
             Ok(Key {
@@ -95,6 +96,7 @@ impl FullKeyFile {
     /// Saves the split counter. Failure is only a warning, because the key may have come from a
     /// pipe or a read-only medium.
     pub(crate) fn save_counter(&self, path: &Path) {
+        // Resolve any symlink, because the atomic write would replace the link itself.
         let is_saved = match path.canonicalize() {
             Ok(target) if target.is_file() => self.write(&target).is_ok(),
             Ok(_) | Err(_) => false,

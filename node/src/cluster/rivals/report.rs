@@ -94,6 +94,7 @@ impl Cluster {
         let Some(rival) = rivals.first() else {
             return;
         };
+        // The lower verdicts mean that the key is enabled only in the other cluster.
         if rival.verdict < Verdict::Warn {
             return;
         }

@@ -213,6 +213,7 @@ impl PeerTable {
             return;
         }
 
+        // A hello that passes the check also advances the record, which is all that we need here.
         let recorded = self.0.records.check(peer, &implied_hello);
         if recorded.is_err() {
             tracing::warn!(
