@@ -95,6 +95,7 @@ impl Uri {
             ("pin-source", Query) => {
                 let source = text()?;
                 let path = source.strip_prefix("file:").unwrap_or(&source);
+                // In RFC 7512, `|` introduces a program to run for the PIN.
                 if path.starts_with('|') {
                     return Err(error("a file"));
                 }

@@ -19,6 +19,7 @@ use crate::{Result, recovery};
 /// Exports the disk of a stopped node. The calling thread permanently becomes that node's user.
 pub(crate) fn export_disk(data_dir: &Path) -> Result<WatermarkExport> {
     user::become_owner_of(data_dir)?;
+    // We don't have that node's configuration, so we can't locate a mirror of its rollback guard.
     let export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
     Ok(export.with_threshold_records(&ThresholdKeys::load_from_data_dir(data_dir)?))
 }

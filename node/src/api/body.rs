@@ -20,6 +20,8 @@ pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Byte
         return Err(RequestError::BodyTooLarge(bytes_max));
     }
 
+    // A chunked body has no `Content-Length`, and hyper doesn't expose its chunk headers. The
+    // connection adds up their sizes, so that we can reject the body before its data arrives.
     let chunk_sizes = request.extensions().get::<DeclaredSize>().cloned();
     let oversized_chunk = async { chunk_sizes?.exceeds(bytes_max).await };
     let mut body = request.into_body();

@@ -188,6 +188,8 @@ impl Cluster {
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
+        // After a crash, the last entries stay unapplied until a leader confirms them, so the
+        // applied state alone could miss an enabled key or a level that was already signed.
         let (startup_state, startup_index) = reader
             .state_including_uncommitted(&log)
             .map_err(|error| raft_error::storage_error(error.to_string()))?;

@@ -43,7 +43,9 @@ impl Observer {
         }
     }
 
-    /// Merges the peers' records into ours and publishes the next batch. `stored` mirrors the file.
+    /// Merges the peers' records into ours and publishes the next batch. `stored` holds the
+    /// findings that we last loaded or tried to save, so a failed save is repeated only when they
+    /// change.
     pub(super) fn exchange_witness_records(
         &self,
         view: &View,

@@ -57,6 +57,7 @@ impl Sealed {
     ) -> Result<Self, HsmError> {
         let public_key = secret.public_key().clone();
         let (format, mechanism, iv_bytes) = match token.sealing_mechanism(sealing_key).await? {
+            // `None` means that the token has no such key, which `token.seal` reports below.
             Some(SealingMechanism::AesGcm) | None => (FORMAT_AES, None, IV_BYTES),
             rsa @ Some(SealingMechanism::RsaOaep) => (FORMAT_WITH_MECHANISM, rsa, 0),
         };

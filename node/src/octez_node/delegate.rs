@@ -103,6 +103,7 @@ impl OctezNode {
         key: PublicKeyHash,
         block: Level,
     ) -> Result<Option<PublicKeyHash>, OctezError> {
+        // Validation pass 0 contains a block's consensus operations.
         let path = format!("/chains/main/blocks/{block}/operations/0");
         let operations: Value = self.get(&path).await?;
         let signer = signed_by(&operations, &[key.to_string().into()]);

@@ -192,6 +192,8 @@ impl ThresholdSigner {
         holders.remove(&self.replica.node_id());
 
         let mut responses = JoinSet::new();
+        // This is one round trip more than a shareholder waits for the entry, which leaves time for
+        // its response to arrive.
         let timeout = self.cluster.plus_round_trips(self.sign_timeout, 3);
         for node in holders {
             let cluster = self.cluster.clone();

@@ -2,8 +2,7 @@
 //! consistent with each other.
 //!
 //! An entry is *purged* when it is dropped from the start of the log because a snapshot covers it.
-//! An *extent* says how far the durable vote, log and commit position reach. A *mutant* is a
-//! deliberate bug that the simulator must detect. None is active in production.
+//! An *extent* says how far the durable vote, log and commit position reach.
 
 use std::path::PathBuf;
 

@@ -8,8 +8,7 @@
 //!
 //! An *advance* asks to raise a watermark for one message, a *record* stores that message's
 //! signature, and a *permit* allows a message that has no watermark. Nothing can be signed at a
-//! *closed* level and round. `mutant::active` guards a deliberate bug for the simulator to find,
-//! and is always false in production.
+//! *closed* level and round.
 //!
 //! **Invariant:** no function here lowers a high watermark, removes a key, or reopens a closed
 //! level and round. Closing a level by mistake only costs a reward, whereas double signing gets the
@@ -142,9 +141,8 @@ fn advance_watermark(
         return Ok(ApplyOutcome::Granted { digest, signatures });
     }
 
-    // The message is above the watermark, or the first of its kind on this chain.
-    // Only such a message is subject to the limits, because a retry neither raises a level nor adds
-    // a chain.
+    // The message is above the watermark, or the first of its kind on this chain. Only such a
+    // message is subject to the limits, because a retry neither raises a level nor adds a chain.
     let raised_at_s = if format == PRE_RELEASE_FORMAT {
         limits::check_legacy_rate(key, request, at_s)?
     } else {

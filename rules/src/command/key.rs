@@ -137,6 +137,8 @@ impl Edit {
 
         Policy {
             role,
+            // `Recorded` is safe with any keystore and needs no newer log format. The CLI fills in
+            // `Auto` beforehand if the cluster supports it.
             signatures: self.signatures.unwrap_or(SignatureMode::Recorded),
             kinds,
             operations: self.operations.unwrap_or_default(),

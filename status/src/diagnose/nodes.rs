@@ -306,6 +306,8 @@ fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<
 
 fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem {
     let name = &node.name;
+    // A node that doesn't vote yet may belong to an unfinished invitation, which `quorate invite`
+    // would keep waiting for unless it is given a name.
     let invite = if node.votes {
         "quorate invite".to_owned()
     } else {

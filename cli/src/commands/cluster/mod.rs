@@ -102,9 +102,11 @@ impl Command {
             Self::Bootstrap { members, single } => bootstrap(config_file, &members, single),
             Self::Status(args) => show_status(config_file, args.json),
             Self::Replace { nodes, yes } => replace(config_file, &nodes, Prompt::new(yes)),
+            // No node leaves, and only a removal asks for confirmation.
             Self::Add { members } => change::run(config_file, &members, &[], Prompt::AssumeYes),
             Self::Remove { nodes, yes } => change::run(config_file, &[], &nodes, Prompt::new(yes)),
             Self::Recover(args) => args.run(config_file),
+            // clap requires either an address or `--all`, so a missing address means all nodes.
             Self::Forget {
                 address,
                 yes,

@@ -193,7 +193,7 @@ async fn probe_addresses<'a>(
                 detected_signers.push(DetectedSigner::ServesKey(address, key, owner))
             }
             Ok(Probe::Harmless) => {}
-            // A signer without a wallet is reported once below, instead of once for each port.
+            // `search` reports a signer without a wallet once, rather than once for each port.
             _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
             Ok(Probe::LacksKeys) => {
                 detected_signers.push(DetectedSigner::ListensWithoutKey(address))

@@ -62,6 +62,7 @@ pub(super) async fn check(
 
     let is_up = check_frontend(report, &url, ManagedBy::Quorate).await;
     let roster = match roster {
+        // From here on, prefer the node list that a majority has signed to one node's roster.
         Ok(roster) => &following::check_node_list(report, connection, roster).await,
         Err(reason) => {
             report.add(cluster_unreachable(machine, connection, reason, is_up));

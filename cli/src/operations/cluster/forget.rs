@@ -78,6 +78,8 @@ fn mark_stopped(node: OldNode) -> Result<OperatorCommand> {
         stopped: true,
     };
 
+    // This is merged into the existing record, so its other nodes and fencing orders remain.
+    // `signed` is empty because forgetting a node tells us nothing about the levels that it signed.
     Ok(OperatorCommand::LostCluster {
         id: node.cluster_id.parse().map_err(ExitError::failed)?,
         add: Box::new(LostCluster {

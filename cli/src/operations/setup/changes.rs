@@ -28,6 +28,7 @@ pub(super) async fn apply(machine: &Machine, setup: &Setup) -> Result<()> {
         Some(address) => chain::find_octez_node(Some(address)).await?,
         None => None,
     };
+    // A stopped node has no status, but its settings can still be changed.
     let status = machine.status().await.ok();
 
     if let Some(baker) = setup.add.baker
@@ -93,7 +94,8 @@ impl Setting {
 
         if machine.admin_client()?.status().await.is_ok() {
             machine.stop().await?;
-            // This fails if the machine has lost its address, which the next step deals with.
+            // This fails if the machine has lost its address. Setup updates the address next, and
+            // then starts the node.
             machine.start().await.ok();
         }
         Ok(())
@@ -106,6 +108,7 @@ async fn check_baker(
     octez_node: &OctezNode,
     address: PublicKeyHash,
 ) -> Result<()> {
+    // Given an address, `choose` looks it up without prompting, so it needs no suggestion.
     let keys = Baker::choose(octez_node, Some(address), None)
         .await?
         .hashes();

@@ -139,9 +139,9 @@ impl RaftNetworkV2<Types> for Link {
             return Err(self.client.unexpected_response().into());
         };
 
-        // A peer that responds with a different vote has rejected the snapshot.
-        // Otherwise, remember how much of the log it now has, so that we can detect a rollback if
-        // it later reports less.
+        // A peer that responds with a different vote has rejected the snapshot. Otherwise, remember
+        // how much of the log it now has, so that we can detect a rollback if it later reports
+        // less.
         if response.vote == vote
             && let Some(last) = last_included
         {

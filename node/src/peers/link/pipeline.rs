@@ -171,7 +171,8 @@ impl Pipeline {
     }
 
     /// Briefly holds back a request without entries, in case a later request supersedes it. An
-    /// urgent commit ends the wait.
+    /// urgent commit, which the peer must apply before it can return a partial signature, ends the
+    /// wait.
     async fn delay_if_empty(&mut self, mut request: Request) -> Request {
         let mut urgent_index = self.client.clients.urgent_commit_index.subscribe();
         let now = Instant::now();
