@@ -63,6 +63,8 @@ impl ServerCertVerifier for PinningVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        // An exact match pins the server, so its name and expiration date aren't checked. The
+        // handshake signature still has to prove that it holds the private key.
         if self.trusted.contains(certificate) {
             return Ok(ServerCertVerified::assertion());
         }

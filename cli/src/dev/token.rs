@@ -107,6 +107,8 @@ async fn initialize_token(node: &NodeProcess, tokens_dir: &Path) -> Result<Cerem
             | KeystoreConfig::Signer(_) => None,
         })
         .ok_or_else(|| ExitError::failed("node.toml has no PKCS#11 keystore"))?;
+    // `token_config` needs the keystores only to hide the environment variables that hold their
+    // secrets, and ours are in files.
     let mut token_config = token_config(token, &[], config.times.sign_timeout);
     // The current executable may be a test, which can't host the PKCS#11 module.
     token_config.launch.program = node.program.clone();

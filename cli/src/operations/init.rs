@@ -73,6 +73,8 @@ fn give_directories_to_service(config: &Config) -> Result<()> {
 }
 
 fn create(config: &Config, cluster: ClusterState) -> Result<Fingerprint> {
+    // A guard without a node (`owner` is `None`) means that an earlier node's data is gone,
+    // although its guard has survived on another volume.
     if let Some(guard) = &config.rollback_guard_file
         && guard.exists()
         && DataDir::owner(&config.data_dir).is_none()

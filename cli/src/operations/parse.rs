@@ -119,6 +119,8 @@ pub(crate) fn pasted_value<T: FromStr<Err: Display>>(text: &str) -> Result<T, St
 
     let mut values = candidates.iter().filter_map(|word| word.parse().ok());
     let Some(value) = values.next() else {
+        // Either `T` isn't a key at all, or this is the wrong kind of key and `T`'s parser supplies
+        // the error.
         return parse(candidates.first().copied().unwrap_or(text));
     };
     if values.next().is_some() {

@@ -149,6 +149,8 @@ impl LiveView {
         let shown = screen.lines_within(rows.saturating_sub(1));
         write!(stdout, "{CURSOR_HOME}")?;
         for line in screen.lines.iter().take(shown) {
+            // `ERASE_LINE` clears only one row, which would leave old text after the end of a line
+            // that wraps.
             let wraps = screen
                 .width
                 .is_some_and(|width| display_width(line) > width);

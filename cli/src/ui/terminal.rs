@@ -119,11 +119,13 @@ pub(crate) fn read_secret(
                 terminal.write("no complete key yet; paste the rest, or press Enter: ")?;
                 prompted_at = bytes.len();
             }
+            // After some input, Ctrl-D acts like Enter instead of canceling.
             Some(CTRL_D | EARLY_CTRL_D) if !bytes.is_empty() && bytes.len() < SECRET_BYTES_MAX => {
                 bytes.push(b'\n');
             }
             key @ (None | Some(CTRL_C | CTRL_D | EARLY_CTRL_D)) => {
                 terminal.write("\n")?;
+                // Restore echo first, because the signal ends the process without running `Drop`.
                 drop(terminal);
                 if key == Some(CTRL_C) {
                     kill_process(getpid(), Signal::INT).ok();

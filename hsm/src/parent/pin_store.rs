@@ -28,8 +28,8 @@ pub trait PinStore: Debug + Send + Sync {
     /// Tries to lock the login of a token, so that no other process of this node tries a PIN.
     ///
     /// The lock is taken before [`Self::was_rejected`] and held until after
-    /// [`Self::record_rejection`].
-    /// Otherwise, several processes with the same wrong PIN would each use up a try.
+    /// [`Self::record_rejection`]. Otherwise, several processes with the same wrong PIN would each
+    /// use up a try.
     ///
     /// # Errors
     /// Fails if the lock is unusable, in which case no login is attempted.
@@ -45,7 +45,8 @@ pub trait PinStore: Debug + Send + Sync {
     fn record_rejection(&self, token: &Token, pin: &Pin) -> Result<(), String>;
 
     /// Returns whether `token` is known to have accepted the most recently read PIN, in any
-    /// process.
+    /// process. Some modules report a wrong PIN and an outage alike, and a PIN that has worked
+    /// before gets more retries after such a failure.
     fn was_accepted(&self, _token: &Token) -> bool {
         false
     }

@@ -186,7 +186,9 @@ impl Cluster {
         self.0.context.capabilities.borrow().clone()
     }
 
-    /// Returns whether every other voter last reported a deterministic keystore for `key`, or none.
+    /// Returns whether every other voter last reported that it either has `key` in a deterministic
+    /// keystore or can't sign with it. The reports can be stale, which is safe because they only
+    /// choose the signature mode that this node proposes.
     pub(crate) fn peers_are_deterministic(&self, key: &PublicKeyHash) -> bool {
         let view = self.0.context.view.borrow();
         view.voters

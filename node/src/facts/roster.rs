@@ -123,6 +123,8 @@ impl RosterKey {
             authorized_keys: key.policy.authorized_keys.clone(),
             bakers,
             shared,
+            // Octez signs text as a `failing_noop` operation. Whatever the policy allows, threshold
+            // keys can't sign operations, and neither can most hardware signers.
             signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
                 && !shared
                 && !facts.is_in_device(&key.hash),

@@ -69,6 +69,7 @@ impl OctezNode {
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
 
         for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {
+            // Validation pass 0 contains the consensus operations.
             let operations = self
                 .get(&format!("/chains/main/blocks/{block}/operations/0"))
                 .await?;

@@ -11,7 +11,8 @@ const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../../deploy/nginx.conf");
 /// The first node's address in the templates.
 const EXAMPLE_NODE: &str = "10.0.0.1:6732";
-/// The loopback address that represents the first node in the nginx template.
+/// The loopback address that represents the first node in the nginx template. Each node gets such
+/// an alias, because nginx refuses to start if it can't resolve a host name in `upstream`.
 const EXAMPLE_ALIAS: &str = "127.0.0.101";
 
 /// Returns instructions for updating the node lists, assuming that all nodes use this node's ports.
@@ -48,6 +49,7 @@ pub fn with_server_lines(file: &str, servers: String) -> String {
     let mut in_backend = false;
     let mut backend_end = None;
     for line in file.lines() {
+        // An unindented keyword starts a new section.
         if line.starts_with(char::is_alphabetic) {
             in_backend = line.trim() == "backend quorate";
         }

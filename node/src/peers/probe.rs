@@ -39,6 +39,8 @@ pub(super) async fn call(
     let config = Arc::new(discovery_client_config(own_key).ok()?);
     let resolver = Resolver::shared(address).ok()?;
 
+    // Record the dialed address in a throwaway set. In the node's own set, it would give a stranger
+    // access to the connection slots that are reserved for members.
     let stream = match connect(config, &resolver, &Addresses::default(), timeouts.connect).await {
         Ok(stream) => stream,
         // A node that predates the discovery protocol can still be identified by its key.

@@ -63,6 +63,7 @@ impl Seal {
                     })?;
                     Ok(ShareSecret::Sealed(sealed))
                 };
+                // The source path is `None` because it serves only to recognize a password change.
                 return self
                     .share_import
                     .store(config, dir, shares, None, seal_share);

@@ -24,12 +24,14 @@ pub(super) async fn run(
 
     if machine.status().await?.nodes.len() == 1 {
         let invite = Invite {
+            // There are no nodes to replace.
             nodes: Vec::new(),
             prompt,
         };
         // With `--yes`, this prints the join command and returns `None` instead of waiting.
         let Some(invitation) = invite.invite(machine, &resume_command(setup)).await? else {
             next_steps::show_health(machine).await?;
+            // The empty list leaves `--key` out of the suggested command.
             return next_steps::show_connect(machine, "When both have joined,", &[]);
         };
         new_nodes = invitation.guests;

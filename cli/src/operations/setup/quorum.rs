@@ -113,6 +113,7 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
         let question = format!("Current address of {}", peer.name);
         let current = peer.address.without_default_port().to_owned();
         let probe = async |typed: &str| probe(typed, peer, status).await;
+        // `ask` suggests `--yes` only if there is no terminal, which the caller has ruled out.
         let ProbedAddress {
             address,
             is_running,

@@ -51,6 +51,7 @@ impl Cluster {
                 .filter(|verified| claims_removal(local, &verified.content))
                 .map(|verified| RemovalReport {
                     address: verified.content.address.clone(),
+                    // Only a signature that proves the claim leads to `Disable`.
                     has_newer_signature: local.overall_verdict(verified) == Some(Verdict::Disable),
                 })
                 .max_by_key(|report| report.has_newer_signature)
