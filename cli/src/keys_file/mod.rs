@@ -83,6 +83,7 @@ impl RawKey {
             if !listed.is_empty() {
                 return Err("both chains and any_chain_from are set; remove one".into());
             }
+            // Level 0 is allowed here, because this setting is meant for test networks.
             return Ok(Chains::Any { first_level });
         }
 
@@ -99,6 +100,7 @@ impl RawKey {
                     .into(),
             );
         }
+        // If a chain appears under two names, the higher first level is the safe one.
         Ok(Chains::Listed(highest(listed)))
     }
 }
@@ -139,6 +141,9 @@ pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enroll
 /// Fills in the settings whose defaults depend on the cluster, or differ for a threshold key.
 pub(crate) fn add_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
     if reports.has_share(key) {
+        // A threshold key can't sign operations, so it can't be a manager key. Any set of nodes
+        // produces the same signature, so there is no need to record it. And the nodes sign only
+        // for the authorized keys that they trust, so authentication can't be left off.
         policy.role.get_or_insert(KeyRole::Consensus);
         policy
             .signatures

@@ -25,9 +25,9 @@ use crate::peers::peer_table::{NumberedHello, PeerState};
 use crate::peers::transport::{CallError, PACKET_MAX, RequestKind};
 use crate::peers::trust::PeerTrust;
 
-/// A hello is a probe if the last probe is this old. The wait for that hello and its timeout add
-/// 1.5 s by default, which leaves a margin within the five seconds in which the status must show a
-/// failed link.
+/// A hello is a probe if the last probe is this old. The status must show a failed link within 5 s.
+/// By default, it takes up to 3.25 s: this delay, 0.5 s until the next hello, and 1 s for that
+/// hello to time out.
 const PROBE_AFTER: Duration = Duration::from_millis(1_750);
 
 /// The response to a hello.
@@ -149,8 +149,9 @@ impl HelloChannel {
         Ok(response)
     }
 
-    /// A lost probe takes four round trips longer to time out on a high-latency link, so it is sent
-    /// that much earlier.
+    /// Returns whether the next hello should be a probe. `Gossip` adds four round trips to a
+    /// hello's timeout, so we probe that much earlier to detect a failure just as soon on a
+    /// high-latency link.
     fn is_probe_due(&self, peer: NodeId, probed_at: Instant) -> bool {
         let rtt = self.context.peers.read(peer, PeerState::rtt);
         plus_round_trips(probed_at.elapsed(), 4, rtt) >= PROBE_AFTER

@@ -222,6 +222,9 @@ pub(crate) fn accepts_deltas(hello: &Hello) -> bool {
         .contains_key(&Tag::AcceptsDeltas.into())
 }
 
+/// Decodes relayed announcements, dropping any that are oversized or have unusable addresses. Their
+/// signatures aren't verified again, because the relaying node has done that, and `Rivals` uses
+/// only the announcements from trusted peers.
 fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, codec::CodecError> {
     let announcements: Vec<VerifiedAnnouncement> = codec::decode(bytes)?;
     Ok(announcements

@@ -25,7 +25,8 @@ use crate::octez_node::OctezNode;
 /// to 90 seconds behind, which is 90 levels on the fastest test networks.
 const LEVELS_AHEAD_MAX: u32 = 100;
 
-/// How far the chain should advance between polls: the remainder of [`LEVELS_AHEAD_MAX`].
+/// How far the chain should advance between polls. Our copy of the head can lag by this much on top
+/// of octez-node's 90 levels, and the total must not exceed [`LEVELS_AHEAD_MAX`].
 const LEVELS_PER_POLL: u32 = 10;
 
 /// The last known head of the chain. Clones share the same value, which is initially unknown.
@@ -109,7 +110,10 @@ fn next_poll_interval(current: Duration, levels_passed: u32, times: &Times) -> D
         .saturating_mul(LEVELS_PER_POLL)
         .checked_div(levels_passed)
     {
+        // The bounds are in order, because neither `current` nor `minute()` is below `shortest`.
         Some(ideal) => ideal.clamp(shortest, longest),
+        // The head is unknown or hasn't advanced, so we can't estimate the chain's speed. Poll
+        // again soon, because a stale head could cause refusals once the chain moves.
         None => shortest,
     }
 }

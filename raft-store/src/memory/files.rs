@@ -111,6 +111,8 @@ impl Files for MemoryFiles {
     }
 
     fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {
+        // RocksDB needs the guard to judge a torn WAL tail, but this disk loses only whole batches.
+        // `DataDir::open_store` still checks the log against the guard.
         let (database, inventory) = self.disk.sync_and_load(self.epoch)?;
         inventory.check(&database)?;
         Ok(Log::new(database, inventory))

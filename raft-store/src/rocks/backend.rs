@@ -46,6 +46,8 @@ struct Connection {
     progress: Progress,
 }
 
+/// Opens an existing database and its snapshot file, and starts the sync thread. The inventory
+/// describes what they contain, and is checked for consistency but not against the rollback guard.
 pub(super) fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inventory), StoreError> {
     let db = DB::open_cf_descriptors(&options(), path, families())
         .map_err(|error| StoreError::from_rocksdb(path, &error))?;
@@ -54,6 +56,7 @@ pub(super) fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inven
         path: path.to_owned(),
         progress: Progress::default(),
     });
+    // Opening creates files, including a new WAL, whose names must survive a power cut too.
     disk::sync_dir(path)?;
 
     let snapshot = SnapshotFile::open(snapshot.to_owned())
@@ -172,6 +175,8 @@ impl Database for RocksDatabase {
     fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()> {
         match completion {
             Some(completion) => self.sync_thread.queue((batch, completion)),
+            // Nobody is waiting for this batch to be durable, so it skips the queue and is covered
+            // by the next sync.
             None => Ok(self.connection.write(batch)?),
         }
     }

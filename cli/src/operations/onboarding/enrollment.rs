@@ -129,6 +129,8 @@ impl<'a> PendingEnrollment<'a> {
         Ok(())
     }
 
+    /// Tells the operator if enrolling these keys will rule out a downgrade. The first key with
+    /// `auto` signatures activates a log format that version 0.7.0 can't read.
     pub(super) async fn note_if_irreversible(&self) -> Result<()> {
         let reports = self.machine.admin_client()?.keys().await?;
         // A cluster without keys is new, so it has no upgrade to roll back.
@@ -233,6 +235,8 @@ impl<'a> PendingEnrollment<'a> {
         next_steps::finish_enrollment(self.machine, &self.octez_node, &hashes).await
     }
 
+    /// Builds a new key's policy from the defaults for its role, the settings that it inherits from
+    /// a predecessor, and the chosen authorized keys.
     fn policy(&self, key: &DelegateKey, reports: &KeyReports) -> Edit {
         let mut policy = Edit {
             role: Some(key.role),
@@ -241,6 +245,8 @@ impl<'a> PendingEnrollment<'a> {
 
         let can_sign_operations = match key.role {
             KeyRole::Baker => true,
+            // A share means that this is a threshold key. Nodes never give a partial signature for
+            // an operation, so that a compromised node can't move funds.
             KeyRole::Consensus => !reports.has_share(key.hash),
             KeyRole::Companion => false,
         };
@@ -257,11 +263,14 @@ impl<'a> PendingEnrollment<'a> {
             .find(|predecessor| predecessor.role == key.role);
         if let Some(predecessor) = predecessor {
             policy.kinds = Some(predecessor.kinds.clone());
-            // `deterministic` isn't inherited, because it is safe only for some keystores.
+            // `deterministic` isn't inherited, because it is safe only for some keystores. A
+            // threshold key has no use for `recorded`, because its signatures never vary.
             if predecessor.signatures == SignatureMode::Recorded && !reports.has_share(key.hash) {
                 policy.signatures = Some(SignatureMode::Recorded);
             }
             if can_sign_operations {
+                // This replaces the default above, so the new key allows `failing_noop` only if its
+                // predecessor does.
                 policy.operations = Some(predecessor.operations.clone());
                 policy.ballots = Some(predecessor.ballots.clone());
             }
@@ -295,7 +304,10 @@ impl<'a> PendingEnrollment<'a> {
             &self.machine.admin_client()?.keys().await?,
         );
 
+        // Guided commands have no signer addresses from the operator, hence the empty list.
         let detected_signers = old_signer::search(&programs, &[], &keys, &node).await;
+        // A signer whose keys we can't read may serve only unrelated ones, such as a payout key, so
+        // we don't tell the operator to stop it. The preflight check still reports it.
         let signers = detected_signers
             .iter()
             .filter(|detected| !matches!(detected, DetectedSigner::KeysUnreadable(_)))
