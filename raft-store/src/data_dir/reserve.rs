@@ -4,7 +4,7 @@
 //! keeps a reserve file and deletes it when space runs out. This lets the node continue as a
 //! follower while the operator frees up space.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, path::Path, sync::Once};
 
 use rules::health::DiskHealth;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -39,12 +39,12 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
 /// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than
 /// `FULL_BELOW_BYTES`, and is created only if at least `FULL_BELOW_BYTES` remain afterward.
 fn update_for(path: &Path, free: u64) -> DiskHealth {
-    let reserve_len = fs::metadata(path).map(|file| file.len());
-    if reserve_len.is_err() && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
+    // A crash or a power cut soon after its creation can leave the file empty.
+    let has_reserve = fs::metadata(path).is_ok_and(|file| file.len() > 0);
+    if !has_reserve && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
         create(path);
     }
 
-    let has_reserve = reserve_len.is_ok_and(|bytes| bytes > 0);
     match free {
         ALMOST_FULL_BELOW_BYTES.. => DiskHealth::Healthy,
         FULL_BELOW_BYTES.. => DiskHealth::AlmostFull,
@@ -59,11 +59,18 @@ fn update_for(path: &Path, free: u64) -> DiskHealth {
 }
 
 fn create(path: &Path) {
-    // If the file system can't preallocate, the empty file remains and prevents more attempts.
-    let created = fs::File::create(path)
+    static WARNING: Once = Once::new();
+
+    // If the file system can't preallocate, every update fails here. Warn only once, and don't
+    // truncate the file, which would cost a disk write each time.
+    let created = fs::File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)
         .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, RESERVE_BYTES)?));
     if let Err(error) = created {
-        tracing::warn!(%error, "cannot reserve emergency disk space");
+        WARNING.call_once(|| tracing::warn!(%error, "cannot reserve emergency disk space"));
     }
 }
 
@@ -83,6 +90,20 @@ mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_reserve_that_a_power_cut_left_empty_is_allocated_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let new = dir.path().join("new");
+        let emptied = dir.path().join("emptied");
+        fs::File::create(&emptied).unwrap();
+
+        update_for(&new, ALMOST_FULL_BELOW_BYTES);
+        update_for(&emptied, ALMOST_FULL_BELOW_BYTES);
+
+        let length = |path: &Path| fs::metadata(path).unwrap().len();
+        assert_eq!(length(&emptied), length(&new));
+    }
 
     #[test]
     fn the_reserve_is_released_when_the_disk_is_full_r17() {
