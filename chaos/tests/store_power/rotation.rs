@@ -70,6 +70,7 @@ fn extend_log(directory: &Path) {
 
 /// Recognizes a known limitation: if only part of an unsynced manifest record reaches the disk,
 /// RocksDB treats the manifest as corrupt. The node then refuses to start, which is safe.
+/// This also happens without preallocation, which never touches the manifest.
 fn is_torn_manifest(error: &DataDirError) -> bool {
     let text = error.to_string();
     text.contains("/MANIFEST-") && text.contains("Corruption: checksum mismatch")
