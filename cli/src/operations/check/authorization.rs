@@ -30,12 +30,16 @@ pub(super) async fn check(
     if listed.status != 200 || !listed.body.contains("tz") {
         return;
     }
+    check_wallet(report, client, keys, &listed.body);
+}
 
+/// `listed` is the signer's reply, which has the hashes of all the cluster's authorized keys.
+fn check_wallet(report: &mut Report, client: &WalletClient<'_>, keys: &[&RosterKey], listed: &str) {
     // Octez authenticates every request with the first of its keys that the signer lists.
     let wallet = &client.wallet;
     let used = client
         .signing_keys()
-        .find(|key| listed.body.contains(&key.to_string()));
+        .find(|key| listed.contains(&key.to_string()));
     if let Some(key) = used {
         report.note(format!(
             "The authorized key of {} is {key}.",
@@ -116,4 +120,99 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
         .collect();
     Finding::new(LocalCode::NotAuthorized, Severity::Now, diagnosis)
         .with_command(steps.join("\n"), edits.join(" && "))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+
+    use serde_json::{Value, json};
+    use tezos::{Curve, SecretKey};
+
+    use super::*;
+
+    #[test]
+    fn checking_a_url_advises_authorizing_the_key_that_the_wallet_already_has() {
+        let own = new_key();
+        let finding = finding_for(Some(&own), &[]);
+
+        let command = format!("quorate key edit KEY --add-authorized-key {own}");
+        assert_eq!(finding["code"], "not_authorized");
+        assert_eq!(finding["commands"], json!([command]));
+    }
+
+    #[test]
+    fn a_threshold_key_that_accepts_the_wallet_is_left_alone() {
+        let own = new_key();
+        let full = full_key(&new_key());
+        let finding = finding_for(Some(&own), &[&threshold_key(&own), &full]);
+
+        let command = format!("quorate key edit {} --add-authorized-key {own}", full.key);
+        assert_eq!(finding["code"], "not_authorized");
+        assert_eq!(finding["commands"], json!([command]));
+    }
+
+    #[test]
+    fn a_policy_edit_alone_is_never_advised_for_a_threshold_key() {
+        for (own, code) in [
+            (Some(new_key()), "not_authorized"),
+            (None, "no_authorized_key"),
+        ] {
+            let finding = finding_for(own.as_ref(), &[&threshold_key(&new_key())]);
+
+            assert_eq!(finding["code"], code);
+            assert_eq!(finding["commands"], json!([]));
+            assert!(finding["next"].as_str().unwrap().contains("key trust"));
+        }
+    }
+
+    /// Checks a wallet in which `quorate connect --request-key` has created `own`.
+    fn finding_for(own: Option<&PublicKey>, keys: &[&RosterKey]) -> Value {
+        let dir = tempfile::tempdir().unwrap();
+        if let Some(own) = own {
+            for (name, value) in [
+                ("public_key_hashs", own.hash().to_string()),
+                ("public_keys", own.to_string()),
+                ("secret_keys", "unencrypted:".to_owned()),
+            ] {
+                let file = File::create(dir.path().join(name)).unwrap();
+                let entries = json!([{ "name": AUTHORIZED_KEY_ALIAS, "value": value }]);
+                serde_json::to_writer(file, &entries).unwrap();
+            }
+        }
+        let client = WalletClient::open(&[], Wallet::new(dir.path().to_owned())).unwrap();
+
+        let authorized = keys.iter().flat_map(|key| &key.authorized_keys);
+        let hashes: Vec<_> = authorized.map(PublicKey::hash).collect();
+        let listed = json!({ "authorized_keys": hashes }).to_string();
+
+        let mut report = Report::default();
+        check_wallet(&mut report, &client, keys, &listed);
+        report.to_json()["findings"][0].take()
+    }
+
+    fn new_key() -> PublicKey {
+        let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+        secret.public_key().clone()
+    }
+
+    fn full_key(authorized: &PublicKey) -> RosterKey {
+        let key = json!({
+            "key": new_key().hash(),
+            "role": "consensus",
+            "authorized_keys": [authorized],
+            "bakers": {},
+            "shared": false,
+            "signs_text": false,
+            "attested": [],
+        });
+        serde_json::from_value(key).unwrap()
+    }
+
+    fn threshold_key(authorized: &PublicKey) -> RosterKey {
+        RosterKey {
+            shared: true,
+            ..full_key(authorized)
+        }
+    }
 }
