@@ -6,14 +6,20 @@
 use node::facts::RosterKey;
 use status::Severity;
 use status::phrasing::join_with_and;
-use tezos::PublicKey;
 use tezos::sanitize::shell_quote;
+use tezos::{PublicKey, PublicKeyHash};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::local::http::get;
 use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Wallet};
+
+/// For a threshold key (`RosterKey::shared`), there's no command to paste. Editing its policy alone
+/// would revoke the old authorized key before the nodes trust the new one, so nobody could sign.
+const THRESHOLD_KEY_ADVICE: &str = "A threshold key must have only one baker, so stop any other \
+     baker permanently. Then follow \"Rotate the authorized key\" in shared-key.md, which starts \
+     with `quorate key trust` on every node, and check again.";
 
 /// `keys` are the cluster's keys that the wallet requests at `url`, as far as they are known.
 pub(super) async fn check(
@@ -56,52 +62,77 @@ fn check_wallet(report: &mut Report, client: &WalletClient<'_>, keys: &[&RosterK
         return;
     }
 
-    // Adding an authorized key isn't enough for a threshold key, which also needs `key trust` and
-    // must lose the previous one.
-    let is_threshold = keys.iter().any(|key| key.shared);
-    let can_add = !refusing.is_empty() && !is_threshold;
-    let alias = client
-        .aliases
-        .iter()
-        .find(|alias| Some(alias.key) == used)
-        .map_or(AUTHORIZED_KEY_ALIAS, |alias| &alias.name);
-    report.add(match wallet.public_key(alias) {
-        Some(public_key) if can_add => not_authorized(wallet, &public_key, &refusing),
-        Some(_) | None => no_authorized_key(wallet, is_threshold),
+    // Once the signer lists any authorized key, Octez needs one even for keys that require none.
+    if refusing.is_empty() {
+        refusing = keys.to_vec();
+    }
+    report.add(match key_to_authorize(client, used) {
+        Some(public_key) => not_authorized(wallet, &public_key, &refusing),
+        None => no_authorized_key(wallet, &refusing),
     });
 }
 
-fn no_authorized_key(wallet: &Wallet, is_threshold: bool) -> Finding {
+/// Returns the key that Octez already authenticates with. If there is none, the wallet may still
+/// have one from `quorate connect --request-key` that isn't in any policy yet.
+fn key_to_authorize(client: &WalletClient<'_>, used: Option<PublicKeyHash>) -> Option<PublicKey> {
+    let alias = match used {
+        Some(key) => client.alias_for(key),
+        None => AUTHORIZED_KEY_ALIAS.to_owned(),
+    };
+    let public_key = client.wallet.public_key(&alias)?;
+    client
+        .can_sign_with(public_key.hash())
+        .then_some(public_key)
+}
+
+fn no_authorized_key(wallet: &Wallet, keys: &[&RosterKey]) -> Finding {
     let diagnosis = format!(
         "The wallet {} has no authorized key, so its requests will be refused",
         wallet.dir.display()
     );
-    let fix = format!(
-        "To create one, run `quorate connect --request-key --base-dir {}`.\n\
-         Then run this on a node for each key",
+    let finding = Finding::new(LocalCode::NoAuthorizedKey, Severity::Now, diagnosis);
+
+    let create = format!(
+        "To create one, run `quorate connect --request-key --base-dir {}`.",
         shell_quote(&wallet.dir)
     );
-    // A threshold key must have only one baker, so its authorized key is replaced.
-    let option = if is_threshold {
-        "--authorized-key"
-    } else {
-        "--add-authorized-key"
-    };
-    Finding::new(LocalCode::NoAuthorizedKey, Severity::Now, diagnosis)
-        .with_command(fix, format!("quorate key edit KEY {option} PUBLIC_KEY"))
+    if keys.iter().any(|key| key.shared) {
+        return finding.with_fix(format!("{create}\n{THRESHOLD_KEY_ADVICE}"));
+    }
+    finding.with_command(
+        format!("{create}\nThen run this on a node for each key"),
+        "quorate key edit KEY --add-authorized-key PUBLIC_KEY",
+    )
 }
 
 fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) -> Finding {
-    let diagnosis = format!(
-        "The wallet {} is not authorized for {} yet",
-        wallet.dir.display(),
+    let names = if keys.is_empty() {
+        "any key".to_owned()
+    } else {
         join_with_and(keys.iter().map(|key| key.key))
+    };
+    let diagnosis = format!(
+        "The wallet {} is not authorized for {names} yet",
+        wallet.dir.display()
     );
+    let finding = Finding::new(LocalCode::NotAuthorized, Severity::Now, diagnosis);
+
+    if keys.iter().any(|key| key.shared) {
+        return finding.with_fix(format!(
+            "The key to authorize is {public_key}.\n{THRESHOLD_KEY_ADVICE}"
+        ));
+    }
 
     let mut steps = vec![
         "If this host replaces another baker, stop that baker first, and revoke its key with \
          `--remove-authorized-key`.",
     ];
+    if keys.is_empty() {
+        steps.push("Run this on a node for each key");
+        let edit = format!("quorate key edit KEY --add-authorized-key {public_key}");
+        return finding.with_command(steps.join("\n"), edit);
+    }
+
     if keys.len() > 1 {
         steps.push(
             "Expect a warning about different authorized keys until the last command has run.",
@@ -118,8 +149,7 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
             )
         })
         .collect();
-    Finding::new(LocalCode::NotAuthorized, Severity::Now, diagnosis)
-        .with_command(steps.join("\n"), edits.join(" && "))
+    finding.with_command(steps.join("\n"), edits.join(" && "))
 }
 
 #[cfg(test)]
