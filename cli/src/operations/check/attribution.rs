@@ -35,17 +35,26 @@ pub(super) fn for_instance<'a>(
     let has_twin = all_instances
         .iter()
         .any(|other| instance.is_indistinguishable_from(other, key));
-    // The signature may also have been for a baker that has exited, while this one still uses the
-    // keys that it loaded before its wallet changed. The sign of that is a wallet whose watermark
-    // keeps rising without the cluster. A connected baker's wallet is briefly ahead too, because
-    // Octez stores each level before it asks, so this counts only after two block times.
-    let may_sign_without_cluster = instance.has_stale_keys()
-        && age_s > 2 * BLOCK_TIME_S
-        && instance.client.wallet.highest_requested_level(key.key) > key.attested.first().copied();
-    if has_twin || may_sign_without_cluster {
+    if has_twin || may_sign_without_cluster(instance, key, age_s) {
         return Some(Signatures::ForEitherBaker { age_s });
     }
     Some(signatures)
+}
+
+/// Returns whether a baker seems to be signing with the keys that it loaded before its wallet
+/// changed. The cluster's signature, `age_s` ago, may then have been for a baker that has exited.
+fn may_sign_without_cluster(instance: &BakerInstance<'_>, key: &RosterKey, age_s: u64) -> bool {
+    if !instance.has_stale_keys() {
+        return false;
+    }
+    // Octez stores each level before it asks, so even a connected baker is briefly ahead.
+    if age_s <= 2 * BLOCK_TIME_S {
+        return false;
+    }
+
+    let wallet_level = instance.client.wallet.highest_requested_level(key.key);
+    let cluster_level = key.attested.first().copied();
+    wallet_level > cluster_level
 }
 
 /// Classifies a key's recent signatures by whom they were for. Returns `None` to leave out a key
@@ -144,13 +153,14 @@ fn wallet_signature_age_s(
         return None;
     }
 
-    // Nodes forget addresses when they restart, so the last attestation counts too if this wallet
-    // requested it. A copy of the wallet would have the same authorized key, but Octez stores each
-    // level before it asks, which shows that the request came from this one.
-    let requested_latest =
-        key.is_latest(level) && client.wallet.highest_requested_level(key.key) >= Some(level);
-    if !requested_latest {
+    // A copy of this wallet would have the same authorized key, but Octez stores the level only in
+    // the wallet that requests it.
+    let is_stored_here = || client.wallet.highest_requested_level(key.key) >= Some(level);
+    let requested_last_attestation = key.is_latest(level) && is_stored_here();
+    if !requested_last_attestation {
         return host_age_s;
     }
+
+    // The last attestation counts too, because nodes forget hosts' addresses when they restart.
     host_age_s.into_iter().chain(key.attested_s).min()
 }
