@@ -188,6 +188,7 @@ impl Observer {
 
     fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
+        // The clients that this node's shares still trust, although the policy omits them.
         let extra_authorized_keys = self.extra_authorized_keys();
         // Each reported full key becomes a problem, because compromising this one node would expose
         // it. In a cluster without threshold keys, that is the normal state.
@@ -228,6 +229,7 @@ impl Observer {
             threshold_keys,
             full_keys,
             extra_authorized_keys,
+            // The keys for which this node has shares, but none from the newest split.
             keys_with_retired_shares: self.keyring.keys_with_retired_shares(),
             rejections: recent.rejections(),
             signing_latency: recent.signing_latency(),

@@ -33,9 +33,12 @@ impl MemorySigner {
     pub(crate) fn new(secret: SecretKey) -> Result<Self, SignError> {
         let failed = || SignError::new("the key failed its self-test; check this machine's memory");
         let copy = secret.duplicate().map_err(|_invalid| failed())?;
+        // A `SecretKey` boxes its secret, so moving it into an `Arc` leaves it in the locked pages.
         lock_memory(&secret);
         lock_memory(&copy);
 
+        // Two copies of an already corrupted key would agree with each other, so also verify
+        // against the public key, which `sign` doesn't do.
         let signature = secret.sign(SELF_TEST_MESSAGE);
         if signature != copy.sign(SELF_TEST_MESSAGE)
             || secret
@@ -66,8 +69,8 @@ impl Signer for MemorySigner {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
         let public_key = self.public_key().clone();
 
-        // The threads share the grant, so that it stays outstanding for as long as the key is in
-        // use, even if the request is canceled.
+        // Disabling a key waits until its grants are dropped. A signing thread keeps running if the
+        // request is canceled, so each one holds the grant until it has finished with the key.
         let grant = Arc::new(grant);
         let [first, second] = [&self.secret, &self.copy].map(|secret| {
             let secret = Arc::clone(secret);

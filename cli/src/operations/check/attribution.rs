@@ -59,7 +59,8 @@ fn may_sign_without_cluster(instance: &BakerInstance<'_>, key: &RosterKey, age_s
 
 /// Classifies a key's recent signatures by whom they were for. Returns `None` to leave out a key
 /// that says nothing about the baker: one that has been replaced, or one that is silent but isn't
-/// expected to attest. A single key can decide the verdict, so such a key could distort it.
+/// expected to attest. Otherwise, the former could make a broken baker look connected, and the
+/// latter could make a healthy one look overdue.
 pub(super) fn for_wallet(
     client: Option<&WalletClient<'_>>,
     key: &RosterKey,
@@ -87,6 +88,8 @@ pub(super) fn for_wallet(
 /// Returns whether a key is active or pending, as far as we know. The last signature of a replaced
 /// key says nothing about its successor.
 fn is_registered(client: Option<&WalletClient<'_>>, key: &RosterKey) -> bool {
+    // Both lists come from the chain: the first through this host's lookup for the wallet, and the
+    // second through the cluster's chain monitor. An empty list means that we don't know.
     let registered = match (client, &key.delegate) {
         (Some(client), _) if !client.needed_keys.is_empty() => &client.needed_keys,
         (_, Some(delegate)) if !delegate.keys.is_empty() => &delegate.keys,
@@ -102,6 +105,8 @@ pub(super) fn should_attest(client: Option<&WalletClient<'_>>, key: &RosterKey) 
         return false;
     }
 
+    // A pending key has no rights yet. If neither this host nor the chain monitor knows the key's
+    // state, assume that it is active, so that its silence is reported.
     let mut needed = client.into_iter().flat_map(|client| &client.needed_keys);
     match needed.find(|needed| needed.hash == key.key) {
         Some(needed) => needed.pending.is_none(),

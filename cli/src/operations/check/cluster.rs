@@ -321,6 +321,7 @@ fn foreign_attestation(key: PublicKeyHash, level: Level) -> Finding {
 }
 
 fn check_drills(report: &mut Report, status: &Status) {
+    // A drill tests failover, which a single node doesn't have.
     if status.nodes.len() < 2 {
         return;
     }

@@ -29,8 +29,8 @@ const SERVICE_LIMITS: [(&str, u64); 3] = [
 
 /// Returns the node's status if it is running.
 pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Status> {
-    // The progress thread can stay root, because the checks that become the node's user run in a
-    // child process or on their own thread.
+    // `Progress` runs a thread that would remain root if this process became the node's user. That
+    // doesn't happen here: only a child process and the thread for `open_secrets` switch users.
     let _progress = Progress::start("Checking this node");
 
     let is_config_valid = check_config(report, machine);
@@ -49,6 +49,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 
     // Decrypting key files is slow, so prefer to ask the node, which only decrypts changed ones.
     let node_opens_files = if status.is_some() {
+        // Fetching the status has just built the same client, so this isn't expected to fail.
         let node = machine.admin_client().ok()?;
         node.can_open_key_files(&config.keystores).await == Ok(true)
     } else {
@@ -85,7 +86,8 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     status
 }
 
-/// Returns whether the configuration is valid.
+/// Returns whether the configuration is valid, which includes that the data directory and the
+/// rollback guard are on disks that would survive a power failure.
 fn check_config(report: &mut Report, machine: &Machine) -> bool {
     let invalid_config = Task::CheckConfig
         .run::<()>(&machine.config_file)
@@ -245,11 +247,14 @@ fn open_secrets(config: &Config, node_opens_files: bool) -> Result<()> {
         match (keystore, keystore.secret()) {
             // We can't see the service's environment.
             (_, None | Some(PasswordSource::Variable(_))) => {}
+            // The node's answer counts only for a password file. It sees a systemd credential as it
+            // was when the service started, which may not be what the next start provides.
             (KeystoreConfig::File { .. }, Some(PasswordSource::File(_))) if node_opens_files => {}
             (KeystoreConfig::File { dir, .. }, Some(secret)) if dir.exists() => {
                 secret.read()?;
                 Keyring::load(std::slice::from_ref(keystore))?;
             }
+            // There are no key files to decrypt, so check only that the secret is readable.
             (_, Some(secret)) => drop(secret.read()?),
         }
     }

@@ -121,6 +121,7 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
         let dirs: Vec<_> = self
             .clients
             .iter()
+            // A baker can name a directory that doesn't exist yet.
             .filter(|client| client.wallet.dir.is_dir())
             .map(|client| client.wallet.dir.display())
             .collect();

@@ -38,11 +38,13 @@ pub(super) async fn infer(
     predecessor: Option<&Policy>,
     prompt: Prompt,
 ) -> Result<Vec<PublicKey>> {
-    // A threshold key signs only for the bakers that the nodes were told to trust.
+    // A threshold key signs only for the bakers that the nodes were told to trust. One such
+    // key decides for all of `baker.keys`, because they must accept the same authorized key.
     if let Some(key) = baker.keys.iter().find(|key| reports.has_share(key.hash)) {
         return Ok(reports.share_authorized_keys(key.hash).to_vec());
     }
 
+    // An octez-signer's base directory counts as a wallet. Ordinary wallets contribute nothing.
     let mut keys = Vec::new();
     for wallet in Wallet::discover() {
         if belongs_to(&wallet, baker) {
@@ -55,8 +57,9 @@ pub(super) async fn infer(
         .iter()
         .filter_map(|key| key.enrolled.as_ref())
         .collect();
-    // Ask only for the cluster's first baking key. After that, authentication is already on or off,
-    // and turning it on here would lock out the bakers that have no authorized key.
+    // Ask only if no old signer has supplied the answer, and only for the cluster's first baking
+    // key. After that, authentication is already on or off, and turning it on here would lock out
+    // the bakers that have no authorized key.
     if prompt.is_attended() && keys.is_empty() && enrolled.is_empty() {
         keys.extend(ask(baker).await?);
     }

@@ -86,6 +86,8 @@ pub(crate) fn is_incomplete(text: &str) -> bool {
     if has_unclosed(text, '[', ']') || has_unclosed(text, '{', '}') {
         return true;
     }
+    // A closed JSON object is complete even without a secret key, as in a Ledger's wallet. Other
+    // text may be the start of a wrapped key, or the lines that Octez prints before the key.
     !text.contains('}') && scan(text).keys.is_empty()
 }
 
@@ -152,6 +154,8 @@ fn parse_wrapped<'a>(
 
     let mut joined = Zeroizing::new(String::with_capacity(1_024));
     joined.push_str(first);
+    // Unrelated words may follow the key, so try after each fragment. The key's checksum shows when
+    // it is complete.
     for fragment in following.take(FRAGMENTS_MAX) {
         // Growing the buffer would leave a copy of the secret behind.
         if joined.len().saturating_add(fragment.len()) > joined.capacity() {
