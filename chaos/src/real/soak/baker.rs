@@ -10,7 +10,7 @@ use reqwest::RequestBuilder;
 use serde::{Deserialize, Serialize};
 use test_kit::octez_node::MockOctezNode;
 use tezos::{Kind, Level, LevelRound, PublicKey, Round, Signature};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -53,6 +53,7 @@ struct Progress {
 /// The running bakers. Dropping it stops them.
 pub(super) struct Baking {
     progress: watch::Receiver<Progress>,
+    head: Arc<Mutex<u32>>,
     task: JoinSet<()>,
 }
 
@@ -67,6 +68,7 @@ impl Baking {
         };
         let delegate = consensus.public_key.hash();
         chain.facts().baker = Some((delegate, delegate));
+        let head = Arc::new(Mutex::new(chain.facts().level));
 
         // Octez opens a connection for each request.
         let http = node::http_client::builder()
@@ -80,13 +82,26 @@ impl Baking {
             consensus: consensus.public_key.clone(),
             companion: companion.public_key.clone(),
             chain,
+            head: Arc::clone(&head),
             journal: Arc::clone(&context.journal),
             progress: sender,
         };
 
         let mut task = JoinSet::new();
         task.spawn(baker.run());
-        Ok(Self { progress, task })
+        Ok(Self {
+            progress,
+            head,
+            task,
+        })
+    }
+
+    /// Pauses the bakers between two levels. When the guard is dropped, they resume and leave out
+    /// one level, which counts as neither baked nor lost.
+    pub(super) async fn pause_and_skip_level(&self) -> OwnedMutexGuard<u32> {
+        let mut head = Arc::clone(&self.head).lock_owned().await;
+        *head = head.saturating_add(1);
+        head
     }
 
     /// Waits until the next level starts, and returns the number of levels before it.
@@ -128,6 +143,8 @@ struct Baker {
     consensus: PublicKey,
     companion: PublicKey,
     chain: MockOctezNode,
+    /// The latest level. The bakers release this lock only between levels.
+    head: Arc<Mutex<u32>>,
     journal: Arc<Journal>,
     progress: watch::Sender<Progress>,
 }
@@ -137,11 +154,14 @@ impl Baker {
         let mut ticks = interval(LEVEL_TIME);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        let head = self.chain.facts().level;
-        let levels = (head..)
-            .skip(1)
-            .map_while(|level| Some(LevelRound::new(Level::new(level)?, Round::new(0)?)));
-        for (at, node) in levels.zip(NODES.into_iter().cycle()) {
+        for node in NODES.into_iter().cycle() {
+            let mut head = self.head.lock().await;
+            *head = head.saturating_add(1);
+            let Some(level) = Level::new(*head) else {
+                return;
+            };
+            let at = LevelRound::new(level, Round::ZERO);
+
             ticks.tick().await;
             let deadline = Deadline::after(LEVEL_TIME);
             let conflict_time = Deadline::after(CONFLICT_TIME);

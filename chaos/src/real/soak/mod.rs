@@ -18,7 +18,9 @@ use cli::dev::deadline::Deadline;
 use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
+use rules::state::SignatureMode;
 use test_kit::octez_node::{Facts, MockOctezNode};
+use tezos::Kind;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::config::Settings;
@@ -41,8 +43,9 @@ const NAME: &str = "soak";
 const ROUND_TRIP_MS: u64 = 40;
 const OCTEZ_PORT: u16 = 8732;
 
-/// Roughly how long a level's first request is in flight.
-const REQUEST_TIME: Duration = Duration::from_millis(150);
+/// Roughly how long a level's first request is in flight: one round trip to forward it, and one to
+/// commit it.
+const REQUEST_TIME: Duration = Duration::from_millis(2 * ROUND_TRIP_MS);
 
 /// How long the nodes may keep reporting a problem after its cause is gone.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
@@ -154,8 +157,16 @@ async fn start_cluster(
     let listener = network.listen(LOAD_BALANCER, OCTEZ_PORT)?;
     let chain = MockOctezNode::start_on(listener, Facts::new(CHAIN, FIRST_LEVEL));
 
+    // The checker holds a key to one mode for the whole history, and `Auto` covers recorded
+    // signatures too. The switch itself stays out of the history, because an operator command would
+    // excuse every later refusal.
+    let mut declared_keys = context.test_keys();
+    for key in &mut declared_keys {
+        key.signature_mode = SignatureMode::Auto;
+    }
+    context.record_run_start(&declared_keys);
+
     let keys = context.test_keys();
-    context.record_run_start(&keys);
     let world = context.world_mut()?;
     world.init().await?;
     world.start(&NODES)?;
@@ -180,6 +191,7 @@ impl Soak<'_> {
     async fn run(mut self, mut plan: Plan, end: Deadline) -> Result<(), ScenarioError> {
         self.baking.bake_level().await?;
         self.upgrade().await?;
+        self.switch_to_auto_mode().await?;
 
         while !end.has_expired() || !plan.has_completed_round() {
             let (leader, mut followers) = self.wait_for_next_fault().await?;
@@ -200,7 +212,9 @@ impl Soak<'_> {
         self.baking.bake_level().await?;
         self.baking.stop().await;
         self.count_quiet_levels();
-        self.context.record_states(&NODES).await
+        self.context.record_states(&NODES).await?;
+        self.observed.still_records_signatures = self.has_recorded_attestation().await?;
+        Ok(())
     }
 
     /// Upgrades the followers and then the leader, as the manual recommends.
@@ -227,6 +241,31 @@ impl Soak<'_> {
 
         self.observed.version = self.version().await?;
         Ok(())
+    }
+
+    /// Switches the keys to the default mode for new keys, which closes their next level.
+    async fn switch_to_auto_mode(&mut self) -> Result<(), ScenarioError> {
+        screen::note("switching the keys to the auto signature mode");
+        let pause = self.baking.pause_and_skip_level().await;
+        for key in self.context.test_keys() {
+            let hash = key.public_key.hash().to_string();
+            let edit = ["key", "edit", &hash, "--signatures", "auto", "--yes"];
+            self.context.world()?.quorate(LONG_LIVED, &edit).await?;
+        }
+        drop(pause);
+
+        // If the switch costs another level, a slow fault's allowance must not cover it.
+        self.baking.bake_level().await
+    }
+
+    /// Returns whether the signature of either key's latest attestation was recorded.
+    async fn has_recorded_attestation(&self) -> Result<bool, ScenarioError> {
+        let (_, keys) = self.context.world()?.keys(LONG_LIVED).await?;
+        Ok(keys
+            .into_iter()
+            .filter_map(|key| key.enrolled)
+            .flat_map(|enrolled| enrolled.watermarks)
+            .any(|watermark| watermark.kind == Kind::Attestation && watermark.signature.is_some()))
     }
 
     async fn version(&self) -> Result<String, ScenarioError> {

@@ -36,6 +36,8 @@ pub(super) struct Observations {
     /// The levels that belong to no episode.
     pub(super) quiet_levels: Vec<LevelResult>,
     pub(super) refused_conflicts: u64,
+    /// Whether the healed cluster recorded its last signatures, which `auto` avoids for key files.
+    pub(super) still_records_signatures: bool,
     pub(super) samples: Vec<Sample>,
     /// What is wrong with the history.
     pub(super) violations: Vec<String>,
@@ -47,6 +49,9 @@ impl Observations {
         let mut failures = self.violations.clone();
         if self.refused_conflicts == 0 {
             failures.push("No conflicting request was refused".to_owned());
+        }
+        if self.still_records_signatures {
+            failures.push("Signatures were still being recorded in `auto` mode".to_owned());
         }
 
         for (number, episode) in (1_usize..).zip(&self.episodes) {
@@ -162,6 +167,11 @@ mod tests {
     fn a_violation_or_a_run_without_conflicts_fails() {
         assert!(!passes(|run| run.violations.push("I1".to_owned())));
         assert!(!passes(|run| run.refused_conflicts = 0));
+    }
+
+    #[test]
+    fn a_run_that_keeps_recording_signatures_fails() {
+        assert!(!passes(|run| run.still_records_signatures = true));
     }
 
     #[test]
