@@ -69,6 +69,12 @@ pub(super) async fn run(
     let earlier = earlier
         .canonicalize()
         .map_err(ScenarioError::file(earlier))?;
+    if earlier == runner.program {
+        return Err(ScenarioError::step(
+            "--soak-from names the executable under test; pass an earlier release",
+        ));
+    }
+
     let directory = results_dir();
     fs::create_dir_all(&directory).map_err(ScenarioError::file(&directory))?;
     remove_old_results(&directory.join("soak.md"))?;
@@ -192,6 +198,7 @@ impl Soak<'_> {
         self.baking.bake_level().await?;
         self.upgrade().await?;
         self.switch_to_auto_mode().await?;
+        let earlier_refusals = self.baking.refused_conflicts();
 
         while !end.has_expired() || !plan.has_completed_round() {
             let (leader, mut followers) = self.wait_for_next_fault().await?;
@@ -206,6 +213,8 @@ impl Soak<'_> {
 
             let sample = Sample::take(self.context.world()?, self.counted_levels)?;
             self.observed.samples.push(sample);
+            let refusals = self.baking.refused_conflicts();
+            self.observed.refused_conflicts = refusals.saturating_sub(earlier_refusals);
         }
 
         self.context.record_healed(&NODES);
@@ -309,13 +318,12 @@ impl Soak<'_> {
         // The first faults are the upgrades, and versions differ until the last of them.
         let is_upgrading = number < NODES.len();
         let cleared = Instant::now();
-        self.wait_for_recovery(is_upgrading, cleared).await?;
+        let mut problems = self.wait_for_recovery(is_upgrading, cleared).await?;
         let mut recovery = cleared.elapsed();
 
         // Some problems only show once the baker sends another request.
         self.baking.bake_level().await?;
-        let mut problems = self.problems(is_upgrading).await?;
-        if !problems.is_empty() {
+        if problems.is_empty() && !self.problems(is_upgrading).await?.is_empty() {
             problems = self.wait_for_recovery(is_upgrading, cleared).await?;
             recovery = cleared.elapsed();
         }
@@ -377,7 +385,6 @@ impl Soak<'_> {
     fn count_quiet_levels(&mut self) {
         let levels = self.take_levels();
         self.observed.quiet_levels.extend(levels);
-        self.observed.refused_conflicts = self.baking.refused_conflicts();
     }
 
     /// Returns the levels that have ended since the last call.

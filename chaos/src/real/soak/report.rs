@@ -29,16 +29,21 @@ pub(super) fn render(
     elapsed: Duration,
 ) -> String {
     let failures = observed.failures();
-    let verdict = if failures.is_empty() {
+    let has_trends = RESOURCES
+        .iter()
+        .all(|resource| resource.trend(&observed.samples).is_some());
+    let verdict = if !failures.is_empty() {
+        format!("**The soak test failed.**\n\n- {}", failures.join("\n- "))
+    } else if has_trends {
         "**The soak test passed.**".to_owned()
     } else {
-        format!("**The soak test failed.**\n\n- {}", failures.join("\n- "))
+        "**The soak test found no failure, but was too short to check for leaks.**".to_owned()
     };
 
     let summary = format!(
         "`make chaos-long SOAK=yes` generates this section; see [the method](chaos.md#soak-test).\n\
          One cluster was upgraded from {} to {} and ran for {} minutes with seed {seed}.\n\
-         It went through {} faults and refused {} requests to double sign.",
+         It went through {} faults, and refused {} requests to double sign after the upgrade.",
         observed.earlier_version,
         observed.version,
         elapsed.as_secs() / 60,

@@ -35,6 +35,7 @@ pub(super) struct Observations {
     pub(super) episodes: Vec<Episode>,
     /// The levels that belong to no episode.
     pub(super) quiet_levels: Vec<LevelResult>,
+    /// Counted from the switch to `auto` mode, so that the earlier release can't meet the target.
     pub(super) refused_conflicts: u64,
     /// Whether the healed cluster recorded its last signatures, which `auto` avoids for key files.
     pub(super) still_records_signatures: bool,
