@@ -18,8 +18,8 @@ pub(super) const RESOURCES: [Resource; 3] = [
         name: "Anonymous memory (KiB)",
         read: |usage| usage.memory_kib,
         noise: 2 << 10,
-        // A level adds about 12 entries, each of which is in the entry cache and in a memtable.
-        log_per_level: 12,
+        // An empirical 1 KiB for each entry, which is in the entry cache and in a memtable.
+        log_per_level: 9,
         log_max: 32 << 10,
         // Half of the lowest memory limit that `quorate check` accepts.
         ceiling: 128 << 10,
@@ -37,7 +37,7 @@ pub(super) const RESOURCES: [Resource; 3] = [
         read: |usage| usage.disk_kib,
         // The write-ahead log grows in steps of 1 MiB.
         noise: 1_280,
-        log_per_level: 6,
+        log_per_level: 5,
         log_max: 32 << 10,
         // The reserve file, plus the bound that the store's test enforces over a million entries.
         ceiling: (64 + 48) << 10,
