@@ -30,6 +30,8 @@ impl SnapshotFile {
     /// Verifies and syncs the file at `path`, if it exists.
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let published = read(&path)?.and_then(|(meta, _bytes)| meta.last_log_id);
+        // A process that was killed while publishing may have left the rename only in the page
+        // cache. The snapshot must be durable before Raft purges the entries that it covers.
         if path.exists() {
             disk::sync_file(&path)?;
         }

@@ -1,6 +1,10 @@
 //! The replicated state: the enrolled keys with their policies and high watermarks, and the
 //! cluster's nodes.
 //!
+//! The timestamps on keys and watermarks serve the *rate limit*, which bounds how fast a key's
+//! level can rise. Without it, one request for a far-future level would block the key until the
+//! chain got there. See `check_rate` in `apply/limits.rs`.
+//!
 //! The serializable types here are stored with bincode, so their fields and variants must keep
 //! their order.
 //!
@@ -173,7 +177,9 @@ pub enum SignatureMode {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Chains {
-    /// Only the listed chains, up to [`CHAINS_MAX`]. A first level of zero counts as not set.
+    /// Only the listed chains, up to [`CHAINS_MAX`]. Early versions allowed a first level of zero,
+    /// which gives the rate limit no baseline. Such a key can sign on that chain only if it already
+    /// has a watermark there.
     Listed(BTreeMap<ChainId, Level>),
     /// Any chain, until the key has watermarks on [`CHAINS_MAX`] of them. Meant for development.
     Any {
@@ -190,8 +196,9 @@ pub struct HighWatermark {
     pub level_round: LevelRound,
     /// What may be signed at exactly this level and round.
     pub state: WatermarkState,
-    /// The virtual clock of the rate limit on levels, in Unix seconds. It runs ahead of real time
-    /// after a burst of levels, and lags behind while an idle key catches up.
+    /// The time at which the rate limit considers this level reached, in Unix seconds. Each level
+    /// adds at least a second, so it runs ahead of real time after a burst of levels. It lags
+    /// behind while an idle key catches up.
     pub raised_at_s: u64,
 }
 

@@ -19,8 +19,12 @@ const VERBATIM_SETTINGS: [&str; 6] = [
     "uri",
 ];
 
-/// Trims every string under `value` and expands a leading `~`. Returns an error, with its span, for
-/// each string that can't be expanded. Relative paths are looked up in `dir`.
+/// Trims the strings under `value` and expands a leading `~`. Variables are never substituted: a
+/// `$VAR` is an error, as is a `~user` without a home directory. Returns each error with its span.
+/// `dir` is the directory of `node.toml`.
+///
+/// Before deserialization, we can't tell which settings are paths, so anything but a URL is treated
+/// as one. The others benefit too, since `name = "$HOSTNAME"` is the same mistake.
 pub(super) fn normalize_strings(
     value: &mut DeValue<'_>,
     dir: &Path,
@@ -59,15 +63,18 @@ fn children<'a, 'de>(value: &'a mut DeValue<'de>) -> Vec<&'a mut Spanned<DeValue
 }
 
 fn normalize(text: &str, dir: &Path) -> Result<String, String> {
-    // A password or token in a URL can contain `$`, which isn't a shell variable there.
+    // A password or token in a URL can contain `$`, which isn't a shell variable there. The second
+    // test matches a URL without its scheme, `user:password@host:8732`, but not `/mnt/a@b`.
     let is_url = text.contains("://") || (text.contains('@') && !text.contains('/'));
     if is_url {
         return Ok(trim(text).to_owned());
     }
 
+    // `expand_path` also trims, and it is what rejects `$VAR`.
     let expanded = input::expand_path(text);
     let is_unchanged = expanded.as_deref() == Ok(Path::new(text));
-    // Earlier versions took paths literally, so a node's data may be in a directory named `~`.
+    // Earlier versions took paths literally, so a node's data may be in a directory named `~` or
+    // `$HOME`. A path that exists as written is therefore kept, untrimmed and without an error.
     if is_unchanged || dir.join(text).exists() {
         return Ok(text.to_owned());
     }

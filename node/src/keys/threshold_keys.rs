@@ -64,6 +64,8 @@ impl ThresholdKeys {
         shares: impl Iterator<Item = (PathBuf, ShareFile)>,
     ) -> Result<Self, ExitError> {
         let mut records = read(&data_dir.join(FILE))?;
+        // A share on disk proves that its split exists, even if the file doesn't record it yet.
+        // `add` keeps only the newest split, so an old share can't roll the record back.
         for (_, share) in shares {
             let record = records.by_key.entry(share.key()).or_default();
             record.splits.add(share.split);
@@ -91,8 +93,10 @@ impl ThresholdKeys {
         Ok(records)
     }
 
-    /// Repeats the changes between `saved` and `current` on records that were just read from the
-    /// file. If the operator has run `key trust` for a key in the meantime, that decision stands.
+    /// Reapplies the changes that an earlier write failed to save, for example on a full disk.
+    ///
+    /// This is a three-way merge: `saved` is the file as the node last saw it, `current` is the
+    /// node's state in memory, and `self` is the file now, which a command may have edited.
     pub(super) fn merge_unsaved(&mut self, saved: &Self, current: &Self) {
         for (key, unsaved) in &current.by_key {
             if saved.by_key.get(key) == Some(unsaved) {
@@ -100,10 +104,12 @@ impl ThresholdKeys {
             }
 
             let record = self.by_key.entry(*key).or_default();
+            // A retired split must stay retired, so keep the history from both sides.
             let mut splits = record.splits.clone();
             splits.add(unsaved.splits.newest.clone());
             splits.deleted.extend(&unsaved.splits.deleted);
 
+            // If the operator has run `key trust` in the meantime, that decision stands.
             let before = saved.by_key.get(key).cloned().unwrap_or_default();
             if record.has_same_trust(&before) {
                 record.clone_from(unsaved);
@@ -301,6 +307,7 @@ fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
 
 /// Blocks until `path` is locked. Dropping the returned file releases the lock.
 fn lock(path: &Path) -> io::Result<File> {
+    // Locking doesn't need write access, so an existing file only has to be readable.
     let file = File::create_new(path).or_else(|_exists| File::open(path))?;
     file.lock()?;
     Ok(file)

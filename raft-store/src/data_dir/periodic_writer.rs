@@ -58,8 +58,9 @@ impl PeriodicWriter {
 
     /// Raises the guard to what is durable now, and returns whether it has changed.
     fn update_guard(&mut self) -> io::Result<bool> {
-        // The commit position is normally saved with the next append, which may never come. The
-        // guard doesn't depend on this unsynced write, only on the committed entry itself.
+        // The log normally saves its commit position with the next append. Save it here too, so
+        // that an idle node replays all committed entries at its next start. A crash can safely
+        // lose this unsynced write, because the guard only requires the entries themselves.
         self.log.write_committed()?;
         Ok(self.guard.update(&self.log.durable()))
     }

@@ -237,6 +237,8 @@ fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<F
 
 fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
     let file = backup.dir.join("secret_keys");
+    // The backup's parent is the wallet. Its owner could replace the file with a symlink, so
+    // `shred` must run as that user rather than as root.
     let shred = ShellCommand::for_user(
         owner(backup.dir.parent()?)?,
         ["shred", "-u", &file.to_string_lossy()],
@@ -247,6 +249,8 @@ fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
         backup.dir.display()
     );
     Some(
+        // This is only a hint, and doesn't fail the check: no baker signs from the backup, which
+        // `quorate connect` itself made.
         Finding::new(LocalCode::SecretInBackup, Severity::Nothing, diagnosis).with_command(
             "Copy it to offline storage first, because the nodes may have the only other copy. \
              Then delete it",

@@ -45,7 +45,8 @@ pub(crate) async fn apply(
         })
         .await?;
 
-    // The prompt may have been open for longer than the observation period, so plan again.
+    // The chain kept advancing while the prompt was open, possibly past the whole observation
+    // period, so recompute the first levels from its new head. The notices aren't repeated.
     if !prompt.assumes_yes() {
         adjust_first_levels(config, &node, &reports, &mut wanted).await?;
     }
@@ -129,7 +130,8 @@ async fn adjust_first_levels(
         let key = declared.enrollment.public_key.hash();
         let chains = &mut declared.enrollment.policy.chains;
         notices.extend(match reports.enrolled(key) {
-            // The file can't account for what another signer has signed since it was written.
+            // A new key has no watermarks, so only its first level keeps it from signing levels
+            // that a previous signer has signed since the keys file was written.
             None => period.raise_to_head(key, chains),
             Some(enrolled) if declared.enabled && !enrolled.enabled => {
                 Some(period.begin(key, enrolled, chains)?)

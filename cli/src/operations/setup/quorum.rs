@@ -76,7 +76,8 @@ pub(super) async fn rule_out_other_causes(
     let has_new_address = outcome?;
     let status = machine.status().await?;
 
-    // Someone who is in the middle of renumbering the nodes hasn't lost them.
+    // If the operator is still changing the nodes' addresses, the peers aren't lost, so don't go on
+    // to a recovery. This node's own move isn't enough to overrule an explicit request for one.
     let is_renumbering = has_new_address || (moved_in_this_run && goal == Goal::Setup);
     if lacks_quorum(&status) && is_renumbering {
         return Err(ExitError::failed(
@@ -113,7 +114,8 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
         let question = format!("Current address of {}", peer.name);
         let current = peer.address.without_default_port().to_owned();
         let probe = async |typed: &str| probe(typed, peer, status).await;
-        // `ask` suggests `--yes` only if there is no terminal, which the caller has ruled out.
+        // `ask` takes the option to suggest when there is no terminal. We only get here with one,
+        // so `--yes` is never shown.
         let ProbedAddress {
             address,
             is_running,
@@ -163,6 +165,8 @@ async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<Probed
     // error.
     let found = with_progress("Looking for the node", fetch_fingerprint(&address)).await;
     let is_running = found == Some(peer.fingerprint);
+    // Accept the recorded address even if another node responds there, so that pressing Enter
+    // always skips a peer.
     if is_running || found.is_none() || address == peer.address {
         return Ok(ProbedAddress {
             address,
