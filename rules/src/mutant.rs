@@ -129,7 +129,7 @@ mutants! {
     OperationWithShare = "operation signed with a share",
     /// Time out Raft messages after one heartbeat interval.
     RaftImpatient = "raft gives up after one heartbeat",
-    /// Let a new leader run a full binary search for the end of a lagging follower's log.
+    /// Let a new leader run a full binary search for the end of a follower's log.
     SearchNotEnded = "search of the log not ended",
     /// Search the whole log of a node that took no part in the election.
     SearchEndedOnlyForVoters = "search of the log ended only for voters",

@@ -4,6 +4,7 @@
 //! on it to implement openraft's network interface for one peer.
 
 mod clients;
+mod log_search;
 mod network;
 mod pipeline;
 mod raft_client;

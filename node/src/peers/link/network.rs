@@ -1,6 +1,7 @@
 //! Implements openraft's network traits on top of the peer transport.
 
 use std::io;
+use std::sync::Arc;
 
 use futures_util::stream::{Stream, StreamExt as _};
 use openraft::alias::SnapshotOf;
@@ -42,6 +43,7 @@ impl RaftNetworkFactory<Types> for LinkFactory {
                 clients: clients.clone(),
                 target,
                 member: member.clone(),
+                search: Arc::default(),
             },
             log: log.clone(),
         }

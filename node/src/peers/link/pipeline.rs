@@ -7,7 +7,8 @@
 //!
 //! **Invariant:** every acknowledgment that openraft receives is the peer's own response to a
 //! message that was sent after openraft requested it. Nothing here can therefore commit an entry or
-//! confirm a leader by mistake.
+//! confirm a leader by mistake. The only synthetic response is a conflict that shortens the
+//! [search for the end of the peer's log](super::log_search).
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -118,6 +119,13 @@ impl Pipeline {
             }
 
             let request = self.requests.next().await?;
+            if let Some(conflict) = self.client.skip_search_step(&request) {
+                return Some(Outcome {
+                    result: Ok(Err(conflict)),
+                    is_complete: false,
+                });
+            }
+
             let request = self.delay_if_empty(request).await;
             self.start(request);
         }

@@ -6,17 +6,20 @@
 
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use parking_lot::Mutex;
 use raft_store::codec::{self, AppendResponse, Request, Response};
-use raft_store::types::{LogId, Types, Vote};
+use raft_store::types::{LogId, Types};
 use rules::NodeId;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 
 use super::clients::Clients;
+use super::log_search::{LogSearch, SearchStep, common_prefix, hint_at};
 use crate::peers::peer_table::PeerState;
 use crate::peers::transport::RequestKind;
 
@@ -25,6 +28,7 @@ pub(super) struct RaftClient {
     pub(super) clients: Clients,
     pub(super) target: NodeId,
     pub(super) member: Member,
+    pub(super) search: Arc<Mutex<LogSearch>>,
 }
 
 impl RaftClient {
@@ -75,7 +79,9 @@ impl RaftClient {
             }
             AppendResponse::Conflict => {
                 let log_id = previous.ok_or_else(|| self.unexpected_response())?;
-                let hint = self.conflict_hint(vote);
+                let hint = self
+                    .read_peer(|peer| common_prefix(peer, vote))
+                    .map(hint_at);
                 return Ok(Err(AppendError::Conflict { log_id, hint }));
             }
             AppendResponse::HigherVote(higher) => return Ok(Err(AppendError::HigherVote(higher))),
@@ -87,19 +93,19 @@ impl RaftClient {
         Ok(Ok(acked))
     }
 
-    /// Tells openraft where to resume after a conflict. Without a hint, it would bisect the log at
-    /// the cost of one round trip per step. Our wire format carries no hints, so we derive one from
-    /// what the peer has told us earlier.
-    ///
-    /// Openraft takes the hint for the end of the peer's log, although it is only a lower bound. At
-    /// worst, the peer then receives entries or a snapshot that it already has.
-    fn conflict_hint(&self, vote: Vote) -> Option<ConflictHint<Types>> {
-        if mutant::active(Mutant::SearchNotEnded) {
-            return None;
-        }
-
-        let common = self.read_peer(|peer| common_prefix(peer, vote))?;
-        Some(ConflictHint::new(vec![common]))
+    /// Returns a synthetic conflict if `request` is a needless step in the search for the end of the
+    /// peer's log.
+    pub(super) fn skip_search_step(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Option<AppendError<Types>> {
+        let step = SearchStep {
+            acked: self.read_peer(|peer| peer.acked_under_vote(request.vote))?,
+            previous: request.prev_log_id?,
+            last: last_log_id(request)?,
+        };
+        let common = self.read_peer(|peer| common_prefix(peer, request.vote))?;
+        self.search.lock().skip(step, common)
     }
 
     pub(super) async fn call(
@@ -156,24 +162,4 @@ pub(super) fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId
         Some(entry) => Some(entry.log_id),
         None => request.prev_log_id,
     }
-}
-
-/// Returns the last entry of an earlier term that a peer is expected to share with the leader that
-/// has this vote.
-///
-/// A wrong guess is safe: the peer checks the preceding entry of each request anyway.
-fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
-    let at_vote = peer.log_end_at_vote(vote);
-
-    // A peer that didn't vote, or whose log has diverged, still has every entry that it reports as
-    // committed and stored.
-    if let Some(hello) = peer.trusted_hello()
-        && let Some(committed) = hello.committed
-        && Some(committed) <= hello.durable
-        && committed.leader_id.term < vote.leader_id.term
-        && !mutant::active(Mutant::SearchEndedOnlyForVoters)
-    {
-        return at_vote.max(Some(committed));
-    }
-    at_vote
 }
