@@ -36,11 +36,15 @@ impl LogSearch {
     /// a real conflict to carry the hint.
     ///
     /// **Invariant:** the conflict lies beyond the request. Openraft would take one within the
-    /// request as evidence that the peer accepts this leader.
+    /// request, or any conflict for a heartbeat, as evidence that the peer accepts this leader.
     pub(super) fn skip(&mut self, step: SearchStep, common: LogId) -> Option<AppendError<Types>> {
         // Ordinary replication continues from the acknowledged entry, whereas a search jumps ahead.
-        let is_searching = step.previous > step.acked;
-        if !is_searching || step.last >= common {
+        // A search step also has entries, so this never answers a heartbeat.
+        let is_searching = step.acked < step.previous && step.previous < step.last;
+        // Log IDs are ordered by term first. If this leader has been deposed, `common` may be
+        // missing from its log, and have a later term despite a lower index.
+        let ends_too_early = step.last < common && step.last.index < common.index;
+        if !is_searching || !ends_too_early {
             return None;
         }
 
@@ -90,7 +94,7 @@ pub(super) fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::impls::leader_id_std::CommittedLeaderId;
+    use openraft::vote::leader_id_std::CommittedLeaderId;
 
     use super::*;
 
@@ -120,6 +124,21 @@ mod tests {
             LogSearch::default().skip(step(600, 750), id(851)),
             Some(expected)
         );
+    }
+
+    #[test]
+    fn an_entry_from_a_diverged_log_causes_no_conflict_below_the_acknowledged_one() {
+        let diverged = LogId::new(CommittedLeaderId { term: 2 }, 50);
+        assert_eq!(LogSearch::default().skip(step(600, 750), diverged), None);
+    }
+
+    #[test]
+    fn a_heartbeat_is_never_skipped() {
+        let heartbeat = SearchStep {
+            last: id(750),
+            ..step(600, 750)
+        };
+        assert_eq!(LogSearch::default().skip(heartbeat, id(5_000)), None);
     }
 
     #[test]
