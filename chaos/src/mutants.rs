@@ -253,6 +253,8 @@ const fn first_seed(mutant: Mutant) -> u64 {
             crate::sim::theme::KEYSTORE_CHANGES
         }
         Mutant::NoCommitDelay | Mutant::RetryStartsOver => 15,
+        // Only one random schedule in twenty exposes this, so start at one that is known to.
+        Mutant::LaterLevelIgnored => 53,
         _ => 1,
     }
 }
