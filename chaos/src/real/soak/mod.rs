@@ -370,12 +370,12 @@ impl Soak<'_> {
         let mut problems = BTreeSet::new();
         for machine in NODES {
             let status = self.context.world_mut()?.first_status(machine).await?;
-            if status.may_fail != Some(1) {
+            if status.fault_tolerance != Some(1) {
                 problems.insert(format!("machine {machine} reports no fault tolerance"));
             }
             for problem in status.problems() {
                 if !verdict::is_expected(problem.code, is_upgrading) {
-                    problems.insert(format!("{} (`{}`)", problem.what, problem.code.name()));
+                    problems.insert(format!("{} (`{}`)", problem.diagnosis, problem.code.name()));
                 }
             }
         }
