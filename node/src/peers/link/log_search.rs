@@ -106,7 +106,7 @@ mod tests {
         SearchStep {
             acked: id(acked),
             previous: id(previous),
-            last: id(previous + 100),
+            last: id(previous.saturating_add(100)),
         }
     }
 
