@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A module can import only the modules listed after it.
-const ORDER: [&str; 20] = [
+const ORDER: [&str; 21] = [
     "run",
     "admin",
     "ops",
@@ -23,6 +23,7 @@ const ORDER: [&str; 20] = [
     "config",
     "octez_node",
     "input",
+    "log_limiter",
     "exit",
     "admission",
     "http_client",
