@@ -54,6 +54,9 @@ impl Cluster {
         let members = self.members().await?;
         try_join_all(self.nodes.iter().map(|node| node.bootstrap(&members))).await?;
 
+        // A restarted cluster takes a few seconds to elect a leader. Until then, a node's list of
+        // keys can be stale, and we would try to enroll a key for the second time.
+        self.wait_until_ready().await?;
         self.enroll().await?;
         self.wait_until_ready().await
     }
