@@ -196,6 +196,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn advice_that_can_turn_authentication_on_has_a_warning() {
+        let protected = full_key(&new_key());
+        let mut open = full_key(&new_key());
+        open.authorized_keys.clear();
+
+        for own in [Some(new_key()), None] {
+            let warns = |keys: &[&RosterKey]| {
+                let finding = finding_for(own.as_ref(), keys);
+                let advice = finding["next"].as_str().unwrap();
+                advice.contains("turns request authentication on")
+            };
+            assert!(warns(&[&open]));
+            assert!(warns(&[]));
+            assert_eq!(warns(&[&protected]), own.is_none());
+        }
+    }
+
     /// Checks a wallet in which `quorate connect --request-key` has created `own`.
     fn finding_for(own: Option<&PublicKey>, keys: &[&RosterKey]) -> Value {
         let dir = tempfile::tempdir().unwrap();
