@@ -21,6 +21,10 @@ const THRESHOLD_KEY_ADVICE: &str = "A threshold key must have only one baker, so
      baker permanently. Then follow \"Rotate the authorized key\" in shared-key.md, which starts \
      with `quorate key trust` on every node, and check again.";
 
+const FIRST_KEY_WARNING: &str = "Adding a key's first authorized key turns request authentication \
+     on, so bakers without it will be refused. If other bakers use that key, add their \
+     authorized keys in the same command.";
+
 /// `keys` are the cluster's keys that the wallet requests at `url`, as far as they are known.
 pub(super) async fn check(
     report: &mut Report,
@@ -100,7 +104,7 @@ fn no_authorized_key(wallet: &Wallet, keys: &[&RosterKey]) -> Finding {
         return finding.with_fix(format!("{create}\n{THRESHOLD_KEY_ADVICE}"));
     }
     finding.with_command(
-        format!("{create}\nThen run this on a node for each key"),
+        format!("{create}\n{FIRST_KEY_WARNING}\nThen run this on a node for each key"),
         "quorate key edit KEY --add-authorized-key PUBLIC_KEY",
     )
 }
@@ -127,6 +131,9 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
         "If this host replaces another baker, stop that baker first, and revoke its key with \
          `--remove-authorized-key`.",
     ];
+    if keys.is_empty() || keys.iter().any(|key| key.authorized_keys.is_empty()) {
+        steps.push(FIRST_KEY_WARNING);
+    }
     if keys.is_empty() {
         steps.push("Run this on a node for each key");
         let edit = format!("quorate key edit KEY --add-authorized-key {public_key}");
