@@ -115,4 +115,6 @@ fn one_export_does_not_hide_a_second_table() {
     let text = gathered.lines.join("\n");
     assert!(text.contains("--table-name primary"), "{text}");
     assert!(text.contains("--table-name standby"), "{text}");
+    assert!(text.contains("> watermarks-primary.json"), "{text}");
+    assert!(text.contains("> watermarks-standby.json"), "{text}");
 }
