@@ -87,8 +87,21 @@ fn export_command(config: &Map<String, Value>) -> String {
         None => String::new(),
     };
 
+    // Name the file after the table, so that one export doesn't overwrite another.
+    let mut stem = "watermarks".to_owned();
+    for name in ["ddb_table", "aws_region"] {
+        if let Some(value) = config.get(name).and_then(Value::as_str) {
+            stem.push('-');
+            stem.extend(
+                value
+                    .chars()
+                    .filter(|c| c.is_ascii_alphanumeric() || "_-.".contains(*c)),
+            );
+        }
+    }
+
     format!(
         "aws dynamodb scan --table-name {table}{region} --consistent-read --output json \
-         > watermarks.json"
+         > {stem}.json"
     )
 }

@@ -158,8 +158,8 @@ impl Collected {
             Content::Table { export } => {
                 self.export_instructions.push(format!(
                     "{name}: the high watermarks are in a DynamoDB table; stop that signer, run \
-                     `{export}`, and add `--watermarks dynamodb:watermarks.json`. Use a separate \
-                     file for each table"
+                     `{export}`, and pass that file with `--watermarks dynamodb:FILE`. Use a \
+                     separate file for each table"
                 ));
                 // An export doesn't name its table, and can span several files, so only the
                 // operator can tell whether every table is covered.
