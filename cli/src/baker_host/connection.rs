@@ -219,3 +219,20 @@ fn read(path: &Path) -> Result<Option<String>> {
         Err(error) => Err(ExitError::io(disk::with_path_context(path, error))),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_in_a_future_format_advises_reinstalling() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("connection.json");
+        for (text, is_newer) in [(r#"{"format":99}"#, true), (r#"{"format":0}"#, false)] {
+            disk::write_atomically(&path, &[text.as_bytes()]).unwrap();
+            let message = read_record(&path).unwrap_err().message;
+            assert_eq!(message.contains("Reinstall"), is_newer, "{message}");
+            assert_eq!(message.contains("move this file"), !is_newer, "{message}");
+        }
+    }
+}

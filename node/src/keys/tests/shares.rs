@@ -276,3 +276,25 @@ fn storing_a_new_share_keeps_the_older_ones() {
     assert_eq!(order(), [0]);
     assert_eq!(keyring.held_shares(&key).unwrap().shares.len(), 1);
 }
+
+#[test]
+fn records_in_a_future_format_advise_reinstalling() {
+    let keys = TestKeys::new();
+    let file = keys.key_dir().join(threshold_keys::FILE);
+    for (text, is_newer) in [(r#"{"format":99}"#, true), (r#"{"format":0}"#, false)] {
+        keys.write(&file, text, 0o600);
+        let error = ThresholdKeys::load_from_data_dir(&keys.key_dir()).unwrap_err();
+        assert_eq!(error.message.contains("reinstall"), is_newer, "{error}");
+    }
+}
+
+#[test]
+fn a_share_in_a_future_format_advises_reinstalling() {
+    let keys = TestKeys::new();
+    let file = keys.key_dir().join("future.share");
+    for (text, is_newer) in [(r#"{"format":99}"#, true), (r#"{"format":0}"#, false)] {
+        keys.write(&file, text, 0o600);
+        let error = crate::keys::share_file::read_all(&keys.key_dir()).unwrap_err();
+        assert_eq!(error.message.contains("reinstall"), is_newer, "{error}");
+    }
+}
