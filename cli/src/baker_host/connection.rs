@@ -18,7 +18,7 @@ use raft_store::disk;
 use super::choice::ClusterProfile;
 use super::frontend::Frontend;
 use super::haproxy_config::HaproxyConfig;
-use super::record::{ConnectionRecord, Node};
+use super::record::{ConnectionRecord, FORMAT, Node};
 use super::services;
 use super::slot::{ConnectionSlot, directory, write};
 use crate::Result;
@@ -202,10 +202,14 @@ fn read_record(path: &Path) -> Result<Option<ConnectionRecord>> {
     };
 
     ConnectionRecord::decode(&text).map(Some).map_err(|reason| {
+        let advice = if node::input::has_newer_format(text.as_bytes(), FORMAT) {
+            "Reinstall the newer version that this host last ran, and keep this file"
+        } else {
+            "To start over, move this file away and run `quorate connect ADDRESS`"
+        };
         let message = format!(
             "{} {reason}.\n\
-             The load balancer keeps its current nodes. To start over, move this file away and \
-             run `quorate connect ADDRESS`",
+             The load balancer keeps its current nodes. {advice}",
             path.display()
         );
         ExitError::new(Exit::Damaged, message)

@@ -13,7 +13,7 @@ use tezos::{ChainId, PublicKeyHash};
 use crate::local::systemd::Unit;
 
 /// Any change to the stored fields needs a new number and a new golden file.
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]

@@ -66,6 +66,16 @@ pub fn read_bytes(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u
     Ok(bytes)
 }
 
+/// Returns whether the `format` field of a JSON file is greater than `supported`.
+pub fn has_newer_format(json: &[u8], supported: u32) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Header {
+        format: u32,
+    }
+
+    serde_json::from_slice::<Header>(json).is_ok_and(|header| header.format > supported)
+}
+
 /// Decodes UTF-8 or UTF-16 text.
 pub fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
     let bytes = to_utf8(bytes)?;

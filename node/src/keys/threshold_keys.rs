@@ -28,6 +28,7 @@ use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 use super::share_file::{self, ShareFile};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
+use crate::input;
 
 /// The file's name within the data directory.
 pub const FILE: &str = "shared-keys.json";
@@ -296,10 +297,17 @@ fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
         return Ok(ThresholdKeys { by_key: json.keys });
     }
 
+    // A corrupt format number looks like a newer one.
+    let problem = if input::has_newer_format(&bytes, FORMAT) {
+        "has a newer format; reinstall the newer version of Quorate, and keep the file. If this \
+         node never ran a newer version, the file is damaged"
+    } else {
+        "is damaged"
+    };
+
     // Not `Exit::Damaged`, which would advise the operator to replace the whole node.
     let message = format!(
-        "{} is damaged or was written by a later version; move it aside, then run `quorate key \
-         trust` for each threshold key",
+        "{} {problem}: move it aside, then run `quorate key trust` for each threshold key",
         path.display()
     );
     Err(ExitError::new(Exit::Config, message))
