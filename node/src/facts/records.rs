@@ -4,8 +4,11 @@
 //! another signer has used a key, and *tallies*, which count each key's signatures and misses.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 
 use rules::NodeId;
+use serde::Serialize;
 use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
@@ -83,11 +86,22 @@ impl Observer {
         self.cluster
             .update_hello_extensions(|extensions| extensions.witness = Some(report));
 
-        if findings != *stored {
-            if let Err(error) = store(&self.config.data_dir.join(FILE), &findings) {
-                tracing::warn!(%error, "cannot save the evidence of other signers");
-            }
-            *stored = findings;
+        let path = self.config.data_dir.join(FILE);
+        if let Err(error) = save_if_changed(&path, findings, stored) {
+            tracing::warn!(%error, "cannot save the evidence of other signers");
         }
     }
+}
+
+fn save_if_changed<T: PartialEq + Serialize>(
+    path: &Path,
+    current: T,
+    stored: &mut T,
+) -> io::Result<()> {
+    if current == *stored {
+        return Ok(());
+    }
+
+    *stored = current;
+    store(path, &*stored)
 }
