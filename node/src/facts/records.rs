@@ -105,3 +105,21 @@ fn save_if_changed<T: PartialEq + Serialize>(
     *stored = current;
     store(path, &*stored)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_save_is_retried() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("missing");
+        let path = data_dir.join(FILE);
+        let mut stored = 0_u32;
+        save_if_changed(&path, 1, &mut stored).unwrap_err();
+
+        std::fs::create_dir_all(&data_dir).unwrap();
+        save_if_changed(&path, 1, &mut stored).unwrap();
+        assert_eq!(crate::facts::load::<u32>(&path), Some(1));
+    }
+}
