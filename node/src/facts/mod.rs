@@ -37,6 +37,7 @@ pub use self::roster::{Roster, RosterKey, RosterNode};
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
 use crate::keys::Keyring;
+use crate::log_limiter::LogLimiter;
 use crate::metrics::{Faults, Metrics};
 use crate::peers::diagnosis::unreachable_reason;
 use crate::peers::peer_table::PeerState;
@@ -78,13 +79,14 @@ impl Observer {
     pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
         // The chain monitor's saved proofs that another signer has used one of our keys.
         let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
+        let failure_log = LogLimiter::per_minute(1);
         // A status message carries one batch of records, and this counter rotates through them.
         for batch_number in 0.. {
             let view = self.cluster.view().borrow().clone();
             // Peers' diagnostics say how each threshold key is split. Store the newest splits.
             self.sync_threshold_keys(&view);
             self.publish_diagnostics(&view);
-            self.exchange_witness_records(&view, &mut findings, batch_number);
+            self.exchange_witness_records(&view, &mut findings, batch_number, &failure_log);
             self.cluster
                 .ticker()
                 .next(self.config.times.hello_interval)

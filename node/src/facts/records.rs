@@ -15,6 +15,7 @@ use tezos::PublicKeyHash;
 use super::{Observer, store};
 use crate::cluster::View;
 use crate::hello::{WitnessRecords, WitnessReport, rotating_batch};
+use crate::log_limiter::LogLimiter;
 
 /// Stores the proofs of other signers, so that a restart doesn't resolve their alert.
 pub(super) const FILE: &str = "other-signers.json";
@@ -47,13 +48,13 @@ impl Observer {
     }
 
     /// Merges the peers' records into ours and publishes the next batch. `stored` holds the
-    /// findings that we last loaded or tried to save, so a failed save is repeated only when they
-    /// change.
+    /// findings that we last loaded or saved, so a failed save is retried in the next round.
     pub(super) fn exchange_witness_records(
         &self,
         view: &View,
         stored: &mut BTreeMap<PublicKeyHash, OtherSignerProof>,
         round: usize,
+        failure_log: &LogLimiter,
     ) {
         let Some((replica, own_id)) = self.cluster.replica().zip(view.own_id) else {
             return;
@@ -87,7 +88,9 @@ impl Observer {
             .update_hello_extensions(|extensions| extensions.witness = Some(report));
 
         let path = self.config.data_dir.join(FILE);
-        if let Err(error) = save_if_changed(&path, findings, stored) {
+        if let Err(error) = save_if_changed(&path, findings, stored)
+            && failure_log.try_acquire()
+        {
             tracing::warn!(%error, "cannot save the evidence of other signers");
         }
     }
@@ -102,8 +105,9 @@ fn save_if_changed<T: PartialEq + Serialize>(
         return Ok(());
     }
 
+    store(path, &current)?;
     *stored = current;
-    store(path, &*stored)
+    Ok(())
 }
 
 #[cfg(test)]
