@@ -294,7 +294,7 @@ fn a_share_in_a_future_format_advises_reinstalling() {
     let file = keys.key_dir().join("future.share");
     for (text, is_newer) in [(r#"{"format":99}"#, true), (r#"{"format":0}"#, false)] {
         keys.write(&file, text, 0o600);
-        let error = crate::keys::share_file::read_all(&keys.key_dir()).unwrap_err();
+        let error = share_file::read_all(&keys.key_dir()).unwrap_err();
         assert_eq!(error.message.contains("reinstall"), is_newer, "{error}");
     }
 }
