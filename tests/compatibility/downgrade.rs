@@ -63,6 +63,7 @@ async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
 async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
     let earlier = release_build(RELEASE_0_7_0);
     let mut world = cluster_of(&earlier).await;
+    restart(&mut world, 2, Path::new(quorate())).await;
     restart(&mut world, 1, Path::new(quorate())).await;
     world.kill(1);
 
@@ -74,6 +75,8 @@ async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
         stored_files(&data_dir) == before,
         "the refusal changed the data directory"
     );
+
+    wait_for_page(&world, 2, "/", "reinstall the newer version").await;
 
     // The runbook's fix: start the newer version, and stop it cleanly.
     world.cluster.node(1).unwrap().program = quorate().into();

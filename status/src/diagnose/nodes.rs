@@ -4,7 +4,6 @@
 //! still connecting or checking a new key. A `draining` node is shutting down, and a `votes_only`
 //! node has no keystore.
 
-use rules::command::AUTO_MODE_FORMAT;
 use rules::state::NodeStatus;
 use tezos::sanitize::shell_quote;
 
@@ -342,7 +341,7 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
              on {name}:"
         )),
         None => {
-            let fix = no_response_fix(facts, node);
+            let fix = no_response_fix(node);
             node_problem(node, Code::NodeSilent, severity, "is unreachable")
                 .with_command(fix, invite)
         }
@@ -350,30 +349,28 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
 }
 
 /// Returns the advice for a node whose address gives no response. The invite command follows it.
-fn no_response_fix(facts: &Facts, node: &NodeReport) -> String {
+fn no_response_fix(node: &NodeReport) -> String {
     let mut fix = String::new();
     if let Some(error) = &node.error {
         let cause = error.split(" (os error").next().unwrap_or(error);
         fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
     }
     fix.push_str("Start its machine, and run `quorate check` there. ");
-    if may_be_downgraded(facts, node) {
+    if may_be_downgraded(node) {
         fix.push_str("If you downgraded it, reinstall the newer version instead of replacing it. ");
     }
     fix.push_str("If it is permanently lost, replace it by running this on a healthy node");
     fix
 }
 
-/// Returns whether the node's machine is up, and version 0.7.0 would be unable to start there.
+/// Returns whether the node's machine is up, but its process isn't running.
 ///
-/// Such a node exits before it can report its version, and its own `quorate check` wrongly advises
-/// replacing it.
-fn may_be_downgraded(facts: &Facts, node: &NodeReport) -> bool {
-    let is_port_closed = node
-        .error
+/// Version 0.7.0 can't start from a newer log format or after a newer version has crashed. It exits
+/// before it can report its version, and its own `quorate check` wrongly advises replacing the node.
+fn may_be_downgraded(node: &NodeReport) -> bool {
+    node.error
         .as_ref()
-        .is_some_and(|error| error.contains("Connection refused"));
-    is_port_closed && facts.log_format >= Some(AUTO_MODE_FORMAT)
+        .is_some_and(|error| error.contains("Connection refused"))
 }
 
 /// Returns the fix for a node that was added to the cluster but knows none of its members.
