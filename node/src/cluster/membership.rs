@@ -223,6 +223,14 @@ fn check_ready(
             continue;
         }
 
+        // Check this first, because it explains why the node isn't catching up.
+        let hello = view.peers.get(id).and_then(|peer| peer.trusted_hello());
+        if hello.is_some_and(|hello| !hello.formats.contains(&format)) {
+            return Err(format!(
+                "node {id} cannot read log format {format}; upgrade it"
+            ));
+        }
+
         // A voter that hasn't stored the latest membership rejects connections from the new nodes.
         // If one more node failed, the rest would be unable to talk to each other.
         let acked = metrics
@@ -238,7 +246,6 @@ fn check_ready(
             return Err(format!("node {id} is still copying the log"));
         }
 
-        let hello = view.peers.get(id).and_then(|peer| peer.trusted_hello());
         let state = raft_node.replica.state();
         let same_state =
             hello.and_then(|hello| state.hash_at(hello.applied?)?.matches(hello.state?));
@@ -247,8 +254,10 @@ fn check_ready(
                 "the state of node {id} has diverged from the leader's"
             ));
         }
-        if !hello.is_some_and(|hello| hello.formats.contains(&format)) {
-            return Err(format!("node {id} cannot read log format {format}"));
+        if hello.is_none() {
+            return Err(format!(
+                "node {id} has not reported its status, or is not trusted"
+            ));
         }
     }
 

@@ -183,6 +183,7 @@ fn root_cause(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Pr
     }
 
     address_changed(node, severity)
+        .or_else(|| outdated_version(facts, node, severity))
         .or_else(|| not_replicating(facts, node, severity))
         .or_else(|| missing_keys(facts, node, severity))
 }
@@ -214,6 +215,26 @@ fn address_changed(node: &NodeReport, severity: Severity) -> Option<Problem> {
         Problem::new(Code::NewAddress, severity, diagnosis)
             .with_command(format!("On {name}, run"), "quorate setup"),
     )
+}
+
+/// Applies to joining nodes too, because such a node would wait forever to become a voter.
+fn outdated_version(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
+    let active_format = facts.log_format?;
+    let newest_readable = *node.formats.iter().max()?;
+    if newest_readable >= active_format {
+        return None;
+    }
+
+    Some(needs_upgrade(node, severity))
+}
+
+fn needs_upgrade(node: &NodeReport, severity: Severity) -> Problem {
+    let state = "is behind, and runs an older version that may be unable to read the log";
+    let fix = format!(
+        "{KEEP_RUNNING} Upgrade {} to the version that they run.",
+        node.name
+    );
+    node_problem(node, Code::NodeBehind, severity, state).with_fix(fix)
 }
 
 fn not_replicating(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
@@ -261,9 +282,7 @@ fn fallen_behind(facts: &Facts, node: &NodeReport, severity: Severity) -> Proble
         .reachable_voters()
         .any(|other| other.formats.iter().max() > node.formats.iter().max());
     if is_outdated {
-        let state = "is behind, and runs an older version that may be unable to read the log";
-        let fix = format!("{KEEP_RUNNING} Upgrade {name} to the version that they run.");
-        return node_problem(node, Code::NodeBehind, severity, state).with_fix(fix);
+        return needs_upgrade(node, severity);
     }
 
     let state = "is reachable, but has fallen behind the leader";
