@@ -124,14 +124,18 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
 async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let hash = world.key(Curve::Ed25519).hash().to_string();
+    world.quorate(3, &["key", "disable", &hash, "--yes"]).await;
     shut_down(&mut world, 3).await;
     world
         .quorate(1, &["key", "edit", &hash, "--signatures", "auto", "--yes"])
         .await;
+    world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
 
     world.cluster.node(3).unwrap().program = release_build("9c812f83");
     world.start(3);
     wait_for_page(&world, 1, "/", "may be unable to read the log").await;
+    // Node 3 will never report on the key that was enabled in its absence.
+    wait_for_page(&world, 1, "/", "Fault tolerance: 0 nodes").await;
 }
 
 #[tokio::test]

@@ -129,6 +129,10 @@ impl Observer {
             .iter()
             .map(|(id, member)| self.node_report(&view, *id, member))
             .collect();
+        // A stuck node never hears of a new key, so its report isn't worth waiting for.
+        let is_any_stuck = nodes
+            .iter()
+            .any(|node| node.is_responsive() && node.facts.stuck.is_some());
         let cannot_fence = is_fencing_impossible(&enrolled, &threshold_keys, &nodes);
         let old_nodes = self.old_nodes(cannot_fence);
 
@@ -153,7 +157,7 @@ impl Observer {
             },
             removal: self.cluster.removal_report(),
             address_changed: self.has_address_changed(&view),
-            settling: is_connecting || is_checking_keys,
+            settling: is_connecting || (is_checking_keys && !is_any_stuck),
             bootstrap_on: self.members_awaiting_bootstrap(&view),
             unmonitored_reason: self.unmonitored_reason(&view),
             is_connecting,
