@@ -332,7 +332,7 @@ fn final_error(log: &str) -> LoggedError {
 
     lines.dedup();
     if lines.is_empty() {
-        lines.push("it was stopped, or exited without logging an error");
+        lines.push("it was stopped, or its error is not in the usual log");
     }
     LoggedError {
         message: lines.join("\n"),
