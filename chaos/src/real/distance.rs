@@ -85,12 +85,7 @@ pub(crate) async fn measure(
     context.create_machines(DiskKind::Plain, &settings)?;
     context.connect(Routing::Direct)?;
 
-    let world = context.world_mut()?;
-    world.init().await?;
-    world.start(&NODES)?;
-    world.bootstrap().await?;
-    world.enroll(1, &keys).await?;
-    world.wait_until_ready(&NODES).await?;
+    context.world_mut()?.form_cluster(1, &keys).await?;
 
     let baker = Baker::new(1, context.world()?, Arc::clone(&context.journal))?;
     let mut benchmark = Benchmark {

@@ -247,6 +247,19 @@ impl World {
         Ok(())
     }
 
+    /// Turns new machines into a cluster that is ready to sign. Node `id` enrolls the keys.
+    pub(crate) async fn form_cluster(
+        &mut self,
+        id: u64,
+        keys: &[TestKey],
+    ) -> Result<(), ScenarioError> {
+        self.init().await?;
+        self.start(&NODES)?;
+        self.bootstrap().await?;
+        self.enroll(id, keys).await?;
+        self.wait_until_ready(&NODES).await
+    }
+
     /// Runs `quorate key enroll` for each of these keys.
     pub(crate) async fn enroll(&self, id: u64, keys: &[TestKey]) -> Result<(), ScenarioError> {
         for key in keys {

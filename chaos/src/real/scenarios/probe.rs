@@ -31,12 +31,7 @@ impl Probe {
             .split_last()
             .ok_or_else(|| ScenarioError::step("there is no key"))?;
 
-        let world = context.world_mut()?;
-        world.init().await?;
-        world.start(&NODES)?;
-        world.bootstrap().await?;
-        world.enroll(1, &keys).await?;
-        world.wait_until_ready(&NODES).await?;
+        context.world_mut()?.form_cluster(1, &keys).await?;
 
         context.record_run_start(&keys);
         context.start_bakers(load_keys)?;

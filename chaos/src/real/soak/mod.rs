@@ -173,12 +173,7 @@ async fn start_cluster(
     context.record_run_start(&declared_keys);
 
     let keys = context.test_keys();
-    let world = context.world_mut()?;
-    world.init().await?;
-    world.start(&NODES)?;
-    world.bootstrap().await?;
-    world.enroll(LONG_LIVED, &keys).await?;
-    world.wait_until_ready(&NODES).await?;
+    context.world_mut()?.form_cluster(LONG_LIVED, &keys).await?;
 
     Baking::start(context, chain)
 }
