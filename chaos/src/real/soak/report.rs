@@ -19,8 +19,9 @@ until the nodes stopped reporting problems.";
 
 const USAGE: &str = "\
 Early and late usage are the lowest samples in the second and the last quarter of the run, on the
-node that never restarts. The allowed growth accounts for the Raft log, which takes hours to reach
-its full size. The peak is the highest sample on any node.";
+node that never restarts. The peak is the highest sample on any node. The Raft log and its buffers
+take hours to fill, so memory and disk use have an empirical allowance for growth. Staying within it
+rules out a fast leak, but doesn't show that usage is flat.";
 
 pub(super) fn render(
     observed: &Observations,
