@@ -151,7 +151,7 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
     }
     let (succeeded, output) = world.run_command(1, &edit).await;
     assert!(
-        !succeeded && output.contains("newer than 0.7.0"),
+        !succeeded && output.contains("0.8.0 or later"),
         "{output}"
     );
 

@@ -42,7 +42,7 @@ impl ApiError {
                 format: AUTO_MODE_FORMAT,
                 reason,
             } => format!(
-                "refused: `auto` signatures require a version newer than 0.7.0 on every node, but \
+                "refused: `auto` signatures require version 0.8.0 or later on every node, but \
                  {}, or use `--signatures recorded`",
                 reason.describe(facts)
             ),
