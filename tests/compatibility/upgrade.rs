@@ -150,10 +150,7 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
         restart(&mut world, id, Path::new(quorate())).await;
     }
     let (succeeded, output) = world.run_command(1, &edit).await;
-    assert!(
-        !succeeded && output.contains("0.8.0 or later"),
-        "{output}"
-    );
+    assert!(!succeeded && output.contains("0.8.0 or later"), "{output}");
 
     restart(&mut world, 3, Path::new(quorate())).await;
     let (succeeded, output) = world.run_command(3, &edit).await;

@@ -32,7 +32,11 @@ pub(super) async fn run(
         let Some(invitation) = invite.invite(machine, &resume_command(setup)).await? else {
             next_steps::show_health(machine).await?;
             // The empty list leaves `--key` out of the suggested command.
-            return next_steps::show_connect(machine, "When both have joined,", &[]);
+            return next_steps::show_connect(
+                machine,
+                when_to_connect(setup, "When both have joined,"),
+                &[],
+            );
         };
         new_nodes = invitation.guests;
         failures = invitation.finished.unwrap_or_default();
@@ -76,8 +80,17 @@ pub(super) async fn run(
     }
 
     // The baker can connect even if some nodes didn't receive the keys.
-    next_steps::show_connect(machine, "Now", &[])?;
+    next_steps::show_connect(machine, when_to_connect(setup, "Now"), &[])?;
     sent
+}
+
+/// A baker can't use a cluster that has no key yet.
+const fn when_to_connect<'a>(setup: &Setup, with_key: &'a str) -> &'a str {
+    if setup.no_key {
+        "Once the cluster has your key,"
+    } else {
+        with_key
+    }
 }
 
 /// Returns the subcommand that resumes this setup, with the options that `node.toml` doesn't store.
