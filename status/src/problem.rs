@@ -112,8 +112,10 @@ pub fn numbered_list(problems: &[Problem]) -> String {
             item.push_str(&format!("\n  {command}"));
         }
 
-        let indented = item.trim_end().replace('\n', "\n   ");
-        list.push_str(&format!("{number}. {indented}\n\n"));
+        let label = format!("{number}. ");
+        let line_break = format!("\n{}", " ".repeat(label.len()));
+        let indented = item.trim_end().replace('\n', &line_break);
+        list.push_str(&format!("{label}{indented}\n\n"));
     }
     list
 }

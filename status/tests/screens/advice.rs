@@ -43,6 +43,15 @@ fn a_joining_node_that_cannot_read_the_log_must_be_upgraded() {
 }
 
 #[test]
+fn advice_lines_up_with_a_two_digit_number() {
+    let problem = Status::new(facts("dead node")).problems()[0].clone();
+    let list = numbered_list(&vec![problem; 10]);
+
+    let (_, last) = list.split_once("\n10. ").unwrap();
+    assert!(last.lines().nth(1).unwrap().starts_with("    "), "{last}");
+}
+
+#[test]
 fn voting_requires_a_ballot_and_the_command_only_adds_permissions() {
     let mut policy = key(0).policy;
     policy.role = KeyRole::Baker;
