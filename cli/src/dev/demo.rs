@@ -176,6 +176,9 @@ pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<()> {
     suggest("Sign an attestation", &sign);
     suggest("Show the cluster's status", &status);
     suggest("Open the status page", &node.ops_url());
+    explain(
+        "Expect the status to report problems: the demo tried to double sign, and has no baker.",
+    );
     print_further_reading();
     Ok(())
 }

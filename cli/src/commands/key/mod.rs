@@ -129,7 +129,8 @@ pub(super) enum Command {
     /// Resume signing with a disabled key
     ///
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
-    /// for another signer with the same key. This requires an octez-node.
+    /// for another signer with the same key. Without an octez-node, there is no observation
+    /// period, and signing resumes immediately.
     #[command(after_help = examples::ENABLE)]
     Enable(change::EnableArgs),
     /// Update the enrolled keys to match a file
