@@ -310,8 +310,8 @@ fn ping_url_is_tested_and_copied_to_joining_nodes() {
     let join_command = setup_with_ping("secret").unwrap().replace("quorate ", "");
 
     // Machine 3 already has a node.toml, which `join` keeps.
-    site.script(3, "setup --no-key --octez-node 10.0.0.10 --yes")
-        .unwrap();
+    site.run(3, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .exits_with(0, "... Once the cluster has your key, connect ...");
     site.script(2, &join_command).unwrap();
     site.run(3, &format!("{} --yes", join_command.trim()))
         .exits_with(0, "... `heartbeat_url` differs from the setting on n1. ...");
