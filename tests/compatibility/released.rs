@@ -207,7 +207,9 @@ fn record_outputs(found: &Outputs, dir: &Path) {
 
 /// Returns whether an output belongs to a list that can be empty in another run.
 fn is_transient(name: &str) -> bool {
-    name.ends_with(".reports[].notes[]") || name.ends_with(".reports[].passed[]")
+    name.ends_with(".reports[].notes[]")
+        || name.ends_with(".reports[].passed[]")
+        || name.contains(".load_balancers.*")
 }
 
 fn section(title: &str) -> &'static str {
