@@ -63,7 +63,10 @@ impl Latencies {
     /// Returns how long an election of `candidate` waits for disks before the first heartbeat. The
     /// candidate stores its vote, the voters store theirs, and the candidate then stores that it
     /// has won.
-    pub(super) fn election(&self, candidate: NodeId) -> Duration {
+    ///
+    /// A write that took longer than `stuck_threshold` adds nothing. Either that disk has recovered
+    /// and needs no extra time, or it is still stuck and isn't worth waiting for.
+    pub(super) fn election(&self, candidate: NodeId, stuck_threshold: Duration) -> Duration {
         let voters = self.until_quorum(|node| {
             if node == candidate {
                 Duration::ZERO
@@ -71,9 +74,11 @@ impl Latencies {
                 self.disk(node)
             }
         });
-        self.disk(candidate)
-            .saturating_mul(2)
-            .saturating_add(voters)
+
+        [self.disk(candidate), voters, self.disk(candidate)]
+            .into_iter()
+            .filter(|write| *write <= stuck_threshold)
+            .sum()
     }
 
     /// Returns when the fastest quorum has finished, given the time that each node needs.
@@ -82,5 +87,35 @@ impl Latencies {
         times.sort_unstable();
         times.truncate(self.quorum);
         times.pop().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_allows_for_slow_writes_but_not_for_hung_ones() {
+        let stuck_threshold = Duration::from_secs(2);
+
+        // The first node is the candidate.
+        for (disks_ms, expected_ms) in [
+            ([700, 10, 400], 1410),
+            ([10, 5000, 400], 420),
+            ([5000, 10, 400], 10),
+            ([10, 5000, 5000], 20),
+        ] {
+            let disks = disks_ms.map(|millis| Latency {
+                disk: Duration::from_millis(millis),
+                ..Latency::default()
+            });
+            let latencies = Latencies {
+                nodes: (1..).map(NodeId).zip(disks).collect(),
+                quorum: 2,
+            };
+
+            let allowance = latencies.election(NodeId(1), stuck_threshold);
+            assert_eq!(allowance.as_millis(), expected_ms, "{disks_ms:?}");
+        }
     }
 }

@@ -370,15 +370,23 @@ impl LeaderMonitor {
             return;
         }
 
-        self.record_own_vote(raft_node);
+        self.record_own_candidacy(raft_node);
         if !self.must_wait(raft_node) {
             start_pre_vote(raft_node).await;
         }
     }
 
-    /// Records the election in which this node has just voted, which the view may not show yet.
-    fn record_own_vote(&self, raft_node: &RaftNode) {
-        if let Some(vote) = raft_node.log.durable().vote.filter(|vote| !vote.committed) {
+    /// Records the election in which this node is standing, which the view may not show yet.
+    ///
+    /// A stored vote for another node doesn't count, because Raft also copies newer votes from its
+    /// peers' responses, however long ago their election failed. `peer_server` records the votes
+    /// that this node really grants.
+    fn record_own_candidacy(&self, raft_node: &RaftNode) {
+        let own_id = self.context.view.borrow().own_id;
+        if let Some(vote) = raft_node.log.durable().vote
+            && !vote.committed
+            && own_id == Some(vote.leader_id.voted_for)
+        {
             let leader_id = vote.leader_id;
             self.record_election(
                 leader_id.term,
@@ -434,7 +442,7 @@ impl LeaderMonitor {
             let stored_vote = raft_node.log.durable().vote;
             let stored_term = stored_vote.map_or(0, |vote| vote.leader_id.term);
             let latest_term = view.borrow().term.max(stored_term);
-            self.record_own_vote(raft_node);
+            self.record_own_candidacy(raft_node);
 
             if latest_term != term {
                 // An election has begun but has no winner yet. Whether it is slow or the vote was

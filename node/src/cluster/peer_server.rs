@@ -172,7 +172,7 @@ impl Inner {
                 }
                 Response::Append(appended)
             }
-            Request::Vote(request) => Response::Vote(handle_vote(raft_node, request).await?),
+            Request::Vote(request) => Response::Vote(self.handle_vote(raft_node, request).await?),
             Request::PreVote(request) => {
                 Response::Vote(self.leader_monitor.pre_vote(raft_node, request).await?)
             }
@@ -194,6 +194,36 @@ impl Inner {
         };
 
         codec::encode_form(&response).map_err(CallError::not_handled)
+    }
+
+    async fn handle_vote(
+        &self,
+        raft_node: &RaftNode,
+        mut request: VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, CallError> {
+        let raft = &raft_node.raft;
+
+        // Openraft lets a transfer override only the lease of the leader that started it, but our
+        // wire format doesn't name that leader. We assume that it is ours. A wrong guess can't cost
+        // more than an election, because a lease never authorizes a signature.
+        if let Some(leader) = &mut request.leadership_transfer_from {
+            *leader = raft
+                .with_raft_state(|state| *state.vote_ref())
+                .await
+                .map_err(CallError::not_handled)?;
+        }
+
+        let LeaderId { term, voted_for } = request.vote.leader_id;
+        let response = raft.vote(request).await.map_err(CallError::not_handled)?;
+        if response.vote_granted {
+            self.leader_monitor
+                .record_election(term, voted_for, ElectionCause::LeaderLost);
+            raft_node.replica.auditor().emit(|| AuditEvent::Vote {
+                term,
+                candidate: voted_for,
+            });
+        }
+        Ok(response)
     }
 
     async fn install_snapshot(
@@ -221,33 +251,6 @@ impl Inner {
         let response = Response::Snapshot(installed.map_err(CallError::not_handled)?);
         codec::encode_form(&response).map_err(CallError::not_handled)
     }
-}
-
-async fn handle_vote(
-    raft_node: &RaftNode,
-    mut request: VoteRequest<Types>,
-) -> Result<VoteResponse<Types>, CallError> {
-    let raft = &raft_node.raft;
-
-    // Openraft lets a transfer override only the lease of the leader that started it, but our wire
-    // format doesn't name that leader. We assume that it is ours. A wrong guess can't cost more
-    // than an election, because a lease never authorizes a signature.
-    if let Some(leader) = &mut request.leadership_transfer_from {
-        *leader = raft
-            .with_raft_state(|state| *state.vote_ref())
-            .await
-            .map_err(CallError::not_handled)?;
-    }
-
-    let LeaderId { term, voted_for } = request.vote.leader_id;
-    let response = raft.vote(request).await.map_err(CallError::not_handled)?;
-    if response.vote_granted {
-        raft_node.replica.auditor().emit(|| AuditEvent::Vote {
-            term,
-            candidate: voted_for,
-        });
-    }
-    Ok(response)
 }
 
 fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {

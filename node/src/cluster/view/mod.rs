@@ -159,11 +159,8 @@ impl View {
         if !self.keeps_up(candidate) || mutant::active(Mutant::ElectionIgnoresDisks) {
             return Duration::ZERO;
         }
-        // An election takes three fsyncs in a row, and a node that exceeds the threshold for any of
-        // them is stuck.
         self.latencies(times)
-            .election(candidate)
-            .min(times.stuck_threshold().saturating_mul(3))
+            .election(candidate, times.stuck_threshold())
     }
 
     /// Returns whether a node stores and applies entries in time.
