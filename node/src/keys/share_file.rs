@@ -313,10 +313,11 @@ fn read(path: &Path) -> Result<ShareFile, ExitError> {
     let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
     let text = input::decode_text(&bytes).map_err(|reason| invalid(format!("it {reason}")))?;
     if input::has_newer_format(text.as_bytes(), FORMAT) {
+        // `quorate check` recognizes a downgrade by the words "this version reads".
         let message = format!(
-            "{} has a newer format; reinstall the newer version of Quorate, and keep the file. If \
-             no newer version wrote it, it is damaged: move it out of the keystore, and import \
-             this node's share again",
+            "{} has a newer format than this version reads; reinstall the newer version of \
+             Quorate, and keep the file. If no newer version wrote it, it is damaged: move it out \
+             of the keystore, and import this node's share again",
             path.display()
         );
         return Err(ExitError::new(Exit::Damaged, message));

@@ -153,7 +153,7 @@ fn a_share_with_any_changed_field_is_refused() {
     let encrypted = other.encrypt(PASSWORD.as_bytes()).unwrap();
 
     for (field, value, reason) in [
-        ("/format", 3.into(), "has a newer format"),
+        ("/format", 3.into(), "newer format than this version reads"),
         ("/format", 2.into(), "has not signed its `split`"),
         ("/holder", 3.into(), "not the share of its `holder`"),
         ("/holder", 0.into(), "not the share of its `holder`"),
