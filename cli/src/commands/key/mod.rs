@@ -130,7 +130,8 @@ pub(super) enum Command {
     ///
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
     /// for another signer with the same key. Without an octez-node, there is no observation
-    /// period, and signing resumes immediately.
+    /// period, and signing resumes immediately, unless the key was disabled because of another
+    /// signer. Such a key can only be enabled with a synced octez-node.
     #[command(after_help = examples::ENABLE)]
     Enable(change::EnableArgs),
     /// Update the enrolled keys to match a file
