@@ -65,7 +65,7 @@ impl Latencies {
     /// has won.
     ///
     /// A write that took longer than `stuck_threshold` adds nothing. Either that disk has recovered
-    /// and needs no extra time, or it is still stuck and isn't worth waiting for.
+    /// and needs no extra time, or it is still too slow to commit a watermark in time.
     pub(super) fn election(&self, candidate: NodeId, stuck_threshold: Duration) -> Duration {
         let voters = self.until_quorum(|node| {
             if node == candidate {

@@ -50,7 +50,7 @@ pub(super) struct LeaderMonitor {
     election: Mutex<Option<Election>>,
 }
 
-/// The latest election that this node knows of.
+/// The latest election that this node stood in, was asked to vote in, or expects after a transfer.
 #[derive(Clone, Copy, Debug)]
 struct Election {
     term: u64,
@@ -379,8 +379,8 @@ impl LeaderMonitor {
     /// Records the election in which this node is standing, which the view may not show yet.
     ///
     /// A stored vote for another node doesn't count, because Raft also copies newer votes from its
-    /// peers' responses, however long ago their election failed. `peer_server` records the votes
-    /// that this node really grants.
+    /// peers' responses, however long ago their election failed. `peer_server` records another
+    /// node's election when its vote request arrives.
     fn record_own_candidacy(&self, raft_node: &RaftNode) {
         let own_id = self.context.view.borrow().own_id;
         if let Some(vote) = raft_node.log.durable().vote

@@ -203,6 +203,15 @@ impl Inner {
     ) -> Result<VoteResponse<Types>, CallError> {
         let raft = &raft_node.raft;
 
+        // Record the election even if we go on to refuse, because the candidate has won a pre-vote
+        // and may not need us.
+        let LeaderId { term, voted_for } = request.vote.leader_id;
+        let cause = match request.leadership_transfer_from {
+            Some(_) => ElectionCause::Transfer,
+            None => ElectionCause::LeaderLost,
+        };
+        self.leader_monitor.record_election(term, voted_for, cause);
+
         // Openraft lets a transfer override only the lease of the leader that started it, but our
         // wire format doesn't name that leader. We assume that it is ours. A wrong guess can't cost
         // more than an election, because a lease never authorizes a signature.
@@ -213,11 +222,8 @@ impl Inner {
                 .map_err(CallError::not_handled)?;
         }
 
-        let LeaderId { term, voted_for } = request.vote.leader_id;
         let response = raft.vote(request).await.map_err(CallError::not_handled)?;
         if response.vote_granted {
-            self.leader_monitor
-                .record_election(term, voted_for, ElectionCause::LeaderLost);
             raft_node.replica.auditor().emit(|| AuditEvent::Vote {
                 term,
                 candidate: voted_for,
