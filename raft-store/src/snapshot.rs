@@ -94,7 +94,7 @@ fn parse(file: &[u8]) -> Result<(SnapshotMeta, Vec<u8>), CodecError> {
 
     let (&[format], rest) = file.split_first_chunk().ok_or_else(short)?;
     if format != FORMAT {
-        return Err(CodecError::Format(format));
+        return Err(CodecError::unexpected_format(format));
     }
 
     let (sum, rest) = rest.split_first_chunk().ok_or_else(short)?;

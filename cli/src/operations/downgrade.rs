@@ -23,7 +23,7 @@ pub(super) const REINSTALL_ADVICE: &str = "Reinstall the newer version of Quorat
 /// The exit code is the same as for corrupt data, so this has to match the text. That includes the
 /// wording of 0.7.0, whose error stays in the log after the newer version is reinstalled.
 pub(super) fn is_data_too_new(error: &str) -> bool {
-    // No version writes format 0, but a zeroed file appears to have it.
+    // No version writes format 0, but 0.7.0 reports it for a zeroed file.
     error.contains("this version reads") && !error.contains("format 0")
 }
 

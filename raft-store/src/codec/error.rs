@@ -18,6 +18,9 @@ pub enum CodecError {
     /// The frame is either from a newer version, or its first byte is corrupt.
     #[error("format {0} is unknown; this version reads up to format {FORMAT}")]
     Format(u8),
+    /// The first byte is not one that any version writes.
+    #[error("the first byte, {0:#04x}, is not a format number")]
+    NotAFormat(u8),
     #[error("checksum mismatch")]
     Checksum,
     /// The body is not a value of the expected type.
@@ -30,7 +33,24 @@ pub enum CodecError {
     Membership(String),
 }
 
+/// Returns whether any version, including a future one, could have started a file with `byte`.
+///
+/// A newer format can change the layout, so no checksum tells it from corruption. Formats count up
+/// from 1 and rarely change, though, which rules out zeros, text and most random data.
+pub(crate) const fn is_format_byte(byte: u8) -> bool {
+    matches!(byte, 1..=15)
+}
+
 impl CodecError {
+    /// Classifies a first byte other than [`FORMAT`].
+    pub(crate) const fn unexpected_format(byte: u8) -> Self {
+        if is_format_byte(byte) {
+            Self::Format(byte)
+        } else {
+            Self::NotAFormat(byte)
+        }
+    }
+
     /// Returns the details if this error means that a newer version wrote the frame.
     pub(crate) fn newer_format(&self) -> Option<NewerFormat> {
         let Self::Format(format) = *self else {
@@ -44,7 +64,7 @@ impl CodecError {
 ///
 /// This is kept distinct from corruption because the data is most likely intact, so the operator
 /// must not be told to replace the node. The runbook and the CLI rely on the words "this version
-/// reads up to".
+/// reads".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the data is in format {found}, but this version reads up to format {supported}; reinstall \

@@ -20,6 +20,7 @@ pub mod rpc;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(crate) use self::error::is_format_byte;
 use self::forms::Form;
 pub use self::{
     error::{CodecError, NewerFormat},
@@ -93,7 +94,7 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
     match header {
         [FORMAT, sum @ ..] if *sum == checksum(body) => Ok(body),
         [FORMAT, ..] => Err(CodecError::Checksum),
-        [other, ..] => Err(CodecError::Format(*other)),
+        [other, ..] => Err(CodecError::unexpected_format(*other)),
         [] => Err(CodecError::Short(frame.len())),
     }
 }

@@ -55,7 +55,9 @@ pub(super) struct GuardFile {
 impl StoredGuard {
     /// Decodes either format. `path` is only used in messages.
     pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Self, DataDirError> {
-        if let Some(&format) = bytes.first() {
+        if let Some(&format) = bytes.first()
+            && codec::is_format_byte(format)
+        {
             NewerFormat::check(format.into(), slots::FORMAT.into())
                 .map_err(|error| DataDirError::newer_version(path, error))?;
         }

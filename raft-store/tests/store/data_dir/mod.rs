@@ -342,6 +342,25 @@ fn data_from_a_newer_version_is_refused_with_advice_to_reinstall_it_r34() {
     }
 }
 
+#[test]
+fn an_overwritten_file_is_not_mistaken_for_data_from_a_newer_version() {
+    for name in ["identity", "boot", "rollback-guard", "peers", "snapshot"] {
+        for garbage in [b"damaged\n", &[0; 8], &[0xff; 8]] {
+            let test_dir = TestDir::initialized();
+            fs::write(test_dir.file(name), garbage).unwrap();
+
+            let error = test_dir
+                .open()
+                .and_then(|dir| dir.open_store(&Auditor::default()))
+                .unwrap_err();
+            let text = error.to_string();
+            assert_eq!(error.exit_code(), 65, "{text}");
+            assert!(text.contains("is not a format number"), "{text}");
+            assert!(!text.contains("this version reads"), "{text}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn peer_records_survive_a_restart_r11() {
     let test_dir = TestDir::initialized();
