@@ -36,6 +36,7 @@ clean_up() {
 	rm -rf "$dir"
 }
 trap clean_up EXIT
+trap 'echo "line $LINENO failed: $BASH_COMMAND" >&2' ERR
 
 # A new Debian system, from a copy that this function creates once.
 new_debian() { # new_debian SUITE DIRECTORY [MORE,PACKAGES]
