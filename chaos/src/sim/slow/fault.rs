@@ -102,14 +102,6 @@ impl fmt::Display for Roles {
 }
 
 impl Fault {
-    /// Returns how long the fault takes to reach its full effect.
-    pub(super) const fn ramp_time(self) -> Duration {
-        match self.effect {
-            Effect::Ramp(_) => RAMP_STEP.saturating_mul(RAMP_STEPS),
-            Effect::Sudden(_) | Effect::Dead | Effect::Refuses => Duration::ZERO,
-        }
-    }
-
     pub(super) const fn slow(node: Role, component: Component, delay_ms: u64) -> Self {
         Self {
             after: Duration::ZERO,

@@ -171,7 +171,7 @@ impl Trial {
         let began = world.history.elapsed().saturating_add(onset);
         let duration = faults
             .iter()
-            .map(|fault| fault.after.saturating_add(fault.ramp_time()))
+            .map(|fault| fault.after)
             .fold(FAULT_DURATION, Duration::saturating_add);
 
         let inject = async {

@@ -284,6 +284,7 @@ impl Situation {
         let is_slow_to_elect = self.latencies.disk(id) >= self.times.election_max;
         let is_proven = successor_keys.is_superset(&own_keys)
             && !is_slow_to_elect
+            && !self.device_would_time_out(id)
             && !self.is_much_slower(id, self.leader);
         // A proven successor's keys are a superset of ours, so `!=` means that it has more. The
         // second test matters when neither node has a usable key, such as before enrollment.
@@ -413,9 +414,25 @@ impl Situation {
             return false;
         };
 
-        // Allow 25% more than the successor's last signature took, counting at most one deadline.
-        let limit = needed.min(self.times.deadline).mul_f32(1.25);
-        waited < limit && !mutant::active(Mutant::SlowDeviceIsBroken)
+        waited < self.keystore_patience(needed) && !mutant::active(Mutant::SlowDeviceIsBroken)
+    }
+
+    /// Returns whether the successor's last signature took so long that, as the leader, it would
+    /// give up on its device and hand leadership straight back.
+    fn device_would_time_out(&self, successor: NodeId) -> bool {
+        let Some(needed) = self.latencies.keystore(successor) else {
+            return false;
+        };
+
+        let timeout = self.times.sign_timeout.max(Times::DEVICE_TIMEOUT);
+        let own = self.latencies.keystore(self.leader).unwrap_or_default();
+        needed > timeout.max(self.keystore_patience(own))
+    }
+
+    /// Returns how long a leader waits for its overdue keystore, if another node's last signature
+    /// took `alternative`: 25% longer, counting at most one deadline.
+    fn keystore_patience(&self, alternative: Duration) -> Duration {
+        alternative.min(self.times.deadline).mul_f32(1.25)
     }
 
     /// Returns how long each node should lead. By default, only clusters with devices rotate.

@@ -474,6 +474,16 @@ fn every_device_gets_its_turn() {
             devices().keystore(1, 5).keystore(2, 3_000).after(HOUR),
             to(2, Trial),
         ),
+        (
+            "device that barely timed out",
+            devices().keystore(1, 800).keystore(2, 1_300).after(HOUR),
+            to(2, Trial),
+        ),
+        (
+            "equally slow devices",
+            devices().keystore(1, 1_300).keystore(2, 1_300).after(HOUR),
+            to(2, Rotation),
+        ),
     ]);
 }
 
