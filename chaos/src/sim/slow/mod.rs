@@ -199,6 +199,14 @@ impl Trial {
         let (injected, ()) = tokio::join!(inject, self.baker.bake_for(duration));
         let (roles, numbers) = injected.ok_or("there was no leader before the fault")?;
 
+        // The load balancer may leave a slow node only after it has stepped down. Leadership then
+        // follows the requests in a second move, and each move takes up to 20 s to confirm.
+        if terms::unscheduled(world, began) == 2
+            && !terms::has_settled(world, began, SETTLED_PERIOD)
+        {
+            self.baker.bake_for(SETTLED_PERIOD).await;
+        }
+
         for (fault, number) in faults.iter().zip(numbers) {
             fault.end(world, &roles);
             world.history.record_fault_end(number);
@@ -311,13 +319,9 @@ impl Trial {
 
     fn check_settled(&mut self, since: Duration, settled_period: Duration) {
         let total = terms::unscheduled(&self.world, since);
-        let late = terms::unscheduled(
-            &self.world,
-            self.world.history.elapsed().saturating_sub(settled_period),
-        );
-        if total > TERMS_MAX || (late > 0 && !terms::only_corrects_a_rotation(&self.world, since)) {
+        if total > TERMS_MAX || !terms::has_settled(&self.world, since, settled_period) {
             self.problems.push(format!(
-                "leadership did not settle ({total} terms, {late} in the last {settled_period:?})"
+                "leadership did not settle for {settled_period:?} ({total} terms)"
             ));
         }
     }

@@ -62,9 +62,16 @@ pub(super) fn unscheduled(world: &World, since: Duration) -> usize {
         .count()
 }
 
+/// Returns whether leadership has been stable for the last `period` of a fault that began at
+/// `since`.
+pub(super) fn has_settled(world: &World, since: Duration, period: Duration) -> bool {
+    let period_began = world.history.elapsed().saturating_sub(period);
+    unscheduled(world, period_began) == 0 || only_corrects_a_rotation(world, since)
+}
+
 /// Returns whether the only unscheduled term since `since` directly follows a rotation. A slow
 /// device shows only once it signs, so the leader's first chance to react can come that late.
-pub(super) fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
+fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
     let terms = all(world);
     let mut pairs = terms.iter().zip(terms.iter().skip(1));
     unscheduled(world, since) == 1
