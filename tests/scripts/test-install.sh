@@ -369,7 +369,7 @@ if [ -n "$newer" ]; then
 	echo "every request was signed during the upgrade, and every node signs after it"
 	# The next step in CHANGELOG.md.
 	cp "$newer" "$dir/baker/root/newer.deb"
-	on baker 'systemctl start octez-node; apt-get install -y ./newer.deb >/dev/null 2>&1'
+	on baker '. /chain/way; systemctl stop $BAKER; systemctl start octez-node; apt-get install -y ./newer.deb >/dev/null 2>&1'
 	# It ends with 1, because this test asks instead of the baker, which is off.
 	on baker '! quorate connect $NODE --yes' >"$dir/out" 2>&1 && grep '^ok: .* test signature' "$dir/out" || { cat "$dir/out"; exit 1; }
 	on baker 'systemctl stop octez-node haproxy'
