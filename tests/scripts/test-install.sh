@@ -7,7 +7,7 @@
 #
 # `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use. `container` runs the baker in
 # Podman, as baker-host.md describes. Every way but `by-hand` also replaces all three nodes, and reboots the baker host.
-set -euo pipefail
+set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
 package=$(realpath "$2")
@@ -36,7 +36,7 @@ clean_up() {
 	rm -rf "$dir"
 }
 trap clean_up EXIT
-trap 'echo "line $LINENO failed: $BASH_COMMAND" >&2' ERR
+trap 'echo "failed at line $LINENO, called from: ${BASH_LINENO[*]}" >&2' ERR
 
 # A new Debian system, from a copy that this function creates once.
 new_debian() { # new_debian SUITE DIRECTORY [MORE,PACKAGES]

@@ -203,8 +203,8 @@ impl Inner {
     ) -> Result<VoteResponse<Types>, CallError> {
         let raft = &raft_node.raft;
 
-        // Record the election even if we go on to refuse, because the candidate has won a pre-vote
-        // and may not need us.
+        // Record the election even if we go on to refuse, because the candidate may win without
+        // our vote.
         let LeaderId { term, voted_for } = request.vote.leader_id;
         let cause = match request.leadership_transfer_from {
             Some(_) => ElectionCause::Transfer,

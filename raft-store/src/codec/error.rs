@@ -36,7 +36,7 @@ pub enum CodecError {
 /// Returns whether any version, including a future one, could have started a file with `byte`.
 ///
 /// A newer format can change the layout, so no checksum tells it from corruption. Formats count up
-/// from 1 and rarely change, though, which rules out zeros, text and most random data.
+/// from 1 and rarely change, though, which rules out zeros, letters and most random data.
 pub(crate) const fn is_format_byte(byte: u8) -> bool {
     matches!(byte, 1..=15)
 }

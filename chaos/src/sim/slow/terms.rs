@@ -63,7 +63,7 @@ pub(super) fn unscheduled(world: &World, since: Duration) -> usize {
 }
 
 /// Returns whether leadership has been stable for the last `period` of a fault that began at
-/// `since`.
+/// `since`, apart from rotations and one correction of a rotation.
 pub(super) fn has_settled(world: &World, since: Duration, period: Duration) -> bool {
     let period_began = world.history.elapsed().saturating_sub(period);
     unscheduled(world, period_began) == 0 || only_corrects_a_rotation(world, since)
