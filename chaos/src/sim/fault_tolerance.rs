@@ -153,14 +153,14 @@ async fn wait_for_stable_claim(
         Duration::ZERO
     };
     let mut claims = BTreeMap::<Machine, Range<Instant>>::new();
-    let mut leader = world.leader();
+    let mut leader = newest_leader(world);
 
     while claims
         .values()
         .all(|period| period.end.duration_since(period.start) < STABLE_PERIOD)
     {
         let now = Instant::now();
-        let previous = std::mem::replace(&mut leader, world.leader());
+        let previous = std::mem::replace(&mut leader, newest_leader(world));
         let has_rotated = rotates && previous != leader;
         if has_rotated
             && active
@@ -190,6 +190,17 @@ async fn wait_for_stable_claim(
         sleep(Duration::from_millis(100)).await;
     }
     true
+}
+
+/// Returns the leader with the highest term. A former leader that receives no Raft messages
+/// doesn't know that it has been replaced.
+fn newest_leader(world: &World) -> Option<Machine> {
+    world
+        .hosts()
+        .iter()
+        .filter(|host| host.is_leader())
+        .max_by_key(|host| host.cluster().map(|cluster| cluster.view().borrow().term))
+        .map(|host| host.machine)
 }
 
 /// Requests one level, a burst, and one more level. Returns whether the first and last were signed
