@@ -95,6 +95,13 @@ async fn bake_until_devices_recover(
     machines: &[Machine],
     mut steps: u32,
 ) -> u32 {
+    // Some schedules rotate leadership faster than Mainnet produces blocks. Shorten the levels to
+    // match, or a device's turn could end without any request.
+    let block_time = match world.plan.features.turn_ms {
+        Some(turn_ms) => BLOCK_TIME.min(Duration::from_millis(turn_ms / 2)),
+        None => BLOCK_TIME,
+    };
+
     let end_us = world.history.at_us_after(DEVICE_RECOVERY_LIMIT);
     while !world.tolerates_a_failure(machines) {
         if world.history.at_us() >= end_us {
@@ -124,7 +131,7 @@ async fn bake_until_devices_recover(
                 return steps;
             }
         }
-        sleep(BLOCK_TIME).await;
+        sleep(block_time).await;
     }
     steps
 }
