@@ -323,20 +323,29 @@ fn a_corrupt_file_is_named_in_the_error_r8() {
     test_dir.open().unwrap();
 }
 
+const FILES_WITH_A_FORMAT: [&str; 5] = ["identity", "boot", "rollback-guard", "peers", "snapshot"];
+
+/// Overwrites one file in a new data directory, checks that the directory is refused because of
+/// that file, and returns the error message.
+fn refusal_after_overwriting(name: &str, contents: &[u8]) -> String {
+    let test_dir = TestDir::initialized();
+    let path = test_dir.file(name);
+    fs::write(&path, contents).unwrap();
+
+    let error = test_dir
+        .open()
+        .and_then(|dir| dir.open_store(&Auditor::default()))
+        .unwrap_err();
+    let text = error.to_string();
+    assert_eq!(error.exit_code(), 65, "{text}");
+    assert!(text.contains(path.to_str().unwrap()), "{text}");
+    text
+}
+
 #[test]
 fn data_from_a_newer_version_is_refused_with_advice_to_reinstall_it_r34() {
-    for name in ["identity", "boot", "rollback-guard", "peers", "snapshot"] {
-        let test_dir = TestDir::initialized();
-        let path = test_dir.file(name);
-        fs::write(&path, b"\x09an unknown layout").unwrap();
-
-        let error = test_dir
-            .open()
-            .and_then(|dir| dir.open_store(&Auditor::default()))
-            .unwrap_err();
-        let text = error.to_string();
-        assert_eq!(error.exit_code(), 65, "{text}");
-        assert!(text.contains(path.to_str().unwrap()), "{text}");
+    for name in FILES_WITH_A_FORMAT {
+        let text = refusal_after_overwriting(name, b"\x09an unknown layout");
         assert!(text.contains("reinstall the newer version"), "{text}");
         assert!(!text.contains("init --again"), "{text}");
     }
@@ -344,17 +353,9 @@ fn data_from_a_newer_version_is_refused_with_advice_to_reinstall_it_r34() {
 
 #[test]
 fn an_overwritten_file_is_not_mistaken_for_data_from_a_newer_version() {
-    for name in ["identity", "boot", "rollback-guard", "peers", "snapshot"] {
+    for name in FILES_WITH_A_FORMAT {
         for garbage in [b"damaged\n", &[0; 8], &[0xff; 8]] {
-            let test_dir = TestDir::initialized();
-            fs::write(test_dir.file(name), garbage).unwrap();
-
-            let error = test_dir
-                .open()
-                .and_then(|dir| dir.open_store(&Auditor::default()))
-                .unwrap_err();
-            let text = error.to_string();
-            assert_eq!(error.exit_code(), 65, "{text}");
+            let text = refusal_after_overwriting(name, garbage);
             assert!(text.contains("is not a format number"), "{text}");
             assert!(!text.contains("this version reads"), "{text}");
         }
