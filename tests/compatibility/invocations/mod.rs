@@ -35,6 +35,7 @@ release_scripts! {
     the_script_for_4fcf674: "4fcf674.sh" at "4fcf674",
     the_script_for_0_6_0: "0.6.0.sh" at "31c1fa0",
     the_script_for_0_7_0: "0.7.0.sh" at "9c812f83",
+    the_script_for_0_8_0: "0.8.0.sh" at "ee6df536",
 }
 
 #[test]
