@@ -298,6 +298,13 @@ async fn assert_running_old_node_is_reported(world: &mut World, keys: &Path) {
     let new = NewNode::start(11, world.dir(), keys, &[]).await;
     recover(&new, &backup).await;
 
+    // Depending on timing, the old node may have saved its last signature. With that proof, the new
+    // cluster would disable the key and report another signer instead of an old node.
+    let proof = world.node(1).data_dir().join("last-signed.json");
+    if proof.exists() {
+        fs::remove_file(proof).unwrap();
+    }
+
     world.start(1);
     let check = || async {
         let warnings = status(&new).await.warnings.join("\n");
