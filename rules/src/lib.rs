@@ -4,11 +4,14 @@
 //! proposes a log entry ([`command`]). Once that entry is committed, every node passes it to
 //! [`apply()`], which makes the actual decision and updates the replicated [`state`].
 //!
+//! An operator's command must pass the rules in [`change`] before it's proposed.
+//!
 //! **Invariant:** this crate never accesses the disk, the network, a clock or an async runtime.
 
 #![warn(missing_docs)]
 
 mod apply;
+pub mod change;
 pub mod command;
 pub mod fencing;
 mod format;

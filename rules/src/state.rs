@@ -262,6 +262,33 @@ impl Chains {
         }
     }
 
+    /// Returns these chains, with each first level raised to at least its `old` value. This is what
+    /// a key ends up with when it's enrolled again.
+    #[must_use]
+    pub fn no_lower_than(&self, old: &Self) -> Self {
+        let mut merged = self.clone();
+        match &mut merged {
+            Self::Listed(first_levels) => {
+                for (chain, level) in first_levels {
+                    if let Some(old_level) = old.first_level(*chain) {
+                        *level = old_level.max(*level);
+                    }
+                }
+            }
+            Self::Any { first_level } => {
+                // One level now covers every chain, so it must be safe for all of the old ones.
+                let highest_old = match old {
+                    Self::Listed(first_levels) => first_levels.values().copied().max(),
+                    Self::Any { first_level } => Some(*first_level),
+                };
+                if let Some(old_level) = highest_old {
+                    *first_level = old_level.max(*first_level);
+                }
+            }
+        }
+        merged
+    }
+
     /// Finds a listed chain whose first level isn't set, which older versions allowed.
     pub fn without_first_level(&self) -> Option<ChainId> {
         match self {
@@ -304,13 +331,27 @@ impl EnrolledKey {
             .map(|((_, baker), record)| (*baker, record))
     }
 
+    /// Returns the chains that appear in the key's policy or watermarks.
+    pub fn known_chains(&self) -> BTreeSet<ChainId> {
+        let mut chains: BTreeSet<_> = self.watermarks.keys().map(|(chain, _)| *chain).collect();
+        if let Chains::Listed(first_levels) = &self.policy.chains {
+            chains.extend(first_levels.keys());
+        }
+        chains
+    }
+
+    /// Returns the level and round of one high watermark.
+    #[must_use]
+    pub fn watermark(&self, chain: ChainId, kind: Kind) -> Option<LevelRound> {
+        Some(self.watermarks.get(&(chain, kind))?.level_round)
+    }
+
     /// Returns the highest watermark of any kind on `chain`.
     #[must_use]
     pub fn highest_watermark(&self, chain: ChainId) -> Option<LevelRound> {
         Kind::ALL
             .iter()
-            .filter_map(|kind| self.watermarks.get(&(chain, *kind)))
-            .map(|watermark| watermark.level_round)
+            .filter_map(|kind| self.watermark(chain, *kind))
             .max()
     }
 

@@ -11,8 +11,6 @@
 //! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
 //! production.
 
-use std::collections::BTreeSet;
-
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
 use super::{bakers, close_up_to, nodes};
@@ -173,7 +171,7 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
     // The mode and the chains are compared with the old policy, so they must change before it's
     // replaced. The imports come last, because the new policy must allow their chains.
     change_signature_mode(&mut key, enrollment.policy.signatures, at_s)?;
-    let chains = higher_first_levels(&key.policy.chains, &enrollment.policy.chains);
+    let chains = enrollment.policy.chains.no_lower_than(&key.policy.chains);
     change_chains(&mut key, chains.clone(), at_s)?;
     key.policy = Policy {
         chains,
@@ -187,31 +185,6 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
     let generation = key.generation;
     state.keys.insert(hash, key);
     Ok(ApplyOutcome::Applied { generation })
-}
-
-/// Returns the `new` chains, with each first level raised to at least its `old` value.
-fn higher_first_levels(old: &Chains, new: &Chains) -> Chains {
-    let mut merged = new.clone();
-    match &mut merged {
-        Chains::Listed(first_levels) => {
-            for (chain, level) in first_levels {
-                if let Some(old_level) = old.first_level(*chain) {
-                    *level = old_level.max(*level);
-                }
-            }
-        }
-        Chains::Any { first_level } => {
-            // One level now covers every chain, so it must be safe for all of the old ones.
-            let highest_old = match old {
-                Chains::Listed(first_levels) => first_levels.values().copied().max(),
-                Chains::Any { first_level } => Some(*first_level),
-            };
-            if let Some(old_level) = highest_old {
-                *first_level = old_level.max(*first_level);
-            }
-        }
-    }
-    merged
 }
 
 /// Closes every imported level and round, even if this cluster has granted a message there, because
@@ -290,7 +263,7 @@ fn change_signature_mode(
 /// Lowering lets an operator correct a first level that was set too high. Unchanged and raised
 /// first levels are exempt, because the watermarks of a key in use are normally past them.
 fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal> {
-    for chain in known_chains(key) {
+    for chain in key.known_chains() {
         if let Some(old_level) = key.policy.chains.first_level(chain)
             && let Some(first_level) = chains.first_level(chain)
             && let Some(watermark) = key.highest_watermark(chain)
@@ -312,7 +285,7 @@ fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(),
     // Removing a chain discards its first level. Preserve it as a watermark, so that adding the
     // chain again can't reopen the levels below. `Chains::Any` names no chains, so its first level
     // survives only on those that have a watermark, as `docs/limits.md` warns.
-    for chain in known_chains(key) {
+    for chain in key.known_chains() {
         if chains.first_level(chain).is_none() {
             close_below_first_level(key, chain, at_s);
         }
@@ -352,7 +325,7 @@ fn raise_watermarks(
 
     // `None` sorts first, so a kind without a watermark always leaves something to raise.
     let lowest = selected_kinds(kind)
-        .map(|kind| Some(key.watermarks.get(&(chain, kind))?.level_round))
+        .map(|kind| key.watermark(chain, kind))
         .min()
         .flatten();
     if let Some(watermark) = lowest
@@ -375,17 +348,8 @@ fn selected_kinds(selection: Option<Kind>) -> impl Iterator<Item = Kind> {
         .filter(move |kind| selection.is_none_or(|selected| selected == *kind))
 }
 
-/// Returns the chains that appear in the key's policy or watermarks.
-fn known_chains(key: &EnrolledKey) -> BTreeSet<ChainId> {
-    let mut chains: BTreeSet<_> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
-    if let Chains::Listed(first_levels) = &key.policy.chains {
-        chains.extend(first_levels.keys());
-    }
-    chains
-}
-
 fn check_chain_count(key: &EnrolledKey) -> Result<(), Refusal> {
-    check_limit(LimitedItem::Chains, known_chains(key).len(), CHAINS_MAX)
+    check_limit(LimitedItem::Chains, key.known_chains().len(), CHAINS_MAX)
 }
 
 const fn check_limit(item: LimitedItem, count: usize, limit: usize) -> Result<(), Refusal> {

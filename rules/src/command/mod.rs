@@ -248,6 +248,21 @@ impl OperatorCommand {
             | Self::LostCluster { .. } => None,
         }
     }
+
+    /// Returns whether the command must pass the rules in [`change`](crate::change). Disabling a key
+    /// is exempt, because it opens and closes nothing, and must never be delayed.
+    #[must_use]
+    pub fn needs_review(&self) -> bool {
+        !matches!(self, Self::Disable { .. }) && !self.affected_keys().is_empty()
+    }
+
+    /// Returns every key whose policy or watermarks the command can change.
+    pub fn affected_keys(&self) -> Vec<PublicKeyHash> {
+        if let Self::LostCluster { signed, .. } = self {
+            return signed.iter().map(|(key, ..)| *key).collect();
+        }
+        self.key().into_iter().collect()
+    }
 }
 
 /// Required by openraft, which includes entries in its diagnostics.

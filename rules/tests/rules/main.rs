@@ -11,6 +11,7 @@
 
 mod auto_mode;
 mod bakers;
+mod changes;
 mod commands;
 mod first_levels;
 mod history;

@@ -1,0 +1,95 @@
+//! What is known about the keys apart from the replicated state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash};
+
+use super::stop::{Sighting, Stop, StopRecord, StopRecords};
+use crate::state::EnrolledKey;
+
+/// The facts against which a change is reviewed.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    /// What the octez-nodes report.
+    pub chains: ChainViews,
+    /// Why keys were disabled, and what the chain monitor has found.
+    pub stops: StopRecords,
+    /// The keys that another cluster with a quorum claims to have enabled.
+    pub claimed_elsewhere: BTreeSet<PublicKeyHash>,
+}
+
+/// A view of each chain for which there is an octez-node, whether or not that node is working.
+pub type ChainViews = BTreeMap<ChainId, ChainView>;
+
+/// What an octez-node reports about its chain.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct ChainView {
+    /// How far the chain has advanced.
+    pub head: Head,
+    /// Each key's last attestation in the blocks that were searched. It may be this cluster's own.
+    pub attested: BTreeMap<PublicKeyHash, LevelRound>,
+}
+
+/// The head of a chain. A more reliable or more recent one compares as greater.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub enum Head {
+    /// The octez-node is unreachable, on another chain or not synced.
+    #[default]
+    Unknown,
+    /// The octez-node says that it's synced, but the local clock disagrees. That is good enough to
+    /// refuse a command, but not to choose a first level.
+    Unconfirmed(Level),
+    /// The octez-node is synced, and the head's timestamp is recent.
+    Current(Level),
+}
+
+impl Evidence {
+    /// Returns why `key` is disabled, or `None` if it's enabled.
+    #[must_use]
+    pub fn stop(&self, key: &EnrolledKey) -> Option<Stop> {
+        match self.stops.get(&key.public_key.hash()) {
+            Some(record) => record.stop(key),
+            None => StopRecord::default().stop(key),
+        }
+    }
+
+    /// Returns the messages that the chain monitor has caught another signer signing with `key`.
+    pub fn detected(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Sighting)> {
+        let record = self.stops.get(&key);
+        record.into_iter().flat_map(StopRecord::signed_elsewhere)
+    }
+
+    /// Returns the last attestation by `key` that each chain shows.
+    pub(super) fn attested(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Sighting)> {
+        self.chains.iter().filter_map(move |(chain, view)| {
+            let sighting = Sighting {
+                position: *view.attested.get(&key)?,
+                kind: Kind::Attestation,
+            };
+            Some((*chain, sighting))
+        })
+    }
+}
+
+impl ChainView {
+    /// Combines the reports of two octez-nodes on the same chain, either of which may be lagging.
+    pub fn merge(&mut self, other: Self) {
+        self.head = self.head.max(other.head);
+        for (key, position) in other.attested {
+            let latest = self.attested.entry(key).or_insert(position);
+            *latest = position.max(*latest);
+        }
+    }
+}
+
+impl Head {
+    /// Returns the reported level, whether or not the local clock confirms it.
+    #[must_use]
+    pub const fn level(self) -> Option<Level> {
+        match self {
+            Self::Unknown => None,
+            Self::Unconfirmed(level) | Self::Current(level) => Some(level),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The rules that every change to a key must pass.
+
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Level};
+
+use super::effect::Effect;
+use super::evidence::{Evidence, Head};
+use super::stop::Stop;
+use super::{LEVELS_ABOVE_HEAD_MAX, OBSERVATION_LEVELS};
+use crate::state::EnrolledKey;
+
+/// How many levels the chain must show without an attestation before its signer counts as stopped.
+const QUIET_LEVELS: u32 = 2;
+
+/// What the sender of a command vouches for. The default vouches for nothing.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub struct Intent {
+    /// Whether the key has passed the preflight check, which looks for other signers.
+    pub has_passed_preflight: bool,
+    /// Whether the command can enable a disabled key.
+    pub resume: Resume,
+    /// Whether the operator means to close levels far above the chain head.
+    pub allows_far_ahead: bool,
+    /// Whether the command only makes the key match a keys file.
+    pub is_from_keys_file: bool,
+}
+
+/// When a command can lift a safety stop, from the least to the most permissive.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub enum Resume {
+    /// The stop stays in force.
+    #[default]
+    Never,
+    /// Only in a *handover*: the operator disabled the key to use it in another signer, that signer
+    /// has stopped, and the command imports its watermarks.
+    InHandover,
+    /// The operator has asked for the stop to be lifted.
+    OnPurpose,
+}
+
+/// A reason not to propose a change.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
+pub enum Objection {
+    /// The change opens messages, but nobody has looked for another signer.
+    NoPreflight,
+    /// The change would enable a key that the chain monitor has disabled.
+    StoppedByMonitor,
+    /// The change would enable a key that the operator has disabled, and isn't a handover.
+    StoppedByOperator,
+    /// The change would be a handover, but the other signer has only just attested `level`.
+    StillAttesting { chain: ChainId, level: Level },
+    /// The change would be a handover, but another cluster says that it's still using the key.
+    StillClaimed,
+    /// The change leaves `level` open, although another signer has signed there.
+    SignedElsewhere { chain: ChainId, level: Level },
+    /// The change lowers a first level, and the new one isn't known to be above the `head`.
+    LoweredIntoPast { chain: ChainId, head: Head },
+    /// The change closes every level up to `level`, which is far above the `head`.
+    FarAhead {
+        chain: ChainId,
+        level: Level,
+        head: Level,
+    },
+}
+
+/// Returns every objection to a change. It can be proposed only if there is none.
+#[must_use]
+pub fn review(effect: &Effect, intent: Intent, evidence: &Evidence) -> Vec<Objection> {
+    let mut objections = Vec::new();
+    if effect.opens_anything() && !intent.has_passed_preflight {
+        objections.push(Objection::NoPreflight);
+    }
+    objections.extend(lifts_safety_stop(effect, intent.resume, evidence));
+    objections.extend(opens_signed_levels(effect, evidence));
+
+    for (chain, view) in &evidence.chains {
+        objections.extend(lowers_into_past(effect, *chain, view.head));
+        if !intent.allows_far_ahead {
+            objections.extend(closes_far_ahead(effect, *chain, view.head));
+        }
+    }
+    objections
+}
+
+/// Returns whether a watermark at `level` shows that another signer has used `key` since this
+/// cluster last did. Importing a watermark raises the key's own, so a repeated import never does.
+#[must_use]
+pub fn is_newer_watermark(key: &EnrolledKey, chain: ChainId, level: Level) -> bool {
+    // The key may have signed nothing since it was last enabled. Its first level still tells when
+    // that was, to within an observation period.
+    let first_level = key.policy.chains.first_level(chain).unwrap_or(Level::ZERO);
+    let enabled_at = first_level.get().saturating_sub(OBSERVATION_LEVELS);
+    let highest = key.highest_watermark(chain);
+    level.get() > enabled_at && highest.is_none_or(|highest| level > highest.level)
+}
+
+fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Option<Objection> {
+    if !effect.enables() {
+        return None;
+    }
+
+    let before = effect.before.as_ref()?;
+    match (evidence.stop(before)?, resume) {
+        (Stop::KeysFile, _) | (_, Resume::OnPurpose) => None,
+        (Stop::OtherSigner, _) => Some(Objection::StoppedByMonitor),
+        (Stop::Operator, Resume::Never) => Some(Objection::StoppedByOperator),
+        (Stop::Operator, Resume::InHandover) => flaw_in_handover(effect, before, evidence),
+    }
+}
+
+fn flaw_in_handover(
+    effect: &Effect,
+    before: &EnrolledKey,
+    evidence: &Evidence,
+) -> Option<Objection> {
+    let has_newer_watermark = effect
+        .imports
+        .iter()
+        .any(|import| is_newer_watermark(before, import.chain, import.level));
+    if !has_newer_watermark {
+        return Some(Objection::StoppedByOperator);
+    }
+
+    // Newer watermarks aren't enough, because every fresh copy from a running signer has them.
+    if evidence.claimed_elsewhere.contains(&effect.key) {
+        return Some(Objection::StillClaimed);
+    }
+    evidence.attested(effect.key).find_map(|(chain, sighting)| {
+        let level = sighting.position.level;
+        let head = evidence.chains.get(&chain)?.head.level()?;
+
+        // The head contains the attestations for the level before it.
+        let quiet_levels = head.get().saturating_sub(1).saturating_sub(level.get());
+        (quiet_levels < QUIET_LEVELS).then_some(Objection::StillAttesting { chain, level })
+    })
+}
+
+/// A known message is harmless if the key starts above its level. A gapless migration may start at
+/// that very level instead, because the imported watermarks say which rounds are left.
+fn opens_signed_levels(effect: &Effect, evidence: &Evidence) -> impl Iterator<Item = Objection> {
+    let sightings = evidence
+        .attested(effect.key)
+        .chain(evidence.detected(effect.key));
+
+    sightings.filter_map(|(chain, sighting)| {
+        let level = sighting.position.level;
+        let is_open =
+            effect.opens_from(chain)? <= level && !sighting.is_covered_by(&effect.after, chain);
+        is_open.then_some(Objection::SignedElsewhere { chain, level })
+    })
+}
+
+/// A first level may be all that protects the levels of a previous signer, whose signatures can be
+/// too old to be seen. It can therefore drop only as far as the level after the head.
+fn lowers_into_past(effect: &Effect, chain: ChainId, head: Head) -> Option<Objection> {
+    let first_level = effect.lowers_first_level_to(chain)?;
+    let is_above_head = matches!(head, Head::Current(level) if first_level > level);
+    (!is_above_head).then_some(Objection::LoweredIntoPast { chain, head })
+}
+
+fn closes_far_ahead(effect: &Effect, chain: ChainId, head: Head) -> Option<Objection> {
+    let level = effect.closes_up_to(chain)?;
+    let head = head.level()?;
+    let is_far = level.get() > head.get().saturating_add(LEVELS_ABOVE_HEAD_MAX);
+    is_far.then_some(Objection::FarAhead { chain, level, head })
+}
