@@ -157,6 +157,12 @@ impl Machine {
         })
     }
 
+    /// Returns whether the node is known to have never been in a cluster.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.config()
+            .is_ok_and(|config| DataDir::cluster_at(&config.data_dir) == Some(ClusterState::None))
+    }
+
     /// Gives a cluster that knows this address the time to announce itself to a node that was just
     /// created.
     pub(crate) async fn listen_for_other_clusters(&self) -> Result<()> {
@@ -173,7 +179,7 @@ impl Machine {
         // The task doesn't report where it moves the old node, so predict the name before it runs.
         let old = disk::first_unused_path(&self.config()?.data_dir.join("old-node-"));
         Task::CreateNode(members.to_vec()).run::<()>(&self.config_file)?;
-        self.start().await?;
+        self.enable_and_start().await?;
         Ok(old.exists().then_some(old))
     }
 
@@ -203,7 +209,10 @@ impl Machine {
 
         let _progress = Progress::start("Starting the node");
         if self.is_service() {
-            return self.start_service();
+            return match systemctl("start quorate") {
+                Ok(_) => Ok(()),
+                Err(_) => Err(self.last_exit_error()),
+            };
         }
 
         let mut child = self.spawn_node()?;
@@ -217,13 +226,14 @@ impl Machine {
         Ok(())
     }
 
-    fn start_service(&self) -> Result<()> {
-        systemctl("enable quorate")?;
-        let started = systemctl("start quorate");
-        if started.is_err() {
-            return Err(self.last_exit_error());
+    /// Starts the node if it isn't running, and in that case also makes it start at boot.
+    pub(crate) async fn enable_and_start(&self) -> Result<()> {
+        if !self.is_service() || self.admin_client()?.status().await.is_ok() {
+            return self.start().await;
         }
 
+        systemctl("enable quorate")?;
+        self.start().await?;
         systemctl("enable --now quorate-backup.timer")?;
         Ok(())
     }

@@ -346,3 +346,23 @@ async fn the_follow_service_is_not_installed_from_a_user_writable_path() {
         "Permission denied",
     );
 }
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
+    let mut host = BakerHost::new();
+    let (baker, hash) = key(Curve::Ed25519);
+    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
+    host.start("packages", &hash).await;
+
+    // A new setting restarts the running node, which must not make it start at boot again.
+    host.paste("systemctl disable quorate");
+    host.try_paste("quorate setup --no-key --name paris --yes")
+        .ok();
+    host.paste("quorate status | grep paris");
+    host.assert_fails("systemctl is-enabled quorate", "disabled");
+
+    host.paste("systemctl stop quorate");
+    host.assert_fails("quorate setup --no-key --yes", "service is disabled");
+    host.assert_fails("systemctl is-active quorate", "inactive");
+}

@@ -93,12 +93,9 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
 /// Starting a node can restore its cluster's quorum, so nothing else must have taken over its keys.
 async fn check_safe_to_start(machine: &Machine, setup: &Setup) -> Result<()> {
     let prompt = setup.add.prompt;
-    if machine.is_service() && systemctl("is-enabled quorate").is_err() {
-        prompt.require(
-            "This node's service is disabled. If you have recovered its cluster on other machines, \
-             starting it can get you slashed for double signing. Start it?",
-            "the node was not started.",
-        )?;
+    // The service is also disabled before its first start, when the node has nothing to sign with.
+    if machine.is_service() && systemctl("is-enabled quorate").is_err() && !machine.is_unused() {
+        confirm_enabling_service(prompt)?;
     }
 
     let entry_point = match setup.goal {
@@ -117,7 +114,22 @@ async fn check_safe_to_start(machine: &Machine, setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// Disabling the service is a safety stop, so a script that is repeated must not undo it.
+fn confirm_enabling_service(prompt: Prompt) -> Result<()> {
+    let risk = "This node's service is disabled. If you have recovered its cluster on other \
+                machines, starting it can get you slashed for double signing.";
+    if !prompt.is_attended() {
+        return Err(ExitError::failed(format!(
+            "the node was not started.\n\
+             {risk}\n\
+             If no other signer has taken over, run `systemctl enable quorate`, and then this \
+             command again."
+        )));
+    }
+    prompt.require(&format!("{risk} Start it?"), "the node was not started.")
+}
+
 async fn start_and_settle(machine: &Machine) -> Result<Status> {
-    machine.start().await?;
+    machine.enable_and_start().await?;
     machine.status().await
 }
