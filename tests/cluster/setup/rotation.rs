@@ -95,3 +95,24 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
     }
     assert_eq!(site.key_file_count(1), 1);
 }
+
+#[test]
+fn a_new_key_does_not_inherit_authorized_keys_from_a_disabled_one_r49() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site.script(1, "key disable $BAKER --yes").unwrap();
+    write_wallet(&site, "consensus", "$OTHER_SECRET");
+
+    site.fails_with(1, "key rotate new --yes", "add --authorized-key");
+    assert!(
+        !site
+            .script(1, "key list")
+            .unwrap()
+            .contains(&site.expand("$OTHER"))
+    );
+
+    site.run(1, "key rotate new")
+        .play("... only for a disabled key, ... Authorized key (edpk...):");
+    site.script(1, "key rotate new --authorized-key $CLIENT_KEY --yes")
+        .unwrap();
+}

@@ -9,7 +9,7 @@
 //! accept the same authorized key, and either every baker authenticates or none does.
 
 use node::admin::KeyReports;
-use node::exit::ExitError;
+use node::exit::{Exit, ExitError};
 use rules::state::Policy;
 use status::phrasing::join_with_and;
 use tezos::PublicKey;
@@ -28,7 +28,7 @@ const UNAUTHENTICATED: &str =
 ///
 /// Except for a threshold key, the result combines two sources. The first is any local octez-signer
 /// with these baking keys, so that migrating doesn't drop their protection. The second is the
-/// cluster's existing policies, so that the baker can keep authenticating as it does now.
+/// enabled keys' policies, so that the baker can keep authenticating as it does now.
 ///
 /// `predecessor` is the policy of a baking key that is already enabled for this same baker,
 /// normally its active consensus key.
@@ -66,12 +66,22 @@ pub(super) async fn infer(
 
     // A predecessor says exactly who bakes for this baker, even if its list is empty, and the other
     // policies could only add other bakers' authorized keys. Without one, we can't tell which
-    // authorized key this baker has, so we accept all of the cluster's.
+    // authorized key this baker has, so we accept all of those that are in use.
     if let Some(predecessor) = predecessor {
         keys.extend_from_slice(&predecessor.authorized_keys);
     } else {
-        for key in enrolled {
+        for key in enrolled.iter().filter(|key| key.enabled) {
             keys.extend_from_slice(&key.policy.authorized_keys);
+        }
+
+        // A key may have been disabled because its baker was compromised, so we can't inherit from
+        // it. But ignoring it could lock an honest baker out, or turn authentication off.
+        let retired = enrolled
+            .iter()
+            .flat_map(|key| &key.policy.authorized_keys)
+            .find(|key| !keys.contains(key));
+        if let Some(retired) = retired {
+            return ask_instead_of_inheriting(retired, baker, prompt).await;
         }
     }
 
@@ -129,6 +139,30 @@ fn read_from_wallet(wallet: &Wallet) -> Result<Vec<PublicKey>> {
             file.display()
         ))
     })
+}
+
+async fn ask_instead_of_inheriting(
+    retired: &PublicKey,
+    baker: &Baker,
+    prompt: Prompt,
+) -> Result<Vec<PublicKey>> {
+    let reason = format!(
+        "{retired} is authorized only for a disabled key, so new keys do not inherit it. Use it \
+         again only if you still trust its baker host."
+    );
+    if !prompt.is_attended() {
+        return Err(ExitError::new(
+            Exit::Config,
+            format!(
+                "no key was enrolled.\n\
+                 {reason}\n\
+                 To choose who can request signatures, add --authorized-key PUBLIC_KEY."
+            ),
+        ));
+    }
+
+    output::paragraph(&format!("\n{reason}"));
+    Ok(ask(baker).await?.into_iter().collect())
 }
 
 /// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.
