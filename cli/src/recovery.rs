@@ -19,11 +19,12 @@ use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::state_machine::StateMachine;
+use rules::change::is_newer_watermark;
 use rules::command::{Enrollment, IMPORTS_MAX, ImportedWatermark};
 use rules::lost_cluster::{LostCluster, LostNode};
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
-use rules::state::{Chains, Policy, SignatureMode};
+use rules::state::{Chains, EnrolledKey, Policy, SignatureMode};
 use rules::{ClusterId, NodeId};
 use tezos::{ChainId, Level, PublicKeyHash};
 
@@ -146,6 +147,13 @@ impl OldCluster {
                 .is_none_or(|enrolled| !enrolled.enabled)
         });
         keys
+    }
+
+    /// Returns whether the old cluster has used `key` more recently than the new one.
+    pub(crate) fn has_newer_watermark(&self, key: &EnrolledKey) -> bool {
+        self.signed_levels
+            .for_key(key.public_key.hash())
+            .any(|(chain, level)| is_newer_watermark(key, chain, level))
     }
 
     pub(crate) fn signature_modes(
@@ -372,7 +380,8 @@ impl FirstLevels {
             if starts_earlier && !self.heads.contains_key(chain) {
                 return Err(ExitError::failed(format!(
                     "{key} is already enrolled, and could double sign on {chain} below level \
-                     {level}; run `quorate key disable {key}`, then this command again"
+                     {level}; run `quorate key disable {key}`, then this command again with \
+                     --override-stop"
                 )));
             }
         }

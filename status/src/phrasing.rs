@@ -9,7 +9,8 @@ pub fn duration(seconds: u64) -> String {
         0..120 => count_noun(seconds, "second"),
         120..7200 => count_noun(seconds / 60, "minute"),
         7200..172_800 => count_noun(seconds / 3600, "hour"),
-        _ => count_noun(seconds / 86_400, "day"),
+        172_800..63_072_000 => count_noun(seconds / 86_400, "day"),
+        _ => count_noun(seconds / 31_536_000, "year"),
     }
 }
 

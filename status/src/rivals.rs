@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use rules::change::Sighting;
 use rules::member::{Fingerprint, Member};
 use rules::names::Address;
 use rules::state::State;
 use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tezos::sanitize::shell_quote;
-use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
+use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round, Signature};
 
 use crate::{Code, Problem, Severity};
 
@@ -30,6 +31,22 @@ pub struct OtherSignerProof {
     /// The competing node that presented the signature, or `None` if it came from the mempool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shown_by: Option<Address>,
+}
+
+impl OtherSignerProof {
+    /// Returns the kind, level and round of the signed message.
+    pub fn sighting(&self) -> Sighting {
+        // An attestation starts with the magic byte 0x13.
+        let kind = if self.bytes.starts_with("13") {
+            Kind::Attestation
+        } else {
+            Kind::Preattestation
+        };
+        Sighting {
+            position: LevelRound::new(self.level, self.round),
+            kind,
+        }
+    }
 }
 
 /// This cluster's response to a key in another cluster's announcement, from least to most severe.
@@ -67,6 +84,15 @@ pub struct Rival {
 }
 
 impl Rival {
+    /// Returns the keys that aren't enabled here, but that a cluster with a quorum says it's using.
+    pub fn keys_in_use(rivals: &[Self]) -> BTreeSet<PublicKeyHash> {
+        rivals
+            .iter()
+            .filter(|rival| rival.verdict == Verdict::Elsewhere)
+            .map(|rival| rival.key)
+            .collect()
+    }
+
     /// Returns whether both clusters could sign with the key now.
     #[must_use]
     pub fn is_dangerous(&self) -> bool {

@@ -6,5 +6,6 @@ mod earlier_data;
 mod invocations;
 mod released;
 mod rolling;
+mod safety_stops;
 mod upgrade;
 mod whole_key;

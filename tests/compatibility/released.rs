@@ -338,7 +338,7 @@ async fn collect_commands(world: &World, found: &mut Outputs) {
         "key disable KEY --yes --json",
         "key enable KEY --yes --json",
         "key disable KEY --yes --json",
-        "key enroll KEY --any-chain-from 0 --yes --json",
+        "key enroll KEY --any-chain-from 0 --override-stop --yes --json",
         "key edit KEY --role baker --ballot yay --yes --json",
         "watermarks raise KEY --chain NetXdQprcVkpaWU --level 5 --yes --json",
         "key check --json",

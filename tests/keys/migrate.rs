@@ -178,6 +178,7 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
             "--chain",
             &chain,
             "--yes",
+            "--override-stop",
             "--old-signer",
             old,
         ];

@@ -12,6 +12,7 @@ mod key_ceremonies;
 mod key_warnings;
 mod list_edits;
 pub(crate) mod migrate;
+pub(crate) mod safety_stops;
 mod shared_key;
 mod token_commands;
 pub(crate) mod two_bakers;

@@ -5,4 +5,4 @@ pub(crate) mod commands;
 mod next_steps;
 mod outages;
 mod page;
-mod witness;
+pub(crate) mod witness;

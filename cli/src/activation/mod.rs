@@ -1,43 +1,52 @@
-//! The preflight check that runs before any key is enrolled, enabled or recovered.
+//! The preflight check, which runs before a command lets a key sign anything that it couldn't
+//! sign before.
 //!
-//! A cluster's watermarks can't protect against a second signer with the same key. So every command
-//! that activates a key first looks for [hazards](Hazard), and `policy.rs` decides whether to
-//! refuse, ask or warn.
+//! A cluster's watermarks can't protect against a second signer with the same key. So every such
+//! command first looks for [hazards](Hazard), and `policy.rs` decides whether to refuse, ask or
+//! warn. The resulting [`Clearance`] then reviews the command's effect with `rules::change`.
 //!
-//! **Invariant:** only a [`Clearance`] can enroll or enable a key, and only [`Preflight::clear`]
-//! creates one.
+//! **Invariant:** apart from disabling it, a key can be changed only through a `Clearance`, and
+//! only [`Preflight::clear`] creates one.
 //!
-//! A command creates a `Preflight`, and calls `clear` or `clear_with_prompt` as late as it can,
+//! A command creates a `Preflight`, and calls one of the `clear*` methods as late as it can,
 //! because a `Clearance` never expires by itself. The `check_*` methods and `signature_to_wait_for`
 //! run only a part of the check, and grant nothing. Even a clearance doesn't prove that there is no
 //! other signer: one on another machine usually shows only through its attestations.
 
+mod clearance;
 mod hazard;
 mod policy;
+mod preview;
 mod probes;
 
 use std::time::Duration;
 
+use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use raft_store::replica::Committed;
+use rules::change::{self, ChainViews, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
 use tezos::PublicKeyHash;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
 
+pub(crate) use self::clearance::Clearance;
+use self::clearance::refuse_if_any;
 pub(crate) use self::hazard::Hazard;
 pub(crate) use self::policy::EntryPoint;
 use self::policy::{Operator, Response};
 use crate::Result;
+use crate::keys_file::plan::to_state;
+use crate::local::AdminClient;
 use crate::local::old_signer::{self, LocalNode, OldSigner};
-use crate::local::{AdminClient, activated_key};
 use crate::recovery::OldCluster;
 use crate::ui::{Progress, Prompt, output};
 
-/// How long a key command waits for the chain. The result can only be a warning, and during a
-/// gapless migration the baker has no signer while we wait.
-const ADVISORY_CHAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a handover waits for the chain to show whether the other signer has stopped. That
+/// normally takes three blocks.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
+
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The preflight check of one command. It remembers what the operator has accepted, so it can
 /// safely run repeatedly.
@@ -46,6 +55,7 @@ pub(crate) struct Preflight {
     config: Config,
     entry_point: EntryPoint,
     operator: Operator,
+    intent: Intent,
     octez_nodes: Vec<OctezNode>,
     named_signers: Vec<OldSigner>,
     old_cluster: Option<OldCluster>,
@@ -64,11 +74,18 @@ impl Preflight {
             } else {
                 Operator::Absent
             },
+            intent: Intent::default(),
             octez_nodes: config.octez_node.iter().cloned().collect(),
             named_signers: Vec::new(),
             old_cluster: None,
             acknowledged: Vec::new(),
         })
+    }
+
+    /// Sets what the operator has allowed the command to do.
+    pub(crate) const fn with_intent(mut self, intent: Intent) -> Self {
+        self.intent = intent;
+        self
     }
 
     /// Reads the chain through these octez-nodes, if there are any, instead of the configured one.
@@ -95,13 +112,15 @@ impl Preflight {
     /// forbids it.
     pub(crate) async fn clear(&mut self, keys: &[PublicKeyHash]) -> Result<Clearance> {
         loop {
-            let hazards = self.collect_hazards(keys).await?;
+            let (hazards, chains) = self.collect_hazards(keys).await?;
             let has_asked = self.resolve(hazards)?;
 
             // A question can stay open for hours, so the findings from before it are stale.
             if !has_asked {
                 return Ok(Clearance {
-                    keys: keys.to_vec(),
+                    keys: keys.iter().copied().collect(),
+                    chains,
+                    intent: self.intent,
                 });
             }
         }
@@ -121,6 +140,121 @@ impl Preflight {
             Operator::Present => self.clear(keys).await,
             Operator::Absent => Ok(clearance),
         }
+    }
+
+    /// Like [`Self::clear_with_prompt`], for commands that are known in advance. Their effect
+    /// determines which keys to check, and whether there is any point in asking.
+    ///
+    /// An operator at the terminal is warned about a safety stop, and lifts it by confirming.
+    pub(crate) async fn clear_commands(
+        &mut self,
+        reports: &KeyReports,
+        commands: &[OperatorCommand],
+        confirm: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<Clearance> {
+        // Commands that the rules refuse have no effect. Committing them reports the refusal.
+        let rehearse = |reports: &KeyReports| {
+            change::rehearse(&to_state(reports), commands).unwrap_or_default()
+        };
+        let without_overrides = Intent {
+            resume: self.intent.resume.min(Resume::InHandover),
+            allows_far_ahead: false,
+            ..self.intent
+        };
+        if self.operator == Operator::Present {
+            self.intent.resume = Resume::OnPurpose;
+        }
+
+        let mut clearance = self.clear_effects(&rehearse(reports)).await?;
+        // Read the keys after the chain, so that their watermarks cover our own attestations.
+        let effects = rehearse(&self.node.keys().await?);
+        let mut evidence = clearance.evidence(&self.node, &effects).await?;
+        self.wait_for_handover(&mut clearance, &effects, &mut evidence)
+            .await;
+        refuse_if_any(&clearance.objections(&effects, self.intent, &evidence))?;
+
+        preview::warn_about_overrides(&clearance.objections(
+            &effects,
+            without_overrides,
+            &evidence,
+        ));
+        effects.iter().for_each(preview::show_first_levels);
+        confirm().await?;
+
+        match self.operator {
+            Operator::Present => self.clear_effects(&effects).await,
+            Operator::Absent => Ok(clearance),
+        }
+    }
+
+    /// Right after a signer's last attestation, the chain looks the same whether or not that signer
+    /// has stopped. If that is the only objection, this waits for the next blocks to tell.
+    async fn wait_for_handover(
+        &self,
+        clearance: &mut Clearance,
+        effects: &[Effect],
+        evidence: &mut Evidence,
+    ) {
+        let _progress = Progress::start("Waiting to see whether the other signer has stopped");
+        let keys: Vec<_> = clearance.keys.iter().copied().collect();
+        let start = Instant::now();
+
+        while start.elapsed() < HANDOVER_TIMEOUT {
+            let objections = clearance.objections(effects, self.intent, evidence);
+            let is_undecided = objections
+                .iter()
+                .all(|(_, objection)| matches!(objection, Objection::StillAttesting { .. }));
+            if objections.is_empty() || !is_undecided {
+                return;
+            }
+
+            sleep(HANDOVER_POLL_INTERVAL).await;
+            for octez_node in &self.octez_nodes {
+                // Blocks that we fail to read must not pass for blocks without an attestation.
+                if let (view, Ok(())) = octez_node.view(&keys).await {
+                    clearance
+                        .chains
+                        .entry(octez_node.chain())
+                        .or_default()
+                        .merge(view);
+                }
+            }
+            evidence.chains.clone_from(&clearance.chains);
+        }
+    }
+
+    async fn clear_effects(&mut self, effects: &[Effect]) -> Result<Clearance> {
+        let opened: Vec<_> = effects
+            .iter()
+            .filter(|effect| effect.opens_anything())
+            .map(|effect| effect.key)
+            .collect();
+        let mut clearance = self.clear(&opened).await?;
+
+        let _progress = Progress::start("Comparing the new levels with the chain");
+        for octez_node in &self.octez_nodes {
+            let chain = octez_node.chain();
+            if !effects.iter().any(|effect| effect.depends_on(chain)) {
+                continue;
+            }
+
+            let result = match clearance.chains.get_mut(&chain) {
+                Some(view) => octez_node.search_opened_levels(effects, view).await,
+                // There was no need to look for other signers, but the levels must fit the head.
+                None => {
+                    let (view, result) = octez_node.view(&[]).await;
+                    clearance.chains.insert(chain, view);
+                    result
+                }
+            };
+            if let Err(error) = result {
+                output::danger(&format!(
+                    "cannot confirm these levels on the chain, so check them yourself: {}",
+                    error.message
+                ));
+            }
+        }
+        Ok(clearance)
     }
 
     /// Checks only for other clusters, so that a guided command can stop before it asks for a
@@ -156,7 +290,7 @@ impl Preflight {
         &mut self,
         keys: &[PublicKeyHash],
     ) -> Result<Option<Hazard>> {
-        let hazards = self.chain_hazards(keys).await;
+        let (hazards, _) = self.read_chains(keys).await;
         let signature = hazards
             .iter()
             .find(|hazard| matches!(hazard, Hazard::RecentSignature { .. }));
@@ -168,19 +302,20 @@ impl Preflight {
         Ok(None)
     }
 
-    /// Returns all hazards. The chain comes last, because the other findings can name the signer
-    /// behind a signature.
-    async fn collect_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>> {
+    /// Returns all hazards, and what was seen of the chains. Those come last, because the other
+    /// findings can name the signer behind a signature.
+    async fn collect_hazards(&self, keys: &[PublicKeyHash]) -> Result<(Vec<Hazard>, ChainViews)> {
         let _progress = Progress::start("Checking for other signers");
         let mut hazards = self.cluster_hazards(keys).await?;
         if keys.is_empty() {
-            return Ok(hazards);
+            return Ok((hazards, ChainViews::new()));
         }
 
         let node = LocalNode::running(&self.config, &self.node.keys().await?);
         hazards.extend(self.signer_hazards(keys, &node).await);
-        hazards.extend(self.chain_hazards(keys).await);
-        Ok(hazards)
+        let (chain_hazards, chains) = self.read_chains(keys).await;
+        hazards.extend(chain_hazards);
+        Ok((hazards, chains))
     }
 
     async fn signer_hazards(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Vec<Hazard> {
@@ -209,35 +344,24 @@ impl Preflight {
         Ok(hazards)
     }
 
-    async fn chain_hazards(&self, keys: &[PublicKeyHash]) -> Vec<Hazard> {
+    async fn read_chains(&self, keys: &[PublicKeyHash]) -> (Vec<Hazard>, ChainViews) {
+        let mut hazards = Vec::new();
         // Running without an octez-node is a valid choice, but during a recovery the operator
         // should know what it costs.
         if self.octez_nodes.is_empty() && self.old_cluster.is_some() {
-            return vec![Hazard::OctezNodeUnavailable(
+            hazards.push(Hazard::OctezNodeUnavailable(
                 "no octez-node is configured".to_owned(),
-            )];
+            ));
         }
 
         let _progress = Progress::start("Checking the chain for recent signatures");
-        let mut hazards = Vec::new();
+        let mut chains = ChainViews::new();
         for octez_node in &self.octez_nodes {
-            let probe = probes::chain(octez_node, keys);
-            let hazard = match self.entry_point {
-                EntryPoint::KeyCommand => timeout(ADVISORY_CHAIN_TIMEOUT, probe)
-                    .await
-                    .unwrap_or_else(|_elapsed| {
-                        Some(Hazard::BlocksUnreadable(format!(
-                            "{} did not respond in time",
-                            octez_node.name()
-                        )))
-                    }),
-                EntryPoint::ManualRecovery | EntryPoint::Guided | EntryPoint::Restart => {
-                    probe.await
-                }
-            };
-            hazards.extend(hazard);
+            let (view, result) = octez_node.view(keys).await;
+            hazards.extend(probes::chain(&view, result.err()));
+            chains.entry(octez_node.chain()).or_default().merge(view);
         }
-        hazards
+        (hazards, chains)
     }
 
     /// Refuses, asks or warns as the policy says. Returns whether it asked the operator a question.
@@ -286,66 +410,5 @@ impl Preflight {
 
     const fn response_to(&self, hazard: &Hazard) -> Response {
         policy::respond(hazard, self.entry_point, self.operator)
-    }
-}
-
-/// Permission to activate certain keys, which have just passed the preflight check.
-#[derive(Debug)]
-pub(crate) struct Clearance {
-    keys: Vec<PublicKeyHash>,
-}
-
-impl Clearance {
-    /// Commits a command, which may enroll or enable one of the cleared keys.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this is the one place that activates keys"
-    )]
-    pub(crate) async fn propose(
-        &self,
-        node: &AdminClient,
-        command: OperatorCommand,
-    ) -> Result<Committed> {
-        match activated_key(&command) {
-            Some(key) if self.keys.contains(&key) => node.propose_unchecked(command).await,
-            // `propose` rejects every activation, so a key that wasn't cleared fails here.
-            Some(_) | None => node.propose(command).await,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tezos::{Curve, SecretKey};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn only_a_cleared_key_is_sent_to_the_node_for_activation_r42() {
-        let dir = tempfile::tempdir().unwrap();
-        let node =
-            AdminClient::new(&dir.path().join("admin.sock"), Duration::from_secs(1)).unwrap();
-        let [cleared, other] = [(); 2].map(|()| {
-            SecretKey::generate(Curve::Ed25519)
-                .unwrap()
-                .public_key()
-                .hash()
-        });
-        let clearance = Clearance {
-            keys: vec![cleared],
-        };
-        let enable = |key| OperatorCommand::Enable { key, generation: 1 };
-
-        let without_clearance = node.propose(enable(cleared)).await.unwrap_err();
-        assert!(
-            without_clearance.message.contains("preflight"),
-            "{without_clearance}"
-        );
-
-        let wrong_key = clearance.propose(&node, enable(other)).await.unwrap_err();
-        assert!(wrong_key.message.contains("preflight"), "{wrong_key}");
-
-        let sent = clearance.propose(&node, enable(cleared)).await.unwrap_err();
-        assert!(sent.message.contains("the node is not running"), "{sent}");
     }
 }

@@ -8,7 +8,7 @@ use super::Hazard;
 /// The kind of command that is about to activate a key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum EntryPoint {
-    /// `key enroll`, `key enable` and `key apply`, where the operator plans the handover.
+    /// `key enroll`, `key enable`, `key edit` and `key apply`, where the operator plans the handover.
     KeyCommand,
     /// `cluster recover`.
     ManualRecovery,
@@ -69,7 +69,8 @@ pub(super) const fn respond(
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Present) => Confirm,
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Absent) => Refuse,
 
-        // A gapless migration enrolls the key seconds after the old signer's last signature.
+        // A gapless migration enrolls the key seconds after the old signer's last signature. The
+        // clearance refuses later if the command would leave that signature's level open.
         (Hazard::RecentSignature { .. }, KeyCommand, _) => Warn,
         (Hazard::RecentSignature { .. }, ManualRecovery | Guided, _) => Refuse,
 

@@ -5,8 +5,9 @@
 
 use futures_util::future::join_all;
 use node::cluster::fetch_announcement;
-use node::octez_node::OctezNode;
+use node::octez_node::OctezError;
 use rules::NodeId;
+use rules::change::{ChainView, Head};
 use rules::lost_cluster::LostCluster;
 use rules::member::Member;
 use status::{BLOCK_TIME_S, Status};
@@ -95,23 +96,31 @@ async fn old_node(
     )))
 }
 
-/// Searches the last minute of blocks for attestations by these keys.
+/// Returns the hazards in the last minute of blocks. `error` says why the `view` is incomplete.
 ///
 /// Finding none doesn't prove that no other signer is running, because a small baker may have had
 /// no rights.
-pub(super) async fn chain(octez_node: &OctezNode, keys: &[PublicKeyHash]) -> Option<Hazard> {
-    let head = match octez_node.head().await {
-        Ok((_chain, head)) => head,
-        Err(error) => return Some(Hazard::OctezNodeUnavailable(error.to_string())),
-    };
-    let attested = match octez_node.last_attested(keys).await {
-        Ok(level) => level?,
-        Err(error) => return Some(Hazard::BlocksUnreadable(error.to_string())),
+pub(super) fn chain(view: &ChainView, error: Option<OctezError>) -> Vec<Hazard> {
+    let error = error.map(|error| error.to_string());
+    let Head::Current(head) = view.head else {
+        return error
+            .into_iter()
+            .map(Hazard::OctezNodeUnavailable)
+            .collect();
     };
 
-    // The head contains the attestations for the level before it.
-    let levels_ago = head.get().saturating_sub(attested.get()).saturating_sub(1);
-    Some(Hazard::RecentSignature {
-        age_s: u64::from(levels_ago).saturating_mul(BLOCK_TIME_S),
-    })
+    let signature = view.attested.values().max().map(|attested| {
+        // The head contains the attestations for the level before it.
+        let levels_ago = head
+            .get()
+            .saturating_sub(attested.level.get())
+            .saturating_sub(1);
+        Hazard::RecentSignature {
+            age_s: u64::from(levels_ago).saturating_mul(BLOCK_TIME_S),
+        }
+    });
+    signature
+        .into_iter()
+        .chain(error.map(Hazard::BlocksUnreadable))
+        .collect()
 }

@@ -7,8 +7,9 @@
 //! not list.
 
 use node::admin::KeyReports;
+use rules::change;
 use rules::command::{
-    Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal,
+    Action, ApplyOutcome, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal,
 };
 use rules::state::{KEYS_MAX, State};
 
@@ -34,14 +35,16 @@ impl Step {
 }
 
 /// Plans the steps that turn the current keys into the wanted ones.
-///
-/// Disabling comes before a policy change and enabling comes after it, so that a key never signs
-/// under a policy that it was only meant to have while disabled.
 pub fn plan(current: &KeyReports, wanted: &[DeclaredKey]) -> Vec<Step> {
     wanted
         .iter()
         .flat_map(|declared| steps_for_key(current, declared))
         .collect()
+}
+
+/// Returns the commands of these steps.
+pub(crate) fn commands(steps: &[Step]) -> Vec<OperatorCommand> {
+    steps.iter().map(|step| step.command.clone()).collect()
 }
 
 /// Rehearses the steps on a copy of the state. The cluster commits them one at a time, so a refusal
@@ -82,7 +85,7 @@ pub fn check(current: &KeyReports, steps: &[Step]) -> Result<(), String> {
 ///
 /// It assumes the newest log format, because the cluster activates a format when a command needs
 /// it. A rehearsal therefore can't tell that a node is too old for a command.
-pub(super) fn to_state(current: &KeyReports) -> State {
+pub(crate) fn to_state(current: &KeyReports) -> State {
     let enrolled = current.keys.iter().filter_map(|report| {
         let enrolled = report.enrolled.as_ref()?;
         let key = enrolled.to_key(report.public_key.clone());
@@ -112,7 +115,7 @@ fn steps_for_key(current: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
         enrollment.policy.signatures = current.default_signature_mode(key);
     }
 
-    let Some(enrolled) = current.enrolled(key) else {
+    let Some(enrolled) = current.enrolled_key(key) else {
         // Enrolling a key also enables it, so a disabled key has to stay unenrolled.
         if !declared.enabled {
             return Vec::new();
@@ -120,38 +123,18 @@ fn steps_for_key(current: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
         return vec![Step::enroll(enrollment)];
     };
 
-    let mut steps = Vec::new();
-    let mut generation = enrolled.generation;
-    if enrolled.enabled && !declared.enabled {
-        steps.push(Step {
-            command: OperatorCommand::Disable { key, generation },
-            description: vec![format!("disable {key}")],
-        });
-        generation = generation.saturating_add(1);
-    }
-
-    let edit = Edit::between(&enrolled.policy, &enrollment.policy);
-    if edit != Edit::default() {
-        let mut description = vec![format!("edit {key}")];
-        description.extend(describe::edit(&enrolled.policy, &edit));
-        steps.push(Step {
-            command: OperatorCommand::Edit {
-                key,
-                generation,
-                edit: Box::new(edit),
-            },
+    let commands = change::plan::commands(&enrolled, &enrollment.policy, declared.enabled);
+    let steps = commands.into_iter().map(|command| {
+        let mut description = vec![command.to_string()];
+        if let OperatorCommand::Edit { edit, .. } = &command {
+            description.extend(describe::edit(&enrolled.policy, edit));
+        }
+        Step {
+            command,
             description,
-        });
-        generation = generation.saturating_add(1);
-    }
-
-    if !enrolled.enabled && declared.enabled {
-        steps.push(Step {
-            command: OperatorCommand::Enable { key, generation },
-            description: vec![format!("enable {key}")],
-        });
-    }
-    steps
+        }
+    });
+    steps.collect()
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use node::admin::{
-    AddressRequest, BootstrapResponse, ErrorBody, KeyReports, NodeKeyStatus, ReloadResponse,
-    WatermarkExport,
+    AddressRequest, BootstrapResponse, CommandContext, ErrorBody, KeyReports, NodeKeyStatus,
+    ReloadResponse, WatermarkExport,
 };
 use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use node::config::KeystoreConfig;
@@ -17,7 +17,9 @@ use node::http_client;
 use node::peers::invitation::Invitation;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
+use reqwest::StatusCode;
 use rules::NodeId;
+use rules::change::StopRecords;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use serde::Serialize;
@@ -110,21 +112,51 @@ impl AdminClient {
         self.send(self.http.get(url("/watermarks"))).await
     }
 
-    /// Commits a command that doesn't activate a key. A refusal is an error.
-    #[expect(clippy::disallowed_methods, reason = "activations are rejected first")]
+    /// Returns what the nodes know about why these keys were disabled.
+    pub(crate) async fn stop_records(&self, keys: &[PublicKeyHash]) -> Result<StopRecords> {
+        let request = self.http.post(url("/keys/stops")).json(keys);
+        let (status, body) = self.exchange(request).await?;
+        if status != StatusCode::NOT_FOUND {
+            return parse_response(status, &body);
+        }
+
+        // Versions up to 0.8.0 know only their current alarms.
+        let mut records = StopRecords::new();
+        for key in self.status().await?.keys {
+            if let Some(proof) = key.other_signer {
+                let record = records.entry(key.key).or_default();
+                record.note_other_signer(proof.generation, proof.chain, proof.sighting());
+            }
+        }
+        Ok(records)
+    }
+
+    /// Commits a command that needs no review. A refusal is an error.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "all other commands are rejected first"
+    )]
     pub async fn propose(&self, command: OperatorCommand) -> Result<Committed> {
-        if let Some(key) = activated_key(&command) {
+        if command.needs_review() {
             return Err(ExitError::failed(format!(
-                "{key} has not passed the preflight check; run the command again"
+                "internal error: `{command}` has not passed the preflight check"
             )));
         }
-        self.propose_unchecked(command).await
+        self.propose_unchecked(&command, &CommandContext::default())
+            .await
     }
 
     /// Commits any command. Clippy reserves this method for the preflight check's `Clearance`.
-    pub(crate) async fn propose_unchecked(&self, command: OperatorCommand) -> Result<Committed> {
+    pub(crate) async fn propose_unchecked(
+        &self,
+        command: &OperatorCommand,
+        context: &CommandContext,
+    ) -> Result<Committed> {
         let _progress = Progress::start("Waiting for a quorum to commit the change");
-        self.post("/commands", &command).await
+        let context = serde_json::to_string(context).map_err(ExitError::failed)?;
+        let request = self.http.post(url("/commands")).json(command);
+        self.send(request.header(CommandContext::HEADER, context))
+            .await
     }
 
     /// Waits until no node holds a grant from before an entry, or until the deadline.
@@ -216,6 +248,11 @@ impl AdminClient {
     }
 
     async fn send<T: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<T> {
+        let (status, body) = self.exchange(request).await?;
+        parse_response(status, &body)
+    }
+
+    async fn exchange(&self, request: reqwest::RequestBuilder) -> Result<(StatusCode, Vec<u8>)> {
         let _progress = Progress::start("Waiting for the local node to respond");
         let response = match request.send().await {
             Ok(response) => response,
@@ -227,16 +264,7 @@ impl AdminClient {
             .bytes()
             .await
             .map_err(|error| self.unknown_outcome(&error))?;
-
-        if !status.is_success() {
-            return Err(parse_error_response(&body));
-        }
-        serde_json::from_slice(&body).map_err(|error| {
-            ExitError::failed(format!(
-                "cannot parse the node's response ({error}); it is probably running a different \
-                 version of Quorate, so restart it"
-            ))
-        })
+        Ok((status, body.into()))
     }
 
     fn connect_error(&self, error: &reqwest::Error) -> ExitError {
@@ -271,6 +299,18 @@ impl AdminClient {
     }
 }
 
+fn parse_response<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T> {
+    if !status.is_success() {
+        return Err(parse_error_response(body));
+    }
+    serde_json::from_slice(body).map_err(|error| {
+        ExitError::failed(format!(
+            "cannot parse the node's response ({error}); it is probably running a different \
+             version of Quorate, so restart it"
+        ))
+    })
+}
+
 fn parse_error_response(body: &[u8]) -> ExitError {
     match serde_json::from_slice::<ErrorBody>(body) {
         Ok(body) => ExitError::failed(body.error),
@@ -280,17 +320,6 @@ fn parse_error_response(body: &[u8]) -> ExitError {
             String::from_utf8_lossy(body)
         )),
     }
-}
-
-/// Returns the key that a command enrolls or enables.
-pub(crate) fn activated_key(command: &OperatorCommand) -> Option<PublicKeyHash> {
-    if let OperatorCommand::Enroll(enrollment) = command {
-        return Some(enrollment.public_key.hash());
-    }
-    if let OperatorCommand::Enable { key, .. } = command {
-        return Some(*key);
-    }
-    None
 }
 
 /// The host name is a placeholder, because every request goes to the socket.

@@ -24,7 +24,6 @@ use node::exit::ExitError;
 
 use crate::Result;
 pub use admin_client::AdminClient;
-pub(crate) use admin_client::activated_key;
 
 /// Runs `work` with a client for the node that `file` configures.
 pub(crate) fn with_node<T>(

@@ -27,7 +27,7 @@ use crate::local::user;
 use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
 
 /// The files in a data directory that `DataDir::erase` doesn't know about.
-const AUXILIARY_FILES: [&str; 8] = [
+const AUXILIARY_FILES: [&str; 9] = [
     "admin.sock",
     "drill.json",
     "invitation.json",
@@ -36,6 +36,7 @@ const AUXILIARY_FILES: [&str; 8] = [
     "rejected-pins",
     "shared-keys.json",
     "shared-keys.lock",
+    "stops.json",
 ];
 
 const UNCHANGED: &str = "nothing was deleted.";

@@ -5,20 +5,130 @@
 //!
 //! A key's *first level* on a chain is the lowest level that its policy lets it sign there.
 
+use std::slice;
+
+use rules::change::{self, ChainView, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
 use rules::state::Chains;
-use tezos::PublicKeyHash;
+use status::Rival;
+use tokio::time::{Instant, timeout_at};
 
-use super::{Admin, key_status};
+use super::error::ApiError;
+use super::types::CommandContext;
+use super::{Admin, key_status, objections};
 
-/// Returns the reason to refuse `command` as an error.
-pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<(), String> {
+/// Returns the reason to refuse `command` as an error. Versions of the CLI up to 0.8.0 send no
+/// `context`.
+pub(super) async fn check(
+    admin: &Admin,
+    command: &OperatorCommand,
+    context: Option<&CommandContext>,
+) -> Result<(), ApiError> {
+    check_settings(admin, command)
+        .await
+        .map_err(ApiError::conflict)?;
+
+    if !command.needs_review() {
+        return Ok(());
+    }
+    check_effects(admin, command, context).await
+}
+
+async fn check_effects(
+    admin: &Admin,
+    command: &OperatorCommand,
+    context: Option<&CommandContext>,
+) -> Result<(), ApiError> {
+    let deadline = admin.deadline();
+    admin.cluster.catch_up(deadline).await?;
+
+    // The command names a generation, so it can only ever apply to the policy that we review here.
+    // One that the rules refuse now must not be proposed, because its generation could still come.
+    let replica = admin.cluster.replica().ok_or_else(ApiError::no_cluster)?;
+    let effects = change::rehearse(&replica.state(), slice::from_ref(command))?;
+
+    let evidence = gather_evidence(admin, &effects, context, deadline).await;
+    let intent = context.map_or_else(|| intent_of_older_cli(command), |context| context.intent);
+    for effect in &effects {
+        let Some(&objection) = change::review(effect, intent, &evidence).first() else {
+            continue;
+        };
+
+        tracing::warn!(%command, ?objection, "refused an operator command");
+        return Err(ApiError::conflict(match context {
+            Some(_) => objections::refusal(effect.key, objection),
+            None => refusal_for_older_cli(effect, objection),
+        }));
+    }
+    Ok(())
+}
+
+/// Reads the chain only if the CLI hasn't just done so, because one `key apply` can send a thousand
+/// commands.
+async fn gather_evidence(
+    admin: &Admin,
+    effects: &[Effect],
+    context: Option<&CommandContext>,
+    deadline: Instant,
+) -> Evidence {
+    let keys: Vec<_> = effects.iter().map(|effect| effect.key).collect();
+    let mut chains = context
+        .map(|context| context.chains.clone())
+        .unwrap_or_default();
+
+    if let Some(octez_node) = &admin.config.octez_node
+        && !chains.contains_key(&octez_node.chain())
+        && effects
+            .iter()
+            .any(|effect| effect.depends_on(octez_node.chain()))
+    {
+        // As in the CLI, a change is reviewed with whatever could be read.
+        let mut view = ChainView::default();
+        let read = async {
+            (view, _) = octez_node.view(&keys).await;
+            octez_node.search_opened_levels(effects, &mut view).await
+        };
+        timeout_at(deadline, read).await.ok();
+        chains.insert(octez_node.chain(), view);
+    }
+
+    Evidence {
+        chains,
+        stops: admin.observer.gather_stop_records(&keys).await,
+        claimed_elsewhere: Rival::keys_in_use(&admin.cluster.rivals()),
+    }
+}
+
+/// An older CLI looks for other signers only before these two commands. It sends the same `Enable`
+/// for `key enable` as for a repeated `key apply`, so it can't lift a stop on purpose.
+fn intent_of_older_cli(command: &OperatorCommand) -> Intent {
+    Intent {
+        has_passed_preflight: matches!(
+            command,
+            OperatorCommand::Enroll(_) | OperatorCommand::Enable { .. }
+        ),
+        resume: Resume::InHandover,
+        ..Intent::default()
+    }
+}
+
+/// The usual advice names commands and options that wouldn't work with an older CLI.
+fn refusal_for_older_cli(effect: &Effect, objection: Objection) -> String {
+    format!(
+        "refused: {}.\n\
+         This `quorate` command is older than the running node. Run it again with the node's \
+         version, {}.",
+        objections::diagnosis(effect.key, objection),
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
+async fn check_settings(admin: &Admin, command: &OperatorCommand) -> Result<(), String> {
     match command {
         OperatorCommand::Enroll(enrollment) => check_first_levels(&enrollment.policy.chains)?,
-        OperatorCommand::Edit { key, edit, .. } => {
+        OperatorCommand::Edit { edit, .. } => {
             if let Some(chains) = &edit.chains {
                 check_first_levels(chains)?;
-                check_above_head(admin, *key, chains).await?;
             }
         }
         OperatorCommand::LostCluster { id, .. }
@@ -54,53 +164,4 @@ fn check_first_levels(chains: &Chains) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-/// Refuses to lower a first level to the chain head or below, where another signer may have signed.
-///
-/// The state machine keeps a lowered first level above this cluster's own watermarks, but knows
-/// nothing of what a previous signer has signed. This check covers only the chain of the configured
-/// octez-node. Raising a first level permits nothing new, so it works even while octez-node is
-/// down.
-///
-/// Adding a chain is exempt, like enrolling with an explicit first level: the operator is stating
-/// where the previous signer stopped. Removing a listed chain and adding it again can't evade the
-/// check, because the removal closes the levels below the old first level.
-async fn check_above_head(
-    admin: &Admin,
-    key: PublicKeyHash,
-    chains: &Chains,
-) -> Result<(), String> {
-    let Some(octez_node) = &admin.config.octez_node else {
-        return Ok(());
-    };
-    let Some(replica) = admin.cluster.replica() else {
-        return Ok(());
-    };
-
-    let chain = octez_node.chain();
-    let old_level = replica
-        .state()
-        .keys
-        .get(&key)
-        .and_then(|key| key.policy.chains.first_level(chain));
-    let Some(new_level) = chains.first_level(chain) else {
-        return Ok(());
-    };
-    if old_level.is_none_or(|old_level| new_level >= old_level) {
-        return Ok(());
-    }
-
-    match octez_node.head().await {
-        Ok((_, head)) if new_level > head => Ok(()),
-        Ok((_, head)) => Err(format!(
-            "refused: {chain} is at level {head}, and another signer may have signed up to that \
-             level; choose a higher first level"
-        )),
-        Err(error) => Err(format!(
-            "refused: cannot verify that the first level is above the chain head: {}; try again \
-             when the octez-node is synced",
-            error.message
-        )),
-    }
 }

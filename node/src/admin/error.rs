@@ -85,34 +85,37 @@ impl From<CommitError> for ApiError {
 }
 
 impl From<Refusal> for ApiError {
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "most refusals need no advice"
-    )]
     fn from(refusal: Refusal) -> Self {
-        let advice = match &refusal {
-            Refusal::UnknownKey => "; enroll it with `quorate key enroll`",
-            Refusal::Generation { .. } => {
-                "; the key was modified in the meantime: review it with `quorate key list`, then \
-                 run the command again"
-            }
-            Refusal::AlreadyEnrolled => "; change it with `quorate key edit`",
-            Refusal::ImportIntoEnabled => "; run `quorate key disable` first",
-            Refusal::FirstLevelTooLow { .. } => "; use a level above the high watermark",
-            Refusal::NodeRemoved { .. } => {
-                "; create a new data directory with `quorate init --join`"
-            }
-            Refusal::UnknownNode { .. } => "; see `quorate cluster status`",
-            Refusal::ClusterSize { joining, .. } if joining.is_empty() => {
-                "; replace a node with `quorate cluster replace`, or add or remove two nodes at \
-                 once"
-            }
-            Refusal::ClusterSize { .. } => {
-                "; another change is in progress: see `quorate status`. If a new node will \
-                 never join, replace it too"
-            }
-            _ => "",
-        };
-        Self::conflict(format!("refused: {refusal}{advice}"))
+        Self::conflict(explain_refusal(&refusal))
     }
+}
+
+/// Returns the error for a command that the replicated state machine refuses.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most refusals need no advice"
+)]
+pub fn explain_refusal(refusal: &Refusal) -> String {
+    let advice = match refusal {
+        Refusal::UnknownKey => "; enroll it with `quorate key enroll`",
+        Refusal::Generation { .. } => {
+            "; the key was modified in the meantime: review it with `quorate key list`, then \
+                 run the command again"
+        }
+        Refusal::AlreadyEnrolled => "; change it with `quorate key edit`",
+        Refusal::ImportIntoEnabled => "; run `quorate key disable` first",
+        Refusal::FirstLevelTooLow { .. } => "; use a level above the high watermark",
+        Refusal::NodeRemoved { .. } => "; create a new data directory with `quorate init --join`",
+        Refusal::UnknownNode { .. } => "; see `quorate cluster status`",
+        Refusal::ClusterSize { joining, .. } if joining.is_empty() => {
+            "; replace a node with `quorate cluster replace`, or add or remove two nodes at \
+                 once"
+        }
+        Refusal::ClusterSize { .. } => {
+            "; another change is in progress: see `quorate status`. If a new node will \
+                 never join, replace it too"
+        }
+        _ => "",
+    };
+    format!("refused: {refusal}{advice}")
 }

@@ -10,6 +10,7 @@ mod invitations;
 mod key_delivery;
 mod key_reports;
 mod key_status;
+pub mod objections;
 mod serve;
 mod types;
 mod watermarks;
@@ -20,12 +21,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+pub use error::explain_refusal;
 pub(crate) use invitations::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_deterministic_keystores, key_set_to_deterministic};
 pub(crate) use serve::{bind, serve};
 pub use types::{
-    AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,
-    ReloadResponse, WatermarkReport,
+    AddressRequest, BootstrapResponse, CommandContext, ErrorBody, KeyPolicyReport, KeyReport,
+    KeyReports, ReloadResponse, WatermarkReport,
 };
 pub(crate) use watermarks::back_up_members;
 pub use watermarks::{EXPORT_FORMAT, ExportedKey, WatermarkExport};

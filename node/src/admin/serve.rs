@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use raft_store::replica::Committed;
 use raft_store::runtime::run_blocking;
 use raft_store::types::EntryId;
 use rules::NodeId;
+use rules::change::StopRecords;
 use rules::command::{AUTO_MODE_FORMAT, ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
 use rules::policy::{PossessionRequest, Requester};
@@ -27,7 +28,7 @@ use tokio::time::sleep;
 
 use super::error::ApiError;
 use super::key_status::NodeKeyStatus;
-use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse};
+use super::types::{AddressRequest, BootstrapResponse, CommandContext, KeyReports, ReloadResponse};
 use super::watermarks::WatermarkExport;
 use super::{Admin, checks, key_reports, key_status};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
@@ -73,6 +74,7 @@ pub(crate) async fn serve(
         .route("/keys/reload", post(reload))
         .route("/keys/files", post(can_open_key_files))
         .route("/keys/status", post(key_statuses))
+        .route("/keys/stops", post(stop_records))
         .route("/keys/shares", post(shares))
         .route("/keys/prove", post(prove))
         .route("/keys/send", post(send_keys))
@@ -188,19 +190,19 @@ async fn set_address(
 
 async fn propose(
     State(admin): State<Arc<Admin>>,
+    headers: HeaderMap,
     Json(command): Json<OperatorCommand>,
 ) -> Result<Json<Committed>, ApiError> {
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    checks::check(&admin, &command)
-        .await
-        .map_err(ApiError::conflict)?;
+    let context = command_context(&headers)?;
+    checks::check(&admin, &command, context.as_ref()).await?;
 
     let text = command.to_string();
     let committed = admin
         .cluster
-        .propose(command, admin.deadline())
+        .propose(command.clone(), admin.deadline())
         .await
         .map_err(|error| ApiError::from_proposal(error, &admin.observer.facts()))?;
     tracing::info!(
@@ -212,7 +214,16 @@ async fn propose(
 
     match committed.outcome {
         ApplyOutcome::Refused(refusal) => Err(refusal.into()),
-        ApplyOutcome::Applied { .. } => Ok(Json(committed)),
+        ApplyOutcome::Applied { .. } => {
+            let is_from_keys_file = context.is_some_and(|context| context.intent.is_from_keys_file);
+            admin
+                .observer
+                .witness
+                .note_command(&command, is_from_keys_file);
+            // The command has taken effect either way. A failed save is logged when it's retried.
+            admin.observer.save_records().ok();
+            Ok(Json(committed))
+        }
         ApplyOutcome::Internal
         | ApplyOutcome::Granted { .. }
         | ApplyOutcome::Replayed { .. }
@@ -225,6 +236,25 @@ async fn propose(
             ),
         )),
     }
+}
+
+fn command_context(headers: &HeaderMap) -> Result<Option<CommandContext>, ApiError> {
+    let Some(header) = headers.get(CommandContext::HEADER) else {
+        return Ok(None);
+    };
+    serde_json::from_slice(header.as_bytes()).map_err(|error| {
+        ApiError::new(
+            StatusCode::BAD_REQUEST,
+            format!("cannot parse the command ({error}); restart the node if you have upgraded it"),
+        )
+    })
+}
+
+async fn stop_records(
+    State(admin): State<Arc<Admin>>,
+    Json(keys): Json<Vec<PublicKeyHash>>,
+) -> Json<StopRecords> {
+    Json(admin.observer.gather_stop_records(&keys).await)
 }
 
 /// Waits until no voter holds a grant from before `entry`, and reports those that still may at the

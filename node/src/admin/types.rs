@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use rules::NodeId;
+use rules::change::{ChainViews, Intent};
 use rules::names::Address;
 use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,21 @@ pub struct BootstrapResponse {
     pub me: NodeId,
     /// The leader, if there is one yet.
     pub leader: Option<NodeId>,
+}
+
+/// `POST /commands`: what the CLI knows about a command, which the node needs to review it.
+///
+/// This travels in a header, because a node keeps running its old version after the package is
+/// upgraded, and versions up to 0.8.0 accept nothing but the command in the body.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct CommandContext {
+    pub intent: Intent,
+    /// What the preflight check has seen of the chains.
+    pub chains: ChainViews,
+}
+
+impl CommandContext {
+    pub const HEADER: &str = "quorate-context";
 }
 
 /// `GET /keys`: every key that is enrolled or loaded.
@@ -78,6 +94,12 @@ impl KeyReports {
     /// Returns the policy of a key, if it is enrolled.
     pub fn enrolled(&self, key: PublicKeyHash) -> Option<&KeyPolicyReport> {
         self.find(key)?.enrolled.as_ref()
+    }
+
+    /// Reconstructs an enrolled key for planning a change.
+    pub fn enrolled_key(&self, key: PublicKeyHash) -> Option<EnrolledKey> {
+        let report = self.find(key)?;
+        Some(report.enrolled.as_ref()?.to_key(report.public_key.clone()))
     }
 
     /// Returns the authorized keys that can request partial signatures for `key` from this node.

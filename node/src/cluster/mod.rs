@@ -229,6 +229,11 @@ impl Cluster {
         self.0.forward_handler.key_receiver.set(receiver).ok();
     }
 
+    /// Registers the handler that tells peers why keys were disabled.
+    pub(crate) fn set_stop_record_source(&self, source: forwarding::StopRecordSource) {
+        self.0.forward_handler.stop_record_source.set(source).ok();
+    }
+
     /// Tells the followers that entry `index` is committed without waiting for the next heartbeat,
     /// because they are about to receive a request that depends on it.
     pub(crate) fn broadcast_commit(&self, index: u64) {

@@ -1,4 +1,5 @@
-//! Reads and writes auxiliary JSON files. They never affect what is signed, so losing one is safe.
+//! Reads and writes auxiliary JSON files. They never authorize a signature, so a node can run
+//! without them.
 
 use std::path::Path;
 use std::{fs, io};

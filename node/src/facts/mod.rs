@@ -10,6 +10,7 @@ mod files;
 mod host_report;
 mod keys;
 mod membership;
+mod record_files;
 mod records;
 mod roster;
 mod threshold_keys;
@@ -33,6 +34,7 @@ pub(crate) use self::files::{load, store};
 pub use self::host_report::HostReport;
 pub(crate) use self::keys::granted_watermarks;
 pub use self::membership::{Membership, SignedMembership};
+use self::record_files::RecordFiles;
 pub use self::roster::{Roster, RosterKey, RosterNode};
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
@@ -53,6 +55,7 @@ pub(crate) struct Observer {
     pub(crate) faults: Faults,
     pub(crate) witness: Witness,
     pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
+    record_files: Mutex<RecordFiles>,
 }
 
 impl Observer {
@@ -64,21 +67,29 @@ impl Observer {
     ) -> Arc<Self> {
         let diagnostics =
             diagnostics::DiagnosticsState::load(&config.data_dir, cluster.data_dir().fingerprint());
+
+        let record_files = RecordFiles::load(&config.data_dir);
+        let witness = Witness::default();
+        if let ClusterState::Bound(binding) = cluster.data_dir().identity().cluster() {
+            witness.merge(record_files.records_of(binding.cluster_id));
+        }
+        let source = witness.clone();
+        cluster.set_stop_record_source(Box::new(move |keys| source.stop_records(keys)));
+
         Arc::new(Self {
             config: config.clone(),
             cluster,
             keyring,
             metrics,
             faults: Faults::default(),
-            witness: Witness::default(),
+            witness,
+            record_files: Mutex::new(record_files),
             diagnostics: Mutex::new(diagnostics),
         })
     }
 
     /// Exchanges diagnostics and chain monitor records through status messages, until aborted.
     pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
-        // The chain monitor's saved proofs that another signer has used one of our keys.
-        let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
         let failure_log = LogLimiter::per_minute(1);
         // A status message carries one batch of records, and this counter rotates through them.
         for batch_number in 0.. {
@@ -86,11 +97,19 @@ impl Observer {
             // Peers' diagnostics say how each threshold key is split. Store the newest splits.
             self.sync_threshold_keys(&view);
             self.publish_diagnostics(&view);
-            self.exchange_witness_records(&view, &mut findings, batch_number, &failure_log);
-            self.cluster
-                .ticker()
-                .next(self.config.times.hello_interval)
-                .await;
+            self.exchange_witness_records(&view, batch_number);
+            if let Err(error) = self.save_records()
+                && failure_log.try_acquire()
+            {
+                tracing::warn!(%error, "cannot save why keys were disabled");
+            }
+
+            // A finding is saved at once, because it exists nowhere else yet.
+            tokio::select! {
+                biased;
+                () = self.witness.wait_for_finding() => {}
+                () = self.cluster.ticker().next(self.config.times.hello_interval) => {}
+            }
         }
     }
 

@@ -1,24 +1,20 @@
-//! Exchanges the chain monitor's records with peers, and persists its proofs of other signers.
+//! Exchanges the chain monitor's records with peers.
 //!
 //! The chain monitor is called the *witness* in code. Its records are *findings*, which prove that
-//! another signer has used a key, and *tallies*, which count each key's signatures and misses.
+//! another signer has used a key, *stop records*, which say why a key was disabled, and *tallies*,
+//! which count each key's signatures and misses.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
+use raft_store::runtime::lock_blocking;
 use rules::NodeId;
-use serde::Serialize;
-use status::OtherSignerProof;
+use rules::change::StopRecords;
 use tezos::PublicKeyHash;
 
-use super::{Observer, store};
+use super::Observer;
 use crate::cluster::View;
 use crate::hello::{WitnessRecords, WitnessReport, rotating_batch};
-use crate::log_limiter::LogLimiter;
-
-/// Stores the proofs of other signers, so that a restart doesn't resolve their alert.
-pub(super) const FILE: &str = "other-signers.json";
 
 impl Observer {
     /// Returns a node's chain monitor report. This node's own comes without its records.
@@ -47,83 +43,61 @@ impl Observer {
         }
     }
 
-    /// Merges the peers' records into ours and publishes the next batch. `stored` holds the
-    /// findings that we last loaded or saved, so a failed save is retried in the next round.
-    pub(super) fn exchange_witness_records(
-        &self,
-        view: &View,
-        stored: &mut BTreeMap<PublicKeyHash, OtherSignerProof>,
-        round: usize,
-        failure_log: &LogLimiter,
-    ) {
+    /// Merges the peers' records into ours and publishes the next batch.
+    pub(super) fn exchange_witness_records(&self, view: &View, round: usize) {
         let Some((replica, own_id)) = self.cluster.replica().zip(view.own_id) else {
             return;
         };
 
-        // Merging the file like a peer's report restores its proofs after a restart, and drops
-        // those whose key an operator has since changed.
-        let on_disk = WitnessRecords {
-            findings: stored.clone(),
-            ..WitnessRecords::default()
-        };
-        let reports = view.peers.keys().filter_map(|id| self.report_of(view, *id));
-        for records in reports.map(|report| report.records).chain([on_disk]) {
-            self.witness.merge(records, &replica.state());
+        for report in view.peers.keys().filter_map(|id| self.report_of(view, *id)) {
+            self.witness.merge(report.records);
         }
+        self.witness.expire_findings(&replica.state());
 
-        let WitnessRecords { findings, tallies } = self.witness.records();
-        let records = WitnessRecords {
-            findings: rotating_batch(findings.iter(), round)
-                .map(|(key, proof)| (*key, proof.clone()))
-                .collect(),
-            tallies: rotating_batch(tallies.iter(), round)
-                .map(|(key, tally)| (*key, tally.clone()))
-                .collect(),
-        };
+        let all = self.witness.records();
         let report = WitnessReport {
-            records,
+            records: WitnessRecords {
+                findings: batch(&all.findings, round),
+                tallies: batch(&all.tallies, round),
+                stops: batch(&all.stops, round),
+            },
             ..self.report_of(view, own_id).unwrap_or_default()
         };
         self.cluster
             .update_hello_extensions(|extensions| extensions.witness = Some(report));
+    }
 
-        let path = self.config.data_dir.join(FILE);
-        if let Err(error) = save_if_changed(&path, findings, stored)
-            && failure_log.try_acquire()
-        {
-            tracing::warn!(%error, "cannot save the evidence of other signers");
+    /// Returns what the reachable nodes know about why these keys were disabled.
+    ///
+    /// Status messages take a second or more to spread a record, and a script's next command can
+    /// reach another node sooner than that, so this asks the peers directly.
+    pub(crate) async fn gather_stop_records(&self, keys: &[PublicKeyHash]) -> StopRecords {
+        for stops in self.cluster.stop_records_of_peers(keys).await {
+            self.witness.merge(WitnessRecords {
+                stops,
+                ..WitnessRecords::default()
+            });
         }
+        self.witness.stop_records(keys)
+    }
+
+    /// Writes any changes to the findings and stop records to disk.
+    pub(crate) fn save_records(&self) -> io::Result<()> {
+        let Some(cluster) = self.cluster.view().borrow().cluster_id else {
+            return Ok(());
+        };
+
+        // Read the records under the lock, so that an older copy can't overwrite a newer one.
+        let mut files = lock_blocking(&self.record_files);
+        files.save(cluster, self.witness.records())
     }
 }
 
-fn save_if_changed<T: PartialEq + Serialize>(
-    path: &Path,
-    current: T,
-    stored: &mut T,
-) -> io::Result<()> {
-    if current == *stored {
-        return Ok(());
-    }
-
-    store(path, &current)?;
-    *stored = current;
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failed_save_is_retried() {
-        let dir = tempfile::tempdir().unwrap();
-        let data_dir = dir.path().join("missing");
-        let path = data_dir.join(FILE);
-        let mut stored = 0_u32;
-        save_if_changed(&path, 1, &mut stored).unwrap_err();
-
-        std::fs::create_dir_all(&data_dir).unwrap();
-        save_if_changed(&path, 1, &mut stored).unwrap();
-        assert_eq!(crate::facts::load::<u32>(&path), Some(1));
-    }
+fn batch<T: Clone>(
+    records: &BTreeMap<PublicKeyHash, T>,
+    round: usize,
+) -> BTreeMap<PublicKeyHash, T> {
+    rotating_batch(records.iter(), round)
+        .map(|(key, record)| (*key, record.clone()))
+        .collect()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rules::NodeId;
+use rules::change::{Stop, StopRecords};
 use rules::member::{Fingerprint, Member};
 use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,9 @@ pub(crate) struct WitnessRecords {
     /// Evidence that another signer is using the key.
     pub(crate) findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
+    /// Why each key was disabled. Versions up to 0.8.0 ignore this.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) stops: StopRecords,
 }
 
 impl WitnessRecords {
@@ -53,16 +57,17 @@ impl WitnessRecords {
             .map_or(0, |tally| tally.denunciations)
     }
 
-    /// Returns the proof that caused a key to be disabled. It expires with the operator's next
-    /// change to the key, which starts a new generation.
+    /// Returns the proof that caused a key to be disabled. It expires when the operator enables
+    /// the key or disables it again.
     pub(crate) fn other_signer_proof(
         &self,
         hash: PublicKeyHash,
         key: &EnrolledKey,
     ) -> Option<&OtherSignerProof> {
+        let stop = self.stops.get(&hash)?.stop(key)?;
         self.findings
             .get(&hash)
-            .filter(|proof| !key.enabled && proof.generation == key.generation)
+            .filter(|_| stop == Stop::OtherSigner)
     }
 }
 

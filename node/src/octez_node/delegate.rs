@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tezos::{Level, PublicKeyHash};
 
-use super::baker::signed_by;
+use super::attestations::signed_by;
 use super::{HEAD, OctezError, OctezNode};
 
 /// The head, and its place in the cycle.

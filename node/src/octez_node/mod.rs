@@ -2,6 +2,7 @@
 //!
 //! This module handles the address, the transport and the chain head. Submodules add other RPCs.
 
+mod attestations;
 pub mod baker;
 pub(crate) mod delegate;
 mod error;
@@ -141,6 +142,12 @@ impl OctezNode {
 
     /// Returns the head's level and age, provided that the node is synced to the expected chain.
     pub(crate) async fn head_and_age(&self) -> Result<(Level, Duration), OctezError> {
+        let head = self.synced_header().await?;
+        Ok((head.level, self.check_age(&head)?))
+    }
+
+    /// Returns the head, provided that the node says that it's synced to the expected chain.
+    async fn synced_header(&self) -> Result<Header, OctezError> {
         let chain = self.chain;
         let node = self.name();
 
@@ -169,7 +176,12 @@ impl OctezNode {
                 "wait until it is, or use another one",
             ));
         }
+        Ok(head)
+    }
 
+    /// Returns the age of the head, provided that the local clock agrees with its timestamp.
+    fn check_age(&self, head: &Header) -> Result<Duration, OctezError> {
+        let node = self.name();
         let age = now().duration_since(SystemTime::from(head.timestamp));
         let offset = age.clone().unwrap_or_else(|ahead| ahead.duration());
         if offset > HEAD_AGE_MAX {
@@ -180,11 +192,11 @@ impl OctezNode {
                 HEAD_AGE_MAX.as_secs()
             );
             return Err(OctezError {
-                unavailable_chain: Some(chain),
+                unavailable_chain: Some(self.chain),
                 ..OctezError::new(&diagnosis, "fix the clock or the node")
             });
         }
-        Ok((head.level, age.unwrap_or_default()))
+        Ok(age.unwrap_or_default())
     }
 
     /// Interprets an address that an operator typed, and detects the chain unless it names one.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
+use rules::change::LEVELS_ABOVE_HEAD_MAX;
 use rules::command::Refusal;
 use rules::state::EnrolledKey;
 use tezos::message::ConsensusMessage;
@@ -21,12 +22,8 @@ use crate::config::Times;
 use crate::metrics::{Faults, Metrics};
 use crate::octez_node::OctezNode;
 
-/// How far above the head a message can be. An octez-node that reports itself as synced can be up
-/// to 90 seconds behind, which is 90 levels on the fastest test networks.
-const LEVELS_AHEAD_MAX: u32 = 100;
-
 /// How far the chain should advance between polls. Our copy of the head can lag by this much on top
-/// of octez-node's 90 levels, and the total must not exceed [`LEVELS_AHEAD_MAX`].
+/// of octez-node's 90 levels, and the total must not exceed [`LEVELS_ABOVE_HEAD_MAX`].
 const LEVELS_PER_POLL: u32 = 10;
 
 /// The last known head of the chain. Clones share the same value, which is initially unknown.
@@ -76,7 +73,7 @@ impl ChainHead {
         key: Option<&EnrolledKey>,
     ) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
-        let level_max = head.get().saturating_add(LEVELS_AHEAD_MAX);
+        let level_max = head.get().saturating_add(LEVELS_ABOVE_HEAD_MAX);
         let is_too_high = |level_round: LevelRound| level_round.level.get() > level_max;
 
         let requested = message.level_round();

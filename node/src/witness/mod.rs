@@ -3,9 +3,9 @@
 //! Only the leader polls octez-node. Its records reach the other nodes in status messages, so every
 //! node can display them and the next leader can continue from them.
 //!
-//! The records hold up to two things per key. A *finding* is proof of another signer, and applies
-//! to one *generation* of the key: the number of commands applied to it. A *tally* counts the key's
-//! signed and missed levels.
+//! The records hold up to three things per key. A *finding* is proof of another signer. A *stop
+//! record* says why the key was disabled, and whether the finding's alarm is still raised. A
+//! *tally* counts the key's signed and missed levels.
 //!
 //! **Invariant:** nothing here authorizes a signature. The only change to the replicated state is
 //! to disable a key, which requires a valid signature that this cluster can't have produced (see
@@ -21,7 +21,12 @@ mod watching;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rules::change::{StopRecord, StopRecords};
+use rules::command::OperatorCommand;
 use rules::state::State;
+use status::OtherSignerProof;
+use tezos::PublicKeyHash;
+use tokio::sync::Notify;
 
 use crate::hello::WitnessRecords;
 pub use watching::Mempool;
@@ -36,6 +41,7 @@ pub struct Witness {
 #[derive(Debug, Default)]
 struct Shared {
     records: Mutex<WitnessRecords>,
+    new_finding: Notify,
     /// Why this node can't detect other signers, if it is the leader.
     unmonitored_reason: Mutex<Option<String>>,
     missed: metrics::MissCounter,
@@ -47,10 +53,52 @@ impl Witness {
         self.shared.records.lock().clone()
     }
 
-    /// Adopts any newer records, and drops proofs for keys that an operator has since changed.
-    pub(crate) fn merge(&self, other: WitnessRecords, state: &State) {
+    /// Returns the stop records of these keys.
+    pub(crate) fn stop_records(&self, keys: &[PublicKeyHash]) -> StopRecords {
+        let records = self.shared.records.lock();
+        keys.iter()
+            .filter_map(|key| Some((*key, records.stops.get(key)?.clone())))
+            .collect()
+    }
+
+    /// Updates a key's stop record for an operator's command that has been applied.
+    pub(crate) fn note_command(&self, command: &OperatorCommand, is_from_keys_file: bool) {
+        let Some(key) = command.key() else {
+            return;
+        };
+
+        let stops = &mut self.shared.records.lock().stops;
+        let mut record = stops.remove(&key).unwrap_or_default();
+        record.note_command(command, is_from_keys_file);
+        if record != StopRecord::default() {
+            stops.insert(key, record);
+        }
+    }
+
+    /// Waits until this node has found another signer.
+    pub(crate) async fn wait_for_finding(&self) {
+        self.shared.new_finding.notified().await;
+    }
+
+    fn add_finding(&self, key: PublicKeyHash, proof: OtherSignerProof) {
+        self.merge(WitnessRecords {
+            findings: [(key, proof)].into(),
+            ..WitnessRecords::default()
+        });
+        self.shared.new_finding.notify_one();
+    }
+
+    /// Adopts any newer records.
+    pub(crate) fn merge(&self, other: WitnessRecords) {
         let mut own = self.shared.records.lock();
+        for (key, record) in other.stops {
+            own.stops.entry(key).or_default().merge(record);
+        }
+
         for (key, proof) in other.findings {
+            let record = own.stops.entry(key).or_default();
+            record.note_other_signer(proof.generation, proof.chain, proof.sighting());
+
             let known = own.findings.get(&key);
             if known.is_none_or(|known| known.generation < proof.generation) {
                 own.findings.insert(key, proof);
@@ -63,12 +111,21 @@ impl Witness {
                 own.tallies.insert(key, tally);
             }
         }
+    }
 
-        // A node that is behind may not know the key yet.
-        own.findings.retain(|hash, proof| {
-            let key = state.keys.get(hash);
-            key.is_none_or(|key| key.generation <= proof.generation)
-        });
+    /// Clears the alarms of keys that have been enabled again, and drops the findings whose alarm
+    /// is over.
+    pub(crate) fn expire_findings(&self, state: &State) {
+        let WitnessRecords {
+            findings, stops, ..
+        } = &mut *self.shared.records.lock();
+        for (hash, record) in stops.iter_mut() {
+            // A node that is behind may not know the key yet.
+            if let Some(key) = state.keys.get(hash) {
+                record.clear_alarm_if_enabled(key);
+            }
+        }
+        findings.retain(|hash, _| stops.get(hash).is_some_and(StopRecord::has_alarm));
     }
 
     /// Returns why this node can't detect other signers, if it is the leader.

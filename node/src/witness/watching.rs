@@ -227,7 +227,7 @@ impl Witness {
         );
 
         // Record the proof first, because the command can commit even if we never get a reply.
-        self.shared.records.lock().findings.insert(hash, proof);
+        self.add_finding(hash, proof);
         disable_key(hash, generation, cluster, times).await;
         Some(())
     }

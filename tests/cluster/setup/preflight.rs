@@ -11,7 +11,9 @@ use self::Outcome::{Refused, Warned};
 use super::site::{Site, UNATTENDED_SETUP};
 
 const ANSWERS: &str = "--octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
-const ENROLL: &str = "key enroll $BAKER --chain NetXdQprcVkpaWU=8013000 --yes";
+// The key is disabled after each attempt. Overriding that stop must not override any hazard.
+const ENROLL: &str = "key enroll $BAKER --chain NetXdQprcVkpaWU=8013000 --override-stop --yes";
+const APPLY: &str = "key apply keys.toml --override-stop --yes";
 const DISABLE: &str = "key disable $BAKER --yes";
 const KEYS_FILE: &str = r#"
 [[key]]
@@ -92,7 +94,7 @@ fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expecte
     }
     let recover = "cluster recover --watermarks backup --first-level NetXdQprcVkpaWU=8013000 --yes";
     expect(site, recover, expected.cluster_recover);
-    expect(site, "key apply keys.toml --yes", expected.key_commands);
+    expect(site, APPLY, expected.key_commands);
     expect(site, ENROLL, expected.key_commands);
 
     set_hazard(false);
@@ -101,7 +103,7 @@ fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expecte
 
     set_hazard(true);
     expect(site, "key enable $BAKER --yes", expected.key_commands);
-    expect(site, "key apply keys.toml --yes", expected.key_commands);
+    expect(site, APPLY, expected.key_commands);
 }
 
 /// Starts a signer with the baker's key on one of the ports that the preflight check probes.
@@ -291,4 +293,45 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
         site.run(1, "setup --address 10.0.0.31")
             .exits_with(1, "... no key was activated: another signer ...");
     });
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn an_edit_runs_the_preflight_check_only_if_it_opens_something_r49() {
+    test_kit::in_private_network(|| {
+        let site = Site::new();
+        site.script(1, UNATTENDED_SETUP).unwrap();
+        site.write(1, "keys.toml", KEYS_FILE);
+        site.script(1, "key edit $BAKER --add-chain NetXnHfVqm9iesp=1000 --yes")
+            .unwrap();
+        let _signer = start_old_signer(&site);
+
+        let restrict = "key edit $BAKER --remove-chain mainnet --remove-kind block --yes";
+        site.script(1, restrict).unwrap();
+        for command in [
+            "key edit $BAKER --add-chain mainnet=8013000 --yes",
+            "key edit $BAKER --add-kind block --yes",
+            "key edit $BAKER --chain NetXnHfVqm9iesp=999 --yes",
+            "key edit $BAKER --any-chain-from 9000000 --yes",
+            "key apply keys.toml --yes",
+        ] {
+            site.fails_with(1, command, "127.0.0.1:20090 is still serving");
+        }
+    });
+}
+
+#[test]
+fn a_person_lifts_a_safety_stop_by_confirming_its_warning_r49() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site.write(1, "keys.toml", KEYS_FILE);
+    site.script(1, DISABLE).unwrap();
+
+    site.run(1, "key apply keys.toml --yes")
+        .exits_with(1, "... refused: this would enable ...");
+    site.run(1, "key apply keys.toml").exits_with(
+        0,
+        "... WARNING: this would enable ... Type yes to continue: «yes» ...",
+    );
+    assert!(has_enabled_key(&site));
 }

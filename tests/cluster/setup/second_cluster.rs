@@ -170,6 +170,11 @@ fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
 
     site.script(1, "key disable $BAKER --yes").unwrap();
     site.fails_with(1, RECOVER, "this cluster has disabled");
+
+    // The chain head is a newer watermark, but that doesn't make this a handover.
+    site.advance_chain(500);
+    let manual = "cluster recover --watermarks backup --yes";
+    site.fails_with(1, manual, "--override-stop");
 }
 
 #[test]

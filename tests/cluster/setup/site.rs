@@ -121,6 +121,10 @@ impl Site {
             .stub(&self.expand(path), self.expand(&response.to_string()));
     }
 
+    pub(super) fn advance_chain(&self, levels: u32) {
+        self.octez_node.facts().level += levels;
+    }
+
     /// Sets whether the mock chain's blocks contain an attestation by the baker.
     pub(super) fn set_attested(&self, attested: bool) {
         let key = if attested {

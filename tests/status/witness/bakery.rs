@@ -16,10 +16,10 @@ use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
 
 /// The last path segment of a mempool request.
-pub(super) const MEMPOOL_RPC: &str = "pending_operations";
+pub(crate) const MEMPOOL_RPC: &str = "pending_operations";
 
 /// Plans a cluster without keys that polls `chain`. `more` is appended to each `node.toml`.
-pub(super) fn monitoring_plan(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
+pub(crate) fn monitoring_plan(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
     let settings =
         format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
@@ -30,7 +30,7 @@ pub(super) fn monitoring_plan(chain: &MockOctezNode, interval_ms: u64, more: &st
 }
 
 /// Writes key files into a stopped node's data directory.
-pub(super) fn store_keys(node: &NodeProcess, secrets: &[SecretKey]) {
+pub(crate) fn store_keys(node: &NodeProcess, secrets: &[SecretKey]) {
     let password = PasswordSource::File(node.dir.join("../password"));
     for secret in secrets {
         let encrypted = secret.encrypt(password.read().unwrap().as_bytes()).unwrap();
@@ -39,23 +39,23 @@ pub(super) fn store_keys(node: &NodeProcess, secrets: &[SecretKey]) {
     }
 }
 
-pub(super) fn preattestation(key: &PublicKey, level: u32, content: u64) -> Vec<u8> {
+pub(crate) fn preattestation(key: &PublicKey, level: u32, content: u64) -> Vec<u8> {
     let at = level_round(level, 0);
     consensus(key.curve(), Kind::Preattestation, CHAIN, at, content)
 }
 
-pub(super) struct Bakery {
-    pub(super) world: World,
-    pub(super) chain: MockOctezNode,
-    pub(super) secret: SecretKey,
-    pub(super) key: PublicKey,
-    pub(super) hash: String,
+pub(crate) struct Bakery {
+    pub(crate) world: World,
+    pub(crate) chain: MockOctezNode,
+    pub(crate) secret: SecretKey,
+    pub(crate) key: PublicKey,
+    pub(crate) hash: String,
 }
 
 impl Bakery {
     /// Starts a cluster whose chain monitor runs 50 times faster than usual, so a minute takes 1.2
     /// seconds. `$URL` in `settings` stands for the mock's URL.
-    pub(super) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
+    pub(crate) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
         let chain = MockOctezNode::start(CHAIN, level);
         let secrets = [SecretKey::generate(curve).unwrap()];
         let plan = monitoring_plan(&chain, 100, &settings.replace("$URL", &chain.url));
@@ -73,18 +73,21 @@ impl Bakery {
     }
 
     /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.
-    pub(super) async fn key(&self, command: &str, options: &[&str]) -> (bool, String) {
+    pub(crate) async fn key(&self, command: &str, options: &[&str]) -> (bool, String) {
         let args = [&["key", command, &self.hash, "--yes"], options].concat();
         self.world.run_command(2, &args).await
     }
 
-    pub(super) async fn enroll(&self, options: &[&str]) {
+    pub(crate) async fn enroll(&self, options: &[&str]) {
+        // The mock's baker attests in every block, which until now would mean another signer.
+        let had_empty_blocks = std::mem::replace(&mut self.chain.facts().has_empty_blocks, true);
         let (succeeded, output) = self.key("enroll", options).await;
+        self.chain.facts().has_empty_blocks = had_empty_blocks;
         assert!(succeeded, "{output}");
     }
 
     /// Moves the chain to `level`, and puts another signer's preattestation in the mempool.
-    pub(super) fn other_signs(&self, level: u32) {
+    pub(crate) fn other_signs(&self, level: u32) {
         let bytes = preattestation(&self.key, level, 1);
         let signature = self.secret.sign(&bytes);
 
@@ -94,7 +97,7 @@ impl Bakery {
     }
 
     /// Moves the chain to `level`, and has the cluster sign one message of each kind.
-    pub(super) async fn bake(&self, level: u32, kinds: &[Kind]) {
+    pub(crate) async fn bake(&self, level: u32, kinds: &[Kind]) {
         self.chain.facts().level = level;
         for kind in kinds {
             let bytes = consensus(self.key.curve(), *kind, CHAIN, level_round(level, 0), 0);
@@ -111,13 +114,13 @@ impl Bakery {
         }
     }
 
-    pub(super) async fn policy(&self) -> KeyPolicyReport {
+    pub(crate) async fn policy(&self) -> KeyPolicyReport {
         let mut reports = self.world.cluster.key_reports(1).await.unwrap();
         reports.remove(0).enrolled.unwrap()
     }
 
     /// Waits until the status of a node is as expected.
-    pub(super) async fn status(&self, id: u64, predicate: impl Fn(&Status) -> bool) -> Status {
+    pub(crate) async fn status(&self, id: u64, predicate: impl Fn(&Status) -> bool) -> Status {
         let poll = || async {
             let status = self
                 .world
@@ -135,7 +138,7 @@ impl Bakery {
     }
 
     /// Waits until `cluster status` and the status page contain `text` on every node.
-    pub(super) async fn wait_for_text(&self, text: &str) {
+    pub(crate) async fn wait_for_text(&self, text: &str) {
         for id in 1..=3 {
             let poll = || async {
                 let (_, status) = self.world.run_command(id, &["cluster", "status"]).await;
@@ -152,17 +155,17 @@ impl Bakery {
         }
     }
 
-    pub(super) async fn get(&self, id: u64, path: &str) -> raw::Response {
+    pub(crate) async fn get(&self, id: u64, path: &str) -> raw::Response {
         raw::exchange(self.world.node(id).ports().ops, &raw::get(path)).await
     }
 
     /// Waits until the leader has processed the current mempool. Polls don't overlap, so a new
     /// request proves that the previous one has been handled.
-    pub(super) async fn wait_for_mempool_polls(&self) {
+    pub(crate) async fn wait_for_mempool_polls(&self) {
         self.chain.wait_for_requests(MEMPOOL_RPC, 3).await;
     }
 
-    pub(super) async fn restart_all(&mut self) {
+    pub(crate) async fn restart_all(&mut self) {
         for id in 1..=3 {
             self.world.kill(id);
         }

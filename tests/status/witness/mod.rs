@@ -1,6 +1,6 @@
 //! R24: the chain monitor disables a key when another signer uses it, and never otherwise.
 
-mod bakery;
+pub(crate) mod bakery;
 mod headline;
 mod runs;
 mod situations;
@@ -104,22 +104,23 @@ async fn a_reenabled_key_gets_an_observation_period_r24() {
     bakery.world.quorate(1, &apply).await;
     bakery.bake(100, &[Kind::Preattestation]).await;
 
-    // Another signer takes over, and an operator or a script re-enables the key too early.
-    for (level, command) in [(110, enable), (120, apply), (130, enable)] {
+    // Another signer takes over, and the operator re-enables the key too early.
+    let apply_anyway = [&apply[..], &["--override-stop"]].concat();
+    for (level, command) in [(110, &enable[..]), (120, &apply_anyway), (130, &enable)] {
         bakery.wait_for_mempool_polls().await;
         bakery.other_signs(level);
         let found = |status: &Status| status.keys[0].other_signer.is_some();
         bakery.status(1, found).await;
 
         bakery.chain.facts().fault = Fault::Restarts;
-        let (succeeded, output) = bakery.world.run_command(1, &command).await;
+        let (succeeded, output) = bakery.world.run_command(1, command).await;
         assert!(
             !succeeded && output.contains("needs an observation period"),
             "{output}"
         );
 
         bakery.chain.facts().fault = Fault::None;
-        let (succeeded, output) = bakery.world.run_command(1, &command).await;
+        let (succeeded, output) = bakery.world.run_command(1, command).await;
         let observing = format!("signing at level {}", level + 30);
         assert!(succeeded && output.contains(&observing), "{output}");
     }

@@ -123,7 +123,15 @@ impl Runs {
             }
 
             let args = match round % 2 {
-                0 => vec!["key", "enroll", hash, "--yes", "--head", &head],
+                0 => vec![
+                    "key",
+                    "enroll",
+                    hash,
+                    "--yes",
+                    "--override-stop",
+                    "--head",
+                    &head,
+                ],
                 _ => vec!["key", "enable", hash, "--yes"],
             };
             self.world.quorate(1, &args).await;

@@ -8,7 +8,7 @@ use status::Status;
 use tezos::{ChainId, Level};
 
 use crate::Result;
-use crate::commands::shared::args::chain_and_first_level;
+use crate::commands::shared::args::{OverrideStop, chain_and_first_level};
 use crate::commands::shared::path;
 use crate::local::with_node;
 use crate::operations::backups;
@@ -35,6 +35,8 @@ pub(in crate::commands) struct RecoverArgs {
     /// Number of levels to skip above the highest known one
     #[arg(long, value_name = "LEVELS", default_value_t = MARGIN)]
     margin: u32,
+    #[command(flatten)]
+    stop: OverrideStop,
     /// Confirm that all old nodes are shut down
     #[arg(long)]
     yes: bool,
@@ -53,6 +55,7 @@ impl RecoverArgs {
             octez_nodes: self.head,
             given_levels: self.first_level,
             margin: self.margin,
+            resume: self.stop.resume(),
             prompt: Prompt::new(self.yes),
         };
         with_node(config_file, async |node| {

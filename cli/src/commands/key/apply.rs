@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use node::exit::{Exit, ExitError};
 use node::input::{self, CONFIG_BYTES_MAX};
+use rules::change::Intent;
 
+use crate::commands::shared::args::{AllowFarAhead, OverrideStop};
 use crate::commands::shared::path;
 use crate::local::with_node;
 use crate::operations::key::apply::apply;
@@ -19,6 +21,10 @@ pub(in crate::commands) struct ApplyArgs {
     /// `enabled`, `role`, `kinds`, `operations`, `ballots`, `authorized_keys` and `signatures`.
     #[arg(value_parser = path::parser())]
     file: PathBuf,
+    #[command(flatten)]
+    stop: OverrideStop,
+    #[command(flatten)]
+    far_ahead: AllowFarAhead,
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
@@ -32,8 +38,12 @@ impl ApplyArgs {
             ExitError::new(Exit::Config, format!("{}: {errors}", self.file.display()))
         })?;
 
+        let intent = Intent {
+            resume: self.stop.resume(),
+            ..self.far_ahead.intent()
+        };
         with_node(config, |node| {
-            apply(config, node, wanted, Prompt::new(self.yes))
+            apply(config, node, wanted, intent, Prompt::new(self.yes))
         })
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 
 use crate::Result;
-use crate::commands::shared::args::{PolicyArgs, chain_and_first_level};
+use crate::commands::shared::args::{AllowFarAhead, PolicyArgs, chain_and_first_level};
 use crate::commands::shared::key_change::KeyArgs;
 use crate::operations::key::policy_edit::{ListEdit, ListEdits, PolicyEdit};
 use crate::operations::parse::{KeyRef, pasted_value};
@@ -14,6 +14,8 @@ use crate::operations::parse::{KeyRef, pasted_value};
 pub(in crate::commands) struct EditArgs {
     #[command(flatten)]
     args: KeyArgs,
+    #[command(flatten)]
+    far_ahead: AllowFarAhead,
     #[command(flatten, next_help_heading = "Add or remove items")]
     lists: ListEditArgs,
     #[command(flatten, next_help_heading = "Replace settings")]
@@ -26,8 +28,9 @@ impl EditArgs {
             replace: self.policy.into_edit(),
             lists: self.lists.into(),
         };
-        self.args
-            .print(&self.args.change().edit(config_file, &request)?)
+        let change = self.args.change();
+        let changed = change.edit(config_file, &request, self.far_ahead.intent())?;
+        self.args.print(&changed)
     }
 }
 

@@ -4,9 +4,10 @@ use std::path::Path;
 
 use node::config::Config;
 use node::octez_node::OctezNode;
+use rules::change::Intent;
 
 use crate::Result;
-use crate::commands::shared::args::PolicyArgs;
+use crate::commands::shared::args::{AllowFarAhead, OverrideStop, PolicyArgs};
 use crate::commands::shared::key_change::print_done;
 use crate::local::old_signer::OldSigner;
 use crate::local::{AdminClient, with_node};
@@ -62,6 +63,10 @@ pub(in crate::commands) struct EnrollArgs {
     /// Fail unless the key is still at generation N (0 for a new key)
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
+    #[command(flatten)]
+    stop: OverrideStop,
+    #[command(flatten)]
+    far_ahead: AllowFarAhead,
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
@@ -81,6 +86,10 @@ impl EnrollArgs {
             old_signer: self.old_signer,
             policy: self.policy.into_edit(),
             generation: self.generation,
+            intent: Intent {
+                resume: self.stop.resume(),
+                ..self.far_ahead.intent()
+            },
             prompt: Prompt::new(self.yes),
         };
 

@@ -1,9 +1,11 @@
-//! Options that several commands share: `--json` and the settings of a key's policy.
+//! Options that several commands share: `--json`, the safety overrides and the settings of a key's
+//! policy.
 
 use std::collections::BTreeSet;
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use rules::change::{Intent, Resume};
 use rules::command::Edit;
 use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
@@ -18,6 +20,44 @@ pub(in crate::commands) struct Json {
     /// Print JSON
     #[arg(long)]
     pub(in crate::commands) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::commands) struct OverrideStop {
+    /// Enable a key even if `key disable` or the chain monitor has stopped it
+    ///
+    /// You can be slashed if another signer is still using the key. Don't put this option in a
+    /// script that runs repeatedly.
+    #[arg(long)]
+    override_stop: bool,
+}
+
+impl OverrideStop {
+    pub(in crate::commands) const fn resume(&self) -> Resume {
+        if self.override_stop {
+            Resume::OnPurpose
+        } else {
+            Resume::InHandover
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(in crate::commands) struct AllowFarAhead {
+    /// Allow a high watermark more than 100 levels above the chain head
+    ///
+    /// The key can't sign until the chain has passed that level, and this can't be undone.
+    #[arg(long)]
+    allow_far_ahead: bool,
+}
+
+impl AllowFarAhead {
+    pub(in crate::commands) fn intent(&self) -> Intent {
+        Intent {
+            allows_far_ahead: self.allow_far_ahead,
+            ..Intent::default()
+        }
+    }
 }
 
 /// Parses a chain and the first level to sign on it, `NetX...=LEVEL`.

@@ -5,6 +5,7 @@ use std::path::Path;
 use node::cluster::{OutstandingGrants, OutstandingReason};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
+use super::args::AllowFarAhead;
 use crate::Result;
 use crate::operations::key::change::{ChangeOutput, KeyChange};
 use crate::operations::key::node_names::NodeNames;
@@ -89,12 +90,15 @@ pub(in crate::commands) struct RaiseArgs {
     /// Raise only the watermark for this kind: block, preattestation or attestation
     #[arg(long)]
     kind: Option<Kind>,
+    #[command(flatten)]
+    far_ahead: AllowFarAhead,
 }
 
 impl RaiseArgs {
     pub(in crate::commands) fn run(self, config_file: &Path) -> Result<()> {
         let change = self.args.change();
-        let changed = change.raise(config_file, self.chain, self.kind, self.level)?;
+        let intent = self.far_ahead.intent();
+        let changed = change.raise(config_file, self.chain, self.kind, self.level, intent)?;
         self.args.print(&changed)
     }
 }

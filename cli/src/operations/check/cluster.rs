@@ -179,7 +179,9 @@ impl Cluster<'_> {
         chain: ChainId,
         hash: PublicKeyHash,
     ) -> Result<Attestation> {
-        let Some(level) = octez_node.last_attested(&[hash]).await? else {
+        let (view, result) = octez_node.view(&[hash]).await;
+        result?;
+        let Some(level) = view.attested.get(&hash).map(|position| position.level) else {
             return Ok(Attestation::Absent);
         };
 

@@ -8,55 +8,67 @@ use std::path::Path;
 
 use node::admin::{KeyReports, check_deterministic_keystores, key_set_to_deterministic};
 use node::config::Config;
-use tezos::PublicKeyHash;
+use rules::change::Intent;
 
-use super::change::{COMMITTING, nothing_changed};
+use super::change::nothing_changed;
 use super::check;
 use super::observation_period::{Notice, ObservationPeriod};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{DeclaredKey, warnings};
-use crate::local::{AdminClient, activated_key};
+use crate::local::AdminClient;
 use crate::ui::{Progress, Prompt, Style, Text, output};
 
 pub(crate) async fn apply(
-    config: &Path,
+    config_file: &Path,
     node: AdminClient,
     mut wanted: Vec<DeclaredKey>,
+    intent: Intent,
     prompt: Prompt,
 ) -> Result<()> {
+    let config = &Config::load(config_file)?;
     let reports = node.keys().await?;
-    for notice in adjust_first_levels(config, &node, &reports, &mut wanted).await? {
-        notice.print();
-    }
+    let notices = adjust_first_levels(config, &node, &reports, &mut wanted).await?;
     print_undeclared(&reports, &wanted);
 
     let steps = plan::plan(&reports, &wanted);
     if steps.is_empty() {
+        notices.iter().for_each(Notice::print);
         output::line("nothing to change");
         return Ok(());
     }
-    check_plan(&node, &reports, &steps).await?;
+    plan::check(&reports, &steps).map_err(nothing_changed)?;
+    check_signature_modes(&node, &steps).await?;
 
-    let clearance = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, prompt)?
-        .clear_with_prompt(&activated_keys(&steps), async || {
+    let clearance = Preflight::new(config, EntryPoint::KeyCommand, prompt)?
+        .with_intent(Intent {
+            is_from_keys_file: true,
+            ..intent
+        })
+        .clear_commands(&reports, &plan::commands(&steps), async || {
+            notices.iter().for_each(Notice::print);
             confirm(&reports, &steps, prompt)
         })
         .await?;
 
     // The chain kept advancing while the prompt was open, possibly past the whole observation
-    // period, so recompute the first levels from its new head. The notices aren't repeated.
+    // period, so recompute the first levels from its new head.
     if !prompt.assumes_yes() {
-        adjust_first_levels(config, &node, &reports, &mut wanted).await?;
+        let latest = adjust_first_levels(config, &node, &reports, &mut wanted).await?;
+        latest
+            .iter()
+            .filter(|notice| !notices.contains(notice))
+            .for_each(Notice::print);
     }
 
     // Stop at the first refusal, because each step builds on the ones before it. `reports` is still
     // the state that the operator confirmed, so its generations make the cluster refuse a step for
     // a key that has changed since.
-    for step in plan::plan(&reports, &wanted) {
-        let _progress = Progress::start(COMMITTING);
-        clearance.propose(&node, step.command).await?;
+    let steps = plan::plan(&reports, &wanted);
+    let approved = clearance.approve(&node, plan::commands(&steps)).await?;
+    for (step, command) in steps.iter().zip(approved) {
+        command.commit(&node).await?;
         if let Some(title) = step.description.first() {
             output::print(
                 &Text::new(Style::Success, "done").then(Style::Plain, format!(": {title}")),
@@ -73,15 +85,9 @@ pub(crate) async fn apply(
     Ok(())
 }
 
-/// Rejects a plan that the cluster would refuse partway through.
-pub(super) async fn check_plan(
-    node: &AdminClient,
-    reports: &KeyReports,
-    steps: &[Step],
-) -> Result<()> {
-    plan::check(reports, steps).map_err(nothing_changed)?;
-
-    // `deterministic` mode is unsafe for a key in an HSM, whose signatures can vary.
+/// Rejects `deterministic` mode for a key in an HSM, whose signatures can vary. The node would do so
+/// too, but only partway through the plan.
+pub(super) async fn check_signature_modes(node: &AdminClient, steps: &[Step]) -> Result<()> {
     let deterministic: Vec<_> = steps
         .iter()
         .filter_map(|step| key_set_to_deterministic(&step.command))
@@ -100,17 +106,10 @@ pub(super) async fn check_plan(
     Ok(())
 }
 
-pub(super) fn activated_keys(steps: &[Step]) -> Vec<PublicKeyHash> {
-    steps
-        .iter()
-        .filter_map(|step| activated_key(&step.command))
-        .collect()
-}
-
 /// Raises the declared first levels where necessary, so that applying a file neither skips an
 /// observation period nor cuts one short.
 async fn adjust_first_levels(
-    config: &Path,
+    config: &Config,
     node: &AdminClient,
     reports: &KeyReports,
     wanted: &mut [DeclaredKey],
@@ -123,21 +122,18 @@ async fn adjust_first_levels(
         return Ok(Vec::new());
     }
 
+    let keys: Vec<_> = affected
+        .iter()
+        .map(|declared| declared.enrollment.public_key.hash())
+        .collect();
     // Without an explicit octez-node, this reads the chain head from the one in `node.toml`.
-    let period = ObservationPeriod::fetch(config, node, None).await?;
+    let period = ObservationPeriod::fetch(config, node, None, &keys).await?;
+
     let mut notices = Vec::new();
-    for declared in affected {
-        let key = declared.enrollment.public_key.hash();
+    for (declared, key) in affected.into_iter().zip(keys) {
+        let current = reports.enrolled_key(key);
         let chains = &mut declared.enrollment.policy.chains;
-        notices.extend(match reports.enrolled(key) {
-            // A new key has no watermarks, so only its first level keeps it from signing levels
-            // that a previous signer has signed since the keys file was written.
-            None => period.raise_to_head(key, chains),
-            Some(enrolled) if declared.enabled && !enrolled.enabled => {
-                Some(period.begin(key, enrolled, chains)?)
-            }
-            Some(enrolled) => period.preserve(key, enrolled, chains),
-        });
+        notices.extend(period.adjust(key, current.as_ref(), chains, declared.enabled)?);
     }
     Ok(notices)
 }

@@ -18,15 +18,16 @@ use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
-use rules::command::{Edit, OperatorCommand, REDUNDANT_BAKERS_FORMAT};
-use rules::state::Policy;
+use rules::change::{Intent, Resume, plan};
+use rules::command::{OperatorCommand, REDUNDANT_BAKERS_FORMAT};
+use rules::state::{EnrolledKey, Policy};
 use serde::Serialize;
 use status::phrasing::REDUNDANT_BAKERS_ADVICE;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::dropped_items;
 use super::node_names::NodeNames;
-use super::observation_period::ObservationPeriod;
+use super::observation_period::{Notice, ObservationPeriod};
 use super::policy_edit::{PolicyEdit, ResolvedEdit};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
@@ -42,7 +43,12 @@ pub(crate) struct KeyChange {
 }
 
 impl KeyChange {
-    pub(crate) fn edit(&self, file: &Path, request: &PolicyEdit) -> Result<ChangeOutput> {
+    pub(crate) fn edit(
+        &self,
+        file: &Path,
+        request: &PolicyEdit,
+        intent: Intent,
+    ) -> Result<ChangeOutput> {
         if *request == PolicyEdit::default() {
             return Err(ExitError::new(
                 Exit::Config,
@@ -94,9 +100,15 @@ impl KeyChange {
                 print_second_baker_advice(roster.as_ref());
             }
 
-            self.prompt
-                .confirm_despite(&warnings, &format!("Apply these changes to {key}?"))?;
-            commit(&node, command).await
+            let question = format!("Apply these changes to {key}?");
+            let commands = vec![command];
+            let clearance = self
+                .preflight(&Config::load(file)?, intent)?
+                .clear_commands(&reports, &commands, async || {
+                    self.prompt.confirm_despite(&warnings, &question)
+                })
+                .await?;
+            ChangeOutput::of_last(clearance.commit(&node, commands).await?)
         })
     }
 
@@ -106,24 +118,31 @@ impl KeyChange {
         chain: ChainId,
         kind: Option<Kind>,
         level: Level,
+        intent: Intent,
     ) -> Result<ChangeOutput> {
         let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let generation = self.expected_generation(self.enrolled(&reports)?);
 
-            self.prompt.confirm(&format!(
-                "Never sign with {key} on {chain} at or below level {level}? This cannot be \
-                 undone."
-            ))?;
-            let command = OperatorCommand::RaiseWatermark {
+            let commands = vec![OperatorCommand::RaiseWatermark {
                 key,
                 generation,
                 chain,
                 kind,
                 level,
-            };
-            commit_and_drain(&node, command).await
+            }];
+            let question = format!(
+                "Never sign with {key} on {chain} at or below level {level}? This cannot be \
+                 undone."
+            );
+            let clearance = self
+                .preflight(&Config::load(file)?, intent)?
+                .clear_commands(&reports, &commands, async || self.prompt.confirm(&question))
+                .await?;
+
+            let change = ChangeOutput::of_last(clearance.commit(&node, commands).await?)?;
+            drain(&node, change).await
         })
     }
 
@@ -142,7 +161,7 @@ impl KeyChange {
 
             self.prompt
                 .confirm_despite(&warnings, &format!("Stop signing with {key} on all nodes?"))?;
-            commit_and_drain(&node, command).await
+            drain(&node, ChangeOutput::new(node.propose(command).await?)).await
         })
     }
 
@@ -150,58 +169,67 @@ impl KeyChange {
         let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let enrolled = self.enrolled(&reports)?;
-            let mut generation = self.expected_generation(enrolled);
+            let current = reports
+                .enrolled_key(key)
+                .ok_or_else(|| self.not_enrolled())?;
+            let generation = self.generation.unwrap_or(current.generation);
+            let enable = OperatorCommand::Enable { key, generation };
 
-            let warnings =
-                warnings::caused_by(&reports, [&OperatorCommand::Enable { key, generation }]);
+            let warnings = warnings::caused_by(&reports, [&enable]);
             let question = format!(
                 "Resume signing with {key}? Any other signer with this key must stay off, even \
                  after a reboot, or you can be slashed."
             );
-            let clearance =
-                Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, self.prompt)?
-                    .with_octez_nodes(head.as_slice())
-                    .clear_with_prompt(&[key], async || {
-                        self.prompt.confirm_despite(&warnings, &question)
-                    })
-                    .await?;
+            let config = Config::load(file)?;
+            let intent = Intent {
+                resume: Resume::OnPurpose,
+                ..Intent::default()
+            };
+            let clearance = self
+                .preflight(&config, intent)?
+                .with_octez_nodes(head.as_slice())
+                .clear_with_prompt(&[key], async || {
+                    self.prompt.confirm_despite(&warnings, &question)
+                })
+                .await?;
 
-            // Read the chain head only now, because the prompt may have been open for a long time.
-            if !enrolled.enabled {
-                let period = ObservationPeriod::fetch(file, &node, head.as_ref()).await?;
-                let mut chains = enrolled.policy.chains.clone();
-                let notice = period.begin(key, enrolled, &mut chains)?;
-
-                // Commit the new first level while the key is still disabled, so that it can't sign
-                // in between. That edit uses up one generation.
-                if chains != enrolled.policy.chains {
-                    let edit = Box::new(Edit {
-                        chains: Some(chains),
-                        ..Edit::default()
-                    });
-                    let command = OperatorCommand::Edit {
-                        key,
-                        generation,
-                        edit,
-                    };
-                    commit(&node, command).await?;
-                    generation = generation.saturating_add(1);
-                }
-                notice.print();
+            // Committing a command without effect proves that the key really is enabled.
+            if current.enabled {
+                return ChangeOutput::of_last(clearance.commit(&node, vec![enable]).await?);
             }
 
-            let _progress = Progress::start(COMMITTING);
-            let command = OperatorCommand::Enable { key, generation };
-            Ok(ChangeOutput::new(clearance.propose(&node, command).await?))
+            // Read the chain head only now, because the prompt may have been open for a long time.
+            let period = ObservationPeriod::fetch(&config, &node, head.as_ref(), &[key]).await?;
+            let mut policy = current.policy.clone();
+            let enabled = true;
+            let notices = period.adjust(key, Some(&current), &mut policy.chains, enabled)?;
+
+            let expected = EnrolledKey {
+                generation,
+                ..current
+            };
+            let commands = plan::commands(&expected, &policy, enabled);
+            let committed = clearance.commit(&node, commands).await?;
+            notices.iter().for_each(Notice::print);
+            ChangeOutput::of_last(committed)
         })
     }
 
+    fn preflight(&self, config: &Config, intent: Intent) -> Result<Preflight> {
+        Ok(Preflight::new(config, EntryPoint::KeyCommand, self.prompt)?.with_intent(intent))
+    }
+
     fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport> {
-        let key = self.key;
-        reports.enrolled(key).ok_or_else(|| {
-            ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"))
-        })
+        reports
+            .enrolled(self.key)
+            .ok_or_else(|| self.not_enrolled())
+    }
+
+    fn not_enrolled(&self) -> ExitError {
+        ExitError::failed(format!(
+            "{} is not enrolled; see `quorate key list`",
+            self.key
+        ))
     }
 
     fn expected_generation(&self, enrolled: &KeyPolicyReport) -> u64 {
@@ -234,18 +262,17 @@ impl ChangeOutput {
             names: NodeNames::default(),
         }
     }
+
+    /// Reports the entry that completed a change.
+    fn of_last(mut committed: Vec<Committed>) -> Result<Self> {
+        let last = committed.pop().map(Self::new);
+        last.ok_or_else(|| ExitError::failed("internal error: the change has no command"))
+    }
 }
 
-async fn commit(node: &AdminClient, command: OperatorCommand) -> Result<ChangeOutput> {
-    let _progress = Progress::start(COMMITTING);
-    Ok(ChangeOutput::new(node.propose(command).await?))
-}
-
-/// Commits a command, and waits for the grants that were issued before it. Until those are gone, a
-/// node can still produce a signature that the command forbids.
-async fn commit_and_drain(node: &AdminClient, command: OperatorCommand) -> Result<ChangeOutput> {
-    let mut change = commit(node, command).await?;
-
+/// Waits for the grants that were issued before a change. Until those are gone, a node can still
+/// produce a signature that the change forbids.
+async fn drain(node: &AdminClient, mut change: ChangeOutput) -> Result<ChangeOutput> {
     let _progress = Progress::start("Waiting for every node to finish earlier requests");
     let outstanding = node
         .wait_for_outstanding_grants(change.committed.entry)
@@ -312,5 +339,3 @@ fn print_second_baker_advice(roster: Option<&Roster>) {
 pub(super) fn nothing_changed(reason: String) -> ExitError {
     ExitError::failed(format!("{reason}\nnothing was changed"))
 }
-
-pub(super) const COMMITTING: &str = "Waiting for a quorum to commit the change";

@@ -12,25 +12,26 @@ use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
+use rules::change::{Intent, OBSERVATION_LEVELS};
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, KeyRole};
 use tezos::sanitize::shell_quote;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
-use super::apply::{activated_keys, check_plan};
-use super::change::{COMMITTING, nothing_changed};
+use super::apply::check_signature_modes;
+use super::change::nothing_changed;
 use super::dropped_items;
-use super::observation_period::{OBSERVATION_LEVELS, first_level};
+use super::observation_period::first_level;
 use super::shares::EXPERIMENTAL;
 use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
-use crate::keys_file::plan::Step;
+use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{self, warnings};
 use crate::local::AdminClient;
 use crate::local::old_signer::OldSigner;
 use crate::local::signer_files::now;
 use crate::operations::parse::KeyRef;
-use crate::ui::{Progress, Prompt, output};
+use crate::ui::{Prompt, output};
 use crate::{Result, migrate};
 
 /// The keys to enroll, their policy, and what is known about their previous signer.
@@ -43,6 +44,7 @@ pub(crate) struct Enroll {
     pub(crate) old_signer: Vec<OldSigner>,
     pub(crate) policy: Edit,
     pub(crate) generation: Option<u64>,
+    pub(crate) intent: Intent,
     pub(crate) prompt: Prompt,
 }
 
@@ -92,8 +94,8 @@ impl Enroll {
         })
     }
 
-    /// Only new keys get a default. Otherwise, rerunning a script would enable a key that was
-    /// disabled on purpose, and reset its policy.
+    /// Only new keys get a default. Enrolling a key again resets its policy, so the operator most
+    /// likely wants another command.
     fn default_head(&self, config: &Config, reports: &KeyReports) -> Result<Option<OctezNode>> {
         let Some(octez_node) = &config.octez_node else {
             return Ok(None);
@@ -180,12 +182,16 @@ impl Enroll {
             };
             keys_file::add_defaults(&mut policy, hash, reports);
 
-            // Generation 0 says that the key must not be enrolled yet.
-            let generation = reports.enrolled(hash).map_or(0, |key| key.generation);
+            let (generation, chains) = match reports.enrolled(hash) {
+                // The cluster keeps the higher first levels, so those are the ones to show.
+                Some(key) => (key.generation, chains.no_lower_than(&key.policy.chains)),
+                // Generation 0 says that the key must not be enrolled yet.
+                None => (0, chains.clone()),
+            };
             enrollments.push(Enrollment {
                 generation: self.generation.unwrap_or(generation),
                 imports: gathered.imports.clone(),
-                ..keys_file::enrollment(public_key, chains.clone(), policy)
+                ..keys_file::enrollment(public_key, chains, policy)
             });
         }
         Ok(enrollments)
@@ -233,14 +239,17 @@ impl Enroll {
         // Each key is committed separately, so a refusal could leave only some of them enrolled. A
         // single step needs no dry run, because its refusal changes nothing.
         if steps.len() > 1 {
-            check_plan(node, reports, &steps).await?;
+            plan::check(reports, &steps).map_err(nothing_changed)?;
         }
+        check_signature_modes(node, &steps).await?;
 
-        let keys = activated_keys(&steps);
         let clearance = Preflight::new(config, EntryPoint::KeyCommand, self.prompt)?
             .with_octez_nodes(self.head.as_slice())
             .with_old_signers(&self.old_signer)
-            .clear_with_prompt(&keys, async || self.confirm(reports, &steps))
+            .with_intent(self.intent)
+            .clear_commands(reports, &plan::commands(&steps), async || {
+                self.confirm(reports, &steps)
+            })
             .await?;
 
         // The prompt may have been open for longer than the observation period.
@@ -250,12 +259,7 @@ impl Enroll {
             restart_observation_period(head, &mut steps).await?;
         }
 
-        let _progress = Progress::start(COMMITTING);
-        let mut committed = Vec::new();
-        for step in steps {
-            committed.push(clearance.propose(node, step.command).await?);
-        }
-        Ok(committed)
+        clearance.commit(node, plan::commands(&steps)).await
     }
 
     /// Shows the steps, and asks the operator to confirm them.

@@ -4,220 +4,162 @@
 //! above the chain head skips anything that signer has signed, and gives the chain monitor time to
 //! notice if it is still running.
 //!
-//! After `ObservationPeriod::fetch`, callers use one method per key: `begin` for a disabled key
-//! that is being enabled, `raise_to_head` for a new key in a keys file, and `preserve` for a key
-//! whose chains that file changes. These only adjust `chains`, which the caller must then commit.
+//! `rules::change::plan` chooses the levels. This module supplies its evidence, and explains the
+//! result to the operator.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-
-use node::admin::KeyPolicyReport;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::{OctezError, OctezNode};
-use rules::state::Chains;
+use rules::change::plan::{end_of_observation, safe_first_levels};
+use rules::change::{ChainView, Evidence, Head, Stop, first_open_level};
+use rules::state::{Chains, EnrolledKey};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::Result;
 use crate::local::AdminClient;
 use crate::ui::{Progress, output};
 
-/// The old signer may have signed two levels ahead, and the reported head can be 90 seconds old,
-/// which is 15 levels on Mainnet. Roughly doubling that costs three minutes.
-pub(super) const OBSERVATION_LEVELS: u32 = 30;
-
 /// An observation period that starts at the current chain head.
 #[derive(Debug)]
 pub(super) struct ObservationPeriod {
-    /// The chain that the octez-node follows.
-    chain: Option<ChainId>,
-    /// The first level after the period, or the reason why it is unknown.
-    end: Result<Level, String>,
+    evidence: Evidence,
+    /// The octez-node's chain and its head, or the reason why they are unknown.
+    head: Result<(ChainId, Level), String>,
     /// Why the chain monitor can't work. It always uses the octez-node in `node.toml`.
     monitor_error: Option<String>,
-    /// The keys that the chain monitor has caught another signer using, and on which chain.
-    used_elsewhere: BTreeMap<PublicKeyHash, ChainId>,
 }
 
 impl ObservationPeriod {
-    /// Reads the chain head from `head` or, by default, from the configured octez-node.
+    /// Reads the chain head from the `given` octez-node or, by default, from the configured one.
     pub(super) async fn fetch(
-        file: &Path,
+        config: &Config,
         node: &AdminClient,
-        head: Option<&OctezNode>,
+        given: Option<&OctezNode>,
+        keys: &[PublicKeyHash],
     ) -> Result<Self> {
-        let configured = Config::load(file)?.octez_node;
-        let mut end = match &configured {
-            Some(octez_node) => end_of_period(octez_node).await,
+        let mut head = match &config.octez_node {
+            Some(octez_node) => read_head(octez_node).await.map_err(|error| error.message),
             None => Err("there is no `octez_node` in node.toml".to_owned()),
         };
-        let monitor_error = end.clone().err();
-        if let Some(head) = head {
-            end = Ok(end_of_period(head).await.map_err(ExitError::failed)?);
+        let monitor_error = head.clone().err();
+        if let Some(given) = given {
+            let result = read_head(given).await;
+            head = Ok(result.map_err(|error| ExitError::failed(error.message))?);
         }
 
-        let status = node.status().await?;
-        let used_elsewhere = status
-            .keys
-            .into_iter()
-            .filter_map(|key| Some((key.key, key.other_signer?.chain)))
-            .collect();
+        let mut evidence = Evidence {
+            stops: node.stop_records(keys).await?,
+            ..Evidence::default()
+        };
+        if let Some(octez_node) = given.or(config.octez_node.as_ref()) {
+            let mut view = ChainView::default();
+            if let Ok((_, level)) = head {
+                view.head = Head::Current(level);
+            }
+            evidence.chains.insert(octez_node.chain(), view);
+        }
+
         Ok(Self {
-            chain: head.or(configured.as_ref()).map(OctezNode::chain),
-            end,
+            evidence,
+            head,
             monitor_error,
-            used_elsewhere,
         })
     }
 
-    /// Raises the first level in `chains` for a key that is about to be enabled again.
-    ///
-    /// If that isn't possible, the key is normally enabled with a warning, so that an unavailable
-    /// octez-node doesn't block the operator. It is an error if another signer is known to have
-    /// used the key.
-    pub(super) fn begin(
+    /// Raises the first levels in `chains` where necessary, which the caller must then commit.
+    /// `enabled` says whether the key is meant to be enabled.
+    pub(super) fn adjust(
         &self,
         key: PublicKeyHash,
-        enrolled: &KeyPolicyReport,
+        current: Option<&EnrolledKey>,
         chains: &mut Chains,
-    ) -> Result<Notice> {
-        let raised = self.raise_to_end(enrolled, chains);
+        enabled: bool,
+    ) -> Result<Vec<Notice>> {
+        let wanted = chains.clone();
+        *chains = safe_first_levels(key, current, &wanted, enabled, &self.evidence);
 
-        self.require_period_if_used_elsewhere(key, &raised)?;
+        if let Some(current) = current.filter(|current| enabled && !current.enabled) {
+            return Ok(vec![self.resumption_notice(current, chains)?]);
+        }
+        let chain_ids = self.evidence.chains.keys();
+        Ok(chain_ids
+            .filter_map(|chain| raised_level_notice(key, current, *chain, &wanted, chains))
+            .collect())
+    }
 
-        Ok(match (raised, &self.monitor_error) {
-            (Ok(level), None) => Notice::Info(format!(
+    /// Says when a disabled key will sign again, given its new `chains`.
+    ///
+    /// A key that gets no period is normally enabled with a warning, so that an unavailable
+    /// octez-node doesn't block the operator. That is an error if the chain monitor disabled it.
+    fn resumption_notice(&self, current: &EnrolledKey, chains: &Chains) -> Result<Notice> {
+        let key = current.public_key.hash();
+        let mut resumed = current.clone();
+        resumed.enabled = true;
+        resumed.policy.chains = chains.clone();
+
+        let end = self.end_for(&resumed);
+        if self.evidence.stop(current) == Some(Stop::OtherSigner) {
+            self.require_period_where_detected(key, &end)?;
+        }
+
+        Ok(match (end, &self.monitor_error) {
+            (Ok((_, level)), None) => Notice::Info(format!(
                 "{key} starts signing at level {level}. If Quorate detects another signer before \
                  then, it disables the key again."
             )),
-            (Ok(level), Some(reason)) => Notice::Warning(format!(
+            (Ok((_, level)), Some(reason)) => Notice::Warning(format!(
                 "{key} starts signing at level {level}, but Quorate cannot detect other signers: \
                  {reason}"
             )),
             (Err(reason), _) => Notice::Warning(format!(
-                "{key} starts signing immediately, without an observation period to detect other \
-                 signers: {reason}"
+                "{key} starts signing immediately{}, without an observation period to detect other \
+                 signers: {reason}",
+                describe_first_levels(&resumed)
             )),
         })
     }
 
-    /// A key that another signer has used must get its period, and on the chain where that
-    /// happened. `raised` is the result of `raise_to_end`.
-    fn require_period_if_used_elsewhere(
+    /// Returns the chain and level at which `key` starts signing, or why it gets no period.
+    fn end_for(&self, key: &EnrolledKey) -> Result<(ChainId, Level), String> {
+        let (chain, head) = self.head.clone()?;
+        let level = first_open_level(key, chain)
+            .or_else(|| key.policy.chains.first_level(chain))
+            .filter(|level| *level >= end_of_observation(head))
+            .ok_or("the key has no separate first level for the octez-node's chain")?;
+        Ok((chain, level))
+    }
+
+    /// A key that another signer has used must get its period on a chain where that happened.
+    fn require_period_where_detected(
         &self,
         key: PublicKeyHash,
-        raised: &Result<Level, String>,
+        end: &Result<(ChainId, Level), String>,
     ) -> Result<()> {
-        let Some(chain) = self.used_elsewhere.get(&key) else {
+        let chains: Vec<_> = self
+            .evidence
+            .detected(key)
+            .map(|(chain, _)| chain)
+            .collect();
+        let Some(chain) = chains.first() else {
             return Ok(());
         };
-        let reason = match raised {
-            Ok(_) if self.chain == Some(*chain) => return Ok(()),
+        let reason = match end {
+            Ok((observed, _)) if chains.contains(observed) => return Ok(()),
             Ok(_) => "the octez-node is on another chain",
             Err(reason) => reason.as_str(),
         };
 
         Err(ExitError::failed(format!(
             "another signer has used {key}, so it needs an observation period on {chain}, but \
-             {reason}. Start the octez-node, or use a different one: `quorate key enable {key} \
-             --head {chain}=URL`\n\
+             {reason}. Once that signer is off for good, start the octez-node, or use a different \
+             one: `quorate key enable {key} --head {chain}=URL`\n\
              nothing was changed"
         )))
-    }
-
-    /// Raises the first level of a new key to the chain head, because a keys file can't account for
-    /// what was signed after it was written.
-    pub(super) fn raise_to_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<Notice> {
-        let (Some(chain), Some(head)) = (self.chain, self.head()) else {
-            // Without a working octez-node, the level in the file is all that we have.
-            return None;
-        };
-        let level = match chains {
-            Chains::Listed(levels) => levels.get_mut(&chain)?,
-            // One chain's head says nothing about the others that this level applies to.
-            Chains::Any { .. } => return None,
-        };
-        if *level >= head {
-            return None;
-        }
-
-        *level = head;
-        Some(Notice::Info(format!(
-            "Using first level {head} for {key}, because the chain has passed the level in the \
-             file. If another signer was running in the last minute, it may already have signed \
-             that level, so put a higher one in the file."
-        )))
-    }
-
-    /// Keeps `chains` from cutting an observation period short. The key's first level can drop, but
-    /// only as far as the end of a period that starts now.
-    ///
-    /// Only the octez-node's chain is protected, and only if the key already has a level on it.
-    pub(super) fn preserve(
-        &self,
-        key: PublicKeyHash,
-        enrolled: &KeyPolicyReport,
-        chains: &mut Chains,
-    ) -> Option<Notice> {
-        let current = enrolled.policy.chains.first_level(self.chain?)?;
-        let floor = match self.end {
-            Ok(end) => current.min(end),
-            // We can't tell whether a period is still running, so the level must not drop at all.
-            Err(_) => current,
-        };
-        let level = self.first_level_mut(enrolled, chains)?;
-        if *level >= floor {
-            return None;
-        }
-
-        *level = floor;
-        Some(Notice::Info(format!(
-            "Using first level {floor} for {key} instead of the lower one in the file. To lower \
-             it further, use `quorate key edit`."
-        )))
-    }
-
-    /// Returns the chain head at which the period starts, if it is known.
-    fn head(&self) -> Option<Level> {
-        let end = self.end.as_ref().ok()?;
-        Level::new(end.get().checked_sub(OBSERVATION_LEVELS)?)
-    }
-
-    fn raise_to_end(
-        &self,
-        enrolled: &KeyPolicyReport,
-        chains: &mut Chains,
-    ) -> Result<Level, String> {
-        let end = self.end.clone()?;
-        let level = self
-            .first_level_mut(enrolled, chains)
-            .ok_or("the key has no separate first level for the octez-node's chain")?;
-        *level = end.max(*level);
-        Ok(*level)
-    }
-
-    /// Returns the entry in `chains` that applies to the octez-node's chain.
-    fn first_level_mut<'a>(
-        &self,
-        enrolled: &KeyPolicyReport,
-        chains: &'a mut Chains,
-    ) -> Option<&'a mut Level> {
-        let chain = self.chain?;
-        let uses_other_chains = enrolled
-            .watermarks
-            .iter()
-            .any(|watermark| watermark.chain != chain);
-
-        match chains {
-            Chains::Listed(levels) => levels.get_mut(&chain),
-            // This level applies to every chain, so raising it could stop signing on the others.
-            Chains::Any { .. } if uses_other_chains => None,
-            Chains::Any { first_level } => Some(first_level),
-        }
     }
 }
 
 /// Tells the operator when a key will start signing.
+#[derive(PartialEq)]
 pub(super) enum Notice {
     Info(String),
     Warning(String),
@@ -234,13 +176,56 @@ impl Notice {
 
 /// Returns the octez-node's chain, and a level on it that the old signer cannot have signed.
 pub(crate) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
-    let _progress = Progress::start("Reading the chain head from octez-node");
-    let (chain, head) = node.head().await?;
-    let level = Level::new(head.get().saturating_add(OBSERVATION_LEVELS)).unwrap_or(Level::MAX);
-    Ok((chain, level))
+    let (chain, head) = read_head(node).await?;
+    Ok((chain, end_of_observation(head)))
 }
 
-async fn end_of_period(node: &OctezNode) -> Result<Level, String> {
-    let (_, level) = first_level(node).await.map_err(|error| error.message)?;
-    Ok(level)
+async fn read_head(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
+    let _progress = Progress::start("Reading the chain head from octez-node");
+    node.head().await
+}
+
+/// Explains why a key doesn't get the first level that its keys file asks for on `chain`.
+fn raised_level_notice(
+    key: PublicKeyHash,
+    current: Option<&EnrolledKey>,
+    chain: ChainId,
+    wanted: &Chains,
+    raised: &Chains,
+) -> Option<Notice> {
+    let level = raised.first_level(chain)?;
+    if wanted.first_level(chain) == Some(level) {
+        return None;
+    }
+
+    let text = match current.and_then(|current| current.policy.chains.first_level(chain)) {
+        Some(_) => format!(
+            "Using first level {level} for {key} instead of the lower one in the file. To lower \
+             it further, use `quorate key edit`."
+        ),
+        None => format!(
+            "Using first level {level} for {key}, because the chain has passed the level in the \
+             file. If another signer was running in the last minute, it may already have signed \
+             that level, so put a higher one in the file."
+        ),
+    };
+    Some(Notice::Info(text))
+}
+
+/// Formats the first levels that are in force as a parenthesis, or as nothing if none is known.
+fn describe_first_levels(key: &EnrolledKey) -> String {
+    let levels: Vec<_> = key
+        .known_chains()
+        .into_iter()
+        .filter_map(|chain| {
+            Some(format!(
+                "on {chain} from level {}",
+                first_open_level(key, chain)?
+            ))
+        })
+        .collect();
+    if levels.is_empty() {
+        return String::new();
+    }
+    format!(" ({})", levels.join(", "))
 }

@@ -229,9 +229,7 @@ impl<'a> PendingEnrollment<'a> {
             commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
         }
 
-        for command in commands {
-            clearance.propose(&node, command).await?;
-        }
+        clearance.commit(&node, commands).await?;
         next_steps::finish_enrollment(self.machine, &self.octez_node, &hashes).await
     }
 

@@ -13,11 +13,12 @@ use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::peers::probe::fetch_fingerprint;
+use rules::change::Resume;
 use status::Status;
 use status::phrasing::{join_with_and, join_with_or};
 use tezos::PublicKeyHash;
 
-use super::restore::{describe_age, restore};
+use super::restore::{describe_age, intent, restore};
 use crate::Result;
 use crate::activation::{Clearance, EntryPoint, Preflight};
 use crate::local::machine::Machine;
@@ -232,7 +233,9 @@ async fn prepare(
     }
 
     let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?;
+    // A disabled key gets this far only after `confirm_enabling_again`.
     Ok(preflight
+        .with_intent(intent(Resume::OnPurpose))
         .with_octez_nodes(slice::from_ref(octez_node))
         .recovering(old))
 }

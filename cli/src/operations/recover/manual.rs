@@ -3,12 +3,15 @@
 //! `OldCluster` is what the backups and surviving disks say about the lost cluster. A key's
 //! *first level* is the lowest level at which it may sign on a chain.
 
+use node::admin::KeyReports;
 use node::config::Config;
 use node::octez_node::OctezNode;
+use rules::change::Resume;
+use rules::command::{Enrollment, OperatorCommand};
 use status::phrasing::join_with_and;
 use tezos::{ChainId, Level};
 
-use super::restore::{check_new_cluster, describe, describe_age, restore};
+use super::restore::{check_new_cluster, describe, describe_age, enrollments, intent, restore};
 use super::threshold;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::AdminClient;
@@ -24,6 +27,7 @@ pub(crate) struct ManualRecovery {
     pub(crate) given_levels: Vec<(ChainId, Level)>,
     /// The number of levels to skip above the highest known one.
     pub(crate) margin: u32,
+    pub(crate) resume: Resume,
     pub(crate) prompt: Prompt,
 }
 
@@ -36,15 +40,25 @@ impl ManualRecovery {
 
         let reports = node.keys().await?;
         let keys = self.old.keys_to_activate(&reports);
+        let mut preflight = Preflight::new(config, EntryPoint::ManualRecovery, self.prompt)?
+            .with_intent(intent(self.resume(&reports)))
+            .with_octez_nodes(&self.octez_nodes)
+            .recovering(&self.old);
+        preflight.check_other_clusters(&keys).await?;
+
+        let mut planned = enrollments(&self.old, &reports, self.first_levels().await?)?;
+        planned.retain(|enrollment| keys.contains(&enrollment.public_key.hash()));
+        let commands: Vec<_> = planned
+            .iter()
+            .map(|enrollment| OperatorCommand::Enroll(Box::new(enrollment.clone())))
+            .collect();
         let confirm = async || {
-            self.show_plan().await?;
+            self.show_plan(&planned);
             downgrade::note_if_irreversible(Some(&reports), self.old.signature_modes(&keys));
             self.confirm_old_nodes_stopped()
         };
-        let clearance = Preflight::new(config, EntryPoint::ManualRecovery, self.prompt)?
-            .with_octez_nodes(&self.octez_nodes)
-            .recovering(&self.old)
-            .clear_with_prompt(&keys, confirm)
+        let clearance = preflight
+            .clear_commands(&reports, &commands, confirm)
             .await?;
 
         // Read the head again, as the old nodes may have been signing until the operator answered.
@@ -52,18 +66,31 @@ impl ManualRecovery {
         restore(config, node, &self.old, first_levels, &clearance).await
     }
 
-    async fn show_plan(&self) -> Result<()> {
+    /// A recovery also imports the chain head, which is newer every time. Only the backups can tell
+    /// a handover from a repeated command.
+    fn resume(&self, reports: &KeyReports) -> Resume {
+        let keys = self.old.keys_to_activate(reports);
+        let is_repeat = keys
+            .into_iter()
+            .filter_map(|key| reports.enrolled_key(key))
+            .any(|key| !self.old.has_newer_watermark(&key));
+        if is_repeat && self.resume == Resume::InHandover {
+            return Resume::Never;
+        }
+        self.resume
+    }
+
+    fn show_plan(&self, enrollments: &[Enrollment]) {
         for (hash, key) in &self.old.keys {
             if !key.enrolled.enabled {
                 output::paragraph(&format!("{hash} was disabled, and will not be enrolled."));
             }
         }
 
-        for enrollment in self.old.enrollments(self.first_levels().await?)? {
-            output::line(&describe(&enrollment));
+        for enrollment in enrollments {
+            output::line(&describe(enrollment));
         }
         output::print(&describe_age(&self.old));
-        Ok(())
     }
 
     fn confirm_old_nodes_stopped(&self) -> Result<()> {

@@ -10,6 +10,7 @@ use node::admin::{KeyReports, check_deterministic_keystores};
 use node::config::Config;
 use node::exit::ExitError;
 use raft_store::replica::system_clock;
+use rules::change::{Intent, Resume};
 use rules::command::{Enrollment, OperatorCommand};
 use rules::state::{Chains, SignatureMode};
 use status::Status;
@@ -34,7 +35,7 @@ pub(super) async fn restore(
 ) -> Result<Vec<String>> {
     let _progress = Progress::start("Enrolling the keys");
     let reports = node.keys().await?;
-    let mut enrollments = old.enrollments(first_levels.clone())?;
+    let mut enrollments = enrollments(old, &reports, first_levels.clone())?;
     for enrollment in &mut enrollments {
         prepare_signature_mode(node, &reports, enrollment).await?;
     }
@@ -45,35 +46,60 @@ pub(super) async fn restore(
 
     // The new nodes must look for the old ones before they sign. This can't be undone, so no check
     // comes after it.
+    let mut commands = Vec::new();
     for (id, lost) in old.lost.clone() {
-        let command = OperatorCommand::LostCluster {
+        commands.push(OperatorCommand::LostCluster {
             id,
             add: Box::new(lost),
             signed: mem::take(&mut signed),
-        };
-        node.propose(command).await?;
+        });
     }
 
     let mut results = Vec::new();
-    for mut enrollment in enrollments {
+    let enabled = reports.enabled();
+    for enrollment in enrollments {
         let hash = enrollment.public_key.hash();
-        if let Some(enrolled) = reports.enrolled(hash) {
-            if enrolled.enabled {
-                results.push(format!(
-                    "{hash} is already enrolled, and keeps its first level; its watermarks now \
-                     cover the old cluster's"
-                ));
-                continue;
-            }
-            enrollment.generation = enrolled.generation;
+        if enabled.contains(&hash) {
+            results.push(format!(
+                "{hash} is already enrolled, and keeps its first level; its watermarks now cover \
+                 the old cluster's"
+            ));
+            continue;
         }
 
         results.push(format!("enrolled: {}", describe(&enrollment)));
-        clearance
-            .propose(node, OperatorCommand::Enroll(Box::new(enrollment)))
-            .await?;
+        commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
     }
+
+    clearance.commit(node, commands).await?;
     Ok(results)
+}
+
+/// Returns the old cluster's enrollments, adapted to any keys that the new one already knows.
+pub(super) fn enrollments(
+    old: &OldCluster,
+    reports: &KeyReports,
+    first_levels: FirstLevels,
+) -> Result<Vec<Enrollment>> {
+    let mut enrollments = old.enrollments(first_levels)?;
+    for enrollment in &mut enrollments {
+        if let Some(enrolled) = reports.enrolled(enrollment.public_key.hash()) {
+            enrollment.generation = enrolled.generation;
+            let chains = &mut enrollment.policy.chains;
+            *chains = chains.no_lower_than(&enrolled.policy.chains);
+        }
+    }
+    Ok(enrollments)
+}
+
+/// A recovery only carries over levels that are already closed. It must keep them however far ahead
+/// they are, because the old cluster may have signed there.
+pub(super) fn intent(resume: Resume) -> Intent {
+    Intent {
+        resume,
+        allows_far_ahead: true,
+        ..Intent::default()
+    }
 }
 
 /// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use raft_store::codec;
 use rules::NodeId;
+use rules::change::StopRecords;
 use serde::de::DeserializeOwned;
 use tezos::{PublicKeyHash, sanitize};
 
@@ -49,6 +51,19 @@ impl Cluster {
     ) -> Result<Vec<KeyStatus>, CallError> {
         self.call(to, ForwardedAction::KeyStatus(keys.to_vec()), remaining)
             .await
+    }
+
+    /// Asks the peers why these keys were disabled, and returns the responses that arrive.
+    pub(crate) async fn stop_records_of_peers(&self, keys: &[PublicKeyHash]) -> Vec<StopRecords> {
+        let view = self.view().borrow().clone();
+        let requests = view
+            .responding_voters(&self.0.context.times)
+            .filter(|id| view.own_id != Some(*id))
+            .map(|id| {
+                let action = ForwardedAction::StopRecords(keys.to_vec());
+                self.call::<StopRecords>(id, action, self.request_timeout())
+            });
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Sends one step of a key transfer. The inner error is the receiver's reason for rejecting it.

@@ -6,6 +6,8 @@ use parking_lot::Mutex;
 use raft_store::codec;
 use raft_store::replica::Replica;
 use rules::NodeId;
+use rules::change::StopRecords;
+use tezos::PublicKeyHash;
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
 use crate::cluster::key_holder::{ForwardContext, KeyHolder, KeyReceiver};
@@ -13,12 +15,16 @@ use crate::cluster::log_format::activate_format_for_forwarded;
 use crate::cluster::{Context, after};
 use crate::peers::transport::CallError;
 
+/// Looks up this node's records of why keys were disabled.
+pub(crate) type StopRecordSource = Box<dyn Fn(&[PublicKeyHash]) -> StopRecords + Send + Sync>;
+
 /// Dispatches forwarded requests to the parts of the node that register here as they start.
 #[derive(Default)]
 pub(in crate::cluster) struct ForwardHandler {
     /// Cleared at shutdown to break a reference cycle, since the key holder owns a `Cluster`.
     pub(in crate::cluster) key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
     pub(in crate::cluster) key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
+    pub(in crate::cluster) stop_record_source: OnceLock<StopRecordSource>,
 }
 
 impl ForwardHandler {
@@ -48,6 +54,10 @@ impl ForwardHandler {
             ForwardedAction::Shares { delete_old } => {
                 codec::encode(&self.key_holder()?.shares(delete_old).await)
             }
+            ForwardedAction::StopRecords(keys) => match self.stop_record_source.get() {
+                Some(source) => codec::encode(&source(&keys)),
+                None => return Err(CallError::not_handled("this node is starting")),
+            },
             ForwardedAction::Propose(command) => {
                 let commit = async {
                     // Followers up to version 0.7.0 leave activating the log format to the leader.

@@ -13,7 +13,7 @@ use rules::command::OperatorCommand;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-pub(super) use self::handler::ForwardHandler;
+pub(super) use self::handler::{ForwardHandler, StopRecordSource};
 use crate::keys::delivery::Delivery;
 use crate::request::{PartialSignRequest, SignerRequest};
 
@@ -48,4 +48,6 @@ pub(super) enum ForwardedAction {
     SignPartial(PartialSignRequest),
     /// Report key shares. Returns `NodeShares`.
     Shares { delete_old: bool },
+    /// Report why these keys were disabled. Returns `StopRecords`. Versions up to 0.8.0 reject it.
+    StopRecords(Vec<PublicKeyHash>),
 }

@@ -18,6 +18,7 @@ const UNCOMMON_SOFTWARE: &[&str] = &[
     "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
     "e2e::compatibility::downgrade::",
     "e2e::compatibility::invocations::release_passes::",
+    "e2e::compatibility::safety_stops::",
     "e2e::compatibility::upgrade::",
     "e2e::compatibility::whole_key::",
     // Other tokens than SoftHSM

@@ -1,0 +1,89 @@
+//! Explains to the operator why a change to a key isn't safe, and what to do instead. The node and
+//! the CLI share these texts, because either can be the one that refuses.
+
+use rules::change::{Head, OBSERVATION_LEVELS, Objection};
+use status::BLOCK_TIME_S;
+use status::phrasing::duration;
+use tezos::PublicKeyHash;
+
+/// Returns the error for a change that is refused.
+pub fn refusal(key: PublicKeyHash, objection: Objection) -> String {
+    let diagnosis = diagnosis(key, objection);
+    format!("refused: {diagnosis}.\n{}", fix(key, objection))
+}
+
+/// Says what is wrong with the change, without final punctuation.
+pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
+    match objection {
+        Objection::NoPreflight => {
+            format!("this lets {key} sign more, but the key has not passed the preflight check")
+        }
+        Objection::StoppedByMonitor => format!(
+            "this would enable {key}, which Quorate disabled because another signer was using it. \
+             You can be slashed if that signer runs again"
+        ),
+        Objection::StoppedByOperator => format!(
+            "this would enable {key}, which was disabled, without newer watermarks from another \
+             signer. You can be slashed if one is using the key"
+        ),
+        Objection::StillAttesting { chain, level } => format!(
+            "this would enable {key}, but its other signer seems to be running: it has just \
+             attested level {level} on {chain}"
+        ),
+        Objection::StillClaimed => {
+            format!("this would enable {key}, but another cluster says that it is still using it")
+        }
+        Objection::SignedElsewhere { chain, level } => format!(
+            "another signer has used {key} at level {level} on {chain}, and this would let \
+             Quorate sign that level again"
+        ),
+        Objection::LoweredIntoPast {
+            chain,
+            head: Head::Current(head),
+        } => format!(
+            "{chain} is at level {head}, and another signer may have used {key} up to that level"
+        ),
+        Objection::LoweredIntoPast { chain, .. } => {
+            format!("cannot verify that the new first level of {key} is above the head of {chain}")
+        }
+        Objection::FarAhead { chain, level, head } => {
+            let levels = u64::from(level.get().saturating_sub(head.get()));
+            format!(
+                "{chain} is at level {head}, so closing the levels up to {level} blocks {key} for \
+                 about {} (at {BLOCK_TIME_S} seconds per level), and cannot be undone",
+                duration(levels.saturating_mul(BLOCK_TIME_S))
+            )
+        }
+    }
+}
+
+fn fix(key: PublicKeyHash, objection: Objection) -> String {
+    match objection {
+        Objection::NoPreflight => "Run the command again.".to_owned(),
+        Objection::StoppedByMonitor | Objection::StoppedByOperator => format!(
+            "Once every other signer is off for good, run `quorate key enable {key}`, or run this \
+             command once with --override-stop.\n\
+             To leave the key disabled, take it out of your script (in a keys file, set \
+             `enabled = false`)."
+        ),
+        Objection::StillAttesting { .. } => {
+            "Stop that signer permanently, wait a minute, and use its final watermarks.".to_owned()
+        }
+        Objection::StillClaimed => format!(
+            "Disable the key in that cluster, and use its final watermarks. If you are sure that \
+             the claim in `quorate status` is false, run `quorate key enable {key}`."
+        ),
+        Objection::SignedElsewhere { .. } => format!(
+            "Stop that signer permanently. Then use its final watermarks, or start \
+             {OBSERVATION_LEVELS} levels above the chain head, as `--head` does."
+        ),
+        Objection::LoweredIntoPast {
+            head: Head::Current(head),
+            ..
+        } => format!("Choose a first level above {head}."),
+        Objection::LoweredIntoPast { .. } => "Try again when the octez-node is synced.".to_owned(),
+        Objection::FarAhead { .. } => {
+            "Check the level for a typo. If it is correct, add --allow-far-ahead.".to_owned()
+        }
+    }
+}

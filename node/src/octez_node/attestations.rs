@@ -1,0 +1,175 @@
+//! Searches blocks for attestations. Octez's default access list allows these RPCs.
+
+use std::collections::BTreeMap;
+
+use rules::change::{ChainView, Effect, Head};
+use serde::Deserialize as _;
+use serde_json::Value;
+use tezos::{Kind, Level, LevelRound, PublicKeyHash, Round};
+
+use super::{OctezError, OctezNode};
+
+/// The number of blocks in a minute on Mainnet.
+const SEARCHED_BLOCKS: u32 = 10;
+
+impl OctezNode {
+    /// Reads the head, and each key's last attestation in the past minute. Finding none doesn't
+    /// prove that the baker is stopped, because a small delegate may have had no rights.
+    ///
+    /// After an error, the view still contains whatever was read before it.
+    pub async fn view(&self, keys: &[PublicKeyHash]) -> (ChainView, Result<(), OctezError>) {
+        let mut view = ChainView::default();
+        let header = match self.synced_header().await {
+            Ok(header) => header,
+            Err(error) => return (view, Err(error)),
+        };
+
+        let age = self.check_age(&header);
+        view.head = match age {
+            Ok(_) => Head::Current(header.level),
+            Err(_) => Head::Unconfirmed(header.level),
+        };
+        let search = self.find_attestations(header.level, keys, &mut view).await;
+        (view, age.and(search))
+    }
+
+    /// Extends a view with the first minute of the past levels that these changes open. That is
+    /// where outdated watermarks show, even if their signer has been quiet lately.
+    pub async fn search_opened_levels(
+        &self,
+        effects: &[Effect],
+        view: &mut ChainView,
+    ) -> Result<(), OctezError> {
+        let mut keys_by_last_block = BTreeMap::<Level, Vec<_>>::new();
+        for effect in effects {
+            let Some(opened) = effect.opens_from(self.chain) else {
+                continue;
+            };
+
+            let watermark = effect.after.watermark(self.chain, Kind::Attestation);
+            let start = opened.max(watermark.unwrap_or_default().level);
+            if let Some(last_block) = Level::new(start.get().saturating_add(SEARCHED_BLOCKS))
+                && Some(last_block) < view.head.level()
+            {
+                keys_by_last_block
+                    .entry(last_block)
+                    .or_default()
+                    .push(effect.key);
+            }
+        }
+
+        // The newest go first, because octez-node may have pruned the oldest blocks.
+        for (last_block, keys) in keys_by_last_block.into_iter().rev() {
+            self.find_attestations(last_block, &keys, view).await?;
+        }
+        Ok(())
+    }
+
+    /// Searches backward from `last_block`, for the keys that `view` has no attestation for yet.
+    async fn find_attestations(
+        &self,
+        last_block: Level,
+        keys: &[PublicKeyHash],
+        view: &mut ChainView,
+    ) -> Result<(), OctezError> {
+        for block in (0..SEARCHED_BLOCKS).filter_map(|back| last_block.get().checked_sub(back)) {
+            if keys.iter().all(|key| view.attested.contains_key(key)) {
+                break;
+            }
+
+            // Validation pass 0 contains the attestations for the previous level.
+            let level = Level::new(block.saturating_sub(1)).unwrap_or(last_block);
+            let operations = self
+                .get(&format!("/chains/main/blocks/{block}/operations/0"))
+                .await?;
+            for key in keys {
+                if let Some(round) = attested_round(&operations, *key) {
+                    let position = LevelRound::new(level, round);
+                    view.attested.entry(*key).or_insert(position);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the round that `key` has attested, if it appears among a block's consensus operations.
+///
+/// A later protocol might move the round elsewhere. That must not hide the signer, so the round
+/// then counts as 0, which is a lower bound.
+fn attested_round(operations: &Value, key: PublicKeyHash) -> Option<Round> {
+    let keys = [key.to_string().into()];
+    signed_by(operations, &keys)?;
+
+    let round = operations
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|operation| operation.pointer("/contents/0"))
+        .filter(|content| is_attestation(content) && signed_by(content, &keys).is_some())
+        .find_map(|content| {
+            let fields = content.get("consensus_content").unwrap_or(content);
+            Round::deserialize(fields.get("round")?).ok()
+        });
+    Some(round.unwrap_or(Round::ZERO))
+}
+
+/// A block can also contain preattestations, whose round belongs to the block's own level.
+fn is_attestation(content: &Value) -> bool {
+    let kind = content.get("kind").and_then(Value::as_str);
+    kind.is_some_and(|kind| kind.starts_with("attestation"))
+}
+
+/// Searches operations for the object that names one of these keys as its signer. That is either a
+/// single attestation's metadata, or a committee member of an aggregate.
+pub(super) fn signed_by<'a>(value: &'a Value, keys: &[Value]) -> Option<&'a Value> {
+    let is_match = ["consensus_key", "consensus_pkh"]
+        .into_iter()
+        .filter_map(|name| value.get(name))
+        .any(|signer| keys.contains(signer));
+    if is_match {
+        return Some(value);
+    }
+
+    match value {
+        Value::Object(fields) => fields.values().find_map(|field| signed_by(field, keys)),
+        Value::Array(items) => items.iter().find_map(|item| signed_by(item, keys)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
+    #[test]
+    fn the_round_comes_from_the_keys_own_attestation() {
+        let signer = json!({ "consensus_key": KEY });
+        let aggregate = json!({
+            "kind": "attestations_aggregate",
+            "consensus_content": { "round": 3 },
+            "metadata": { "committee": [{ "consensus_pkh": KEY }] },
+        });
+
+        for (content, expected) in [
+            (
+                json!({ "kind": "attestation_with_dal", "round": 2, "metadata": signer }),
+                Some(2),
+            ),
+            (aggregate, Some(3)),
+            (
+                json!({ "kind": "preattestation", "round": 4, "metadata": signer }),
+                Some(0),
+            ),
+            (json!({ "metadata": signer }), Some(0)),
+            (json!({ "kind": "attestation", "round": 5 }), None),
+        ] {
+            let round = attested_round(&json!([{ "contents": [content] }]), KEY.parse().unwrap());
+            assert_eq!(round.map(Round::get), expected, "{content}");
+        }
+    }
+}
