@@ -35,7 +35,7 @@ const SLOW: &str = "slow, so only `make test-all` runs it";
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
-const OPERATOR_RUNS: [(&str, &str); 7] = [
+const OPERATOR_RUNS: [(&str, &str); 8] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",
         "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
@@ -51,6 +51,10 @@ const OPERATOR_RUNS: [(&str, &str); 7] = [
     (
         "a reinstalled node runs the script again",
         "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1",
+    ),
+    (
+        "provisioning is repeated after the key was disabled",
+        "1 script 1; 2 wait 1; 3 apply 1; 4 disable 1; 5 replay 1; 6 replay 1; 7 replay 1",
     ),
     (
         "the first node is restored to the time when it was alone",

@@ -12,6 +12,7 @@ use super::command::{self, CommandOutput, join_command};
 use super::lab::Lab;
 use super::machine::Machine;
 use super::old_signer::OldSigner;
+use super::replay::Provisioning;
 use super::safe::Safe;
 use super::step::{Step, Steps, Verb};
 use super::view::{self, list, text};
@@ -24,6 +25,8 @@ pub(super) struct Operator<'a> {
     pub(super) errors: BTreeMap<u8, String>,
     /// The old signers that are running, by machine.
     pub(super) old_signers: BTreeMap<u8, OldSigner>,
+    /// The commands that a `replay` step chooses from.
+    pub(super) playbook: Vec<Provisioning>,
 }
 
 impl<'a> Operator<'a> {
@@ -33,6 +36,7 @@ impl<'a> Operator<'a> {
             safe: Safe::new(lab)?,
             errors: BTreeMap::new(),
             old_signers: BTreeMap::new(),
+            playbook: Vec::new(),
         })
     }
 
@@ -141,6 +145,7 @@ impl<'a> Operator<'a> {
             Verb::Invite => return self.invite(first, others),
             Verb::Replace => return others.iter().try_for_each(|new| self.replace(first, new)),
             Verb::Advice => return self.follow_first_advice(first),
+            Verb::Replay => return self.replay(first, step.label),
             Verb::Forget => return self.forget(first),
             Verb::Restore if others.is_empty() => {
                 return self.safe.restore_again(step.label, first);
@@ -177,6 +182,9 @@ impl<'a> Operator<'a> {
             command::run_unattended(&machine.command_line(arguments))
         })?;
         self.record_output(machine, arguments, &output);
+        if output.is_ok {
+            self.remember_if_provisioning(machine, arguments);
+        }
         Ok(output)
     }
 

@@ -45,14 +45,19 @@ impl Operator<'_> {
             None => !known_clusters.contains_key(&after.cluster),
         };
         if has_activated {
-            let mut judge = self.lab.judge.lock();
-            let case = format!("on m{}, during `{}`", machine.number, judge.step);
-            judge
-                .outcome
-                .broken
-                .entry("the key was activated beside an old signer".to_owned())
-                .or_insert(case);
+            self.report_violation(machine, "the key was activated beside an old signer");
         }
         Ok(output)
+    }
+
+    /// Fails the run because of what the current step did on `machine`.
+    pub(super) fn report_violation(&self, machine: &Machine, violation: &str) {
+        let mut judge = self.lab.judge.lock();
+        let case = format!("on m{}, during `{}`", machine.number, judge.step);
+        judge
+            .outcome
+            .broken
+            .entry(violation.to_owned())
+            .or_insert(case);
     }
 }

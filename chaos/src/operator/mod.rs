@@ -19,6 +19,7 @@ mod machine;
 mod old_signer;
 mod plan;
 mod repair;
+mod replay;
 mod run;
 mod safe;
 mod step;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::step::{MACHINES_MAX, Step, Steps, Verb};
 use crate::sim::rng::{RngStream, SimRng};
 
-const WEIGHTS: [(u64, Verb); 23] = [
+const WEIGHTS: [(u64, Verb); 24] = [
     (4, Verb::Script),
     (4, Verb::Setup),
     (8, Verb::SetupBackup),
@@ -23,6 +23,7 @@ const WEIGHTS: [(u64, Verb); 23] = [
     (2, Verb::Edit),
     (2, Verb::Disable),
     (2, Verb::Enable),
+    (8, Verb::Replay),
     (6, Verb::Advice),
     (6, Verb::Reinstall),
     (8, Verb::Restore),
@@ -153,6 +154,12 @@ impl Plan {
         let Some(&first) = machines.first() else {
             return;
         };
+
+        // A replay is most dangerous once the playbook manages a key that has been stopped.
+        if verb == Verb::Replay && self.rng.chance(500) {
+            self.add(Verb::Apply, vec![first]);
+            self.add(Verb::Disable, vec![first]);
+        }
 
         let joiner_counts: &[usize] = match (verb, self.has_threshold_key) {
             (Verb::Script | Verb::SetupBackup, true) => &[2],

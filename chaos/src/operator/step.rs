@@ -43,6 +43,8 @@ pub(super) enum Verb {
     Edit,
     Disable,
     Enable,
+    /// Repeats a random provisioning command from an earlier step.
+    Replay,
     /// Follows the first advice of the last error, or of `check`.
     Advice,
     /// Erases the disks, and installs the program under test.
