@@ -19,7 +19,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use test_kit::releases::releases;
 use test_kit::wait_for;
-use tezos::Curve;
+use tezos::{Curve, SecretKey};
 
 use crate::api::https::{DAY, TestCertificate, issue_certificate};
 use crate::status::commands::check_json;
@@ -51,6 +51,7 @@ async fn every_released_field_route_and_metric_exists_r34() {
     let world = World::create(plan, use_https).await;
     let mut found = collect_outputs(&world).await;
     found.extend(collect_optional_fields().await);
+    found.extend(collect_enrollment().await);
 
     for release in releases() {
         assert_compatible(&release, &found);
@@ -153,6 +154,17 @@ async fn collect_optional_fields() -> Outputs {
     for field in FIELDS {
         assert!(found.keys().any(|name| name.ends_with(field)), "no {field}");
     }
+    found
+}
+
+/// Collects the output of enrolling a new key, which must stay out of the archived data too.
+async fn collect_enrollment() -> Outputs {
+    let world = World::with(&[Curve::Ed25519], "recorded", "").await;
+    let key = SecretKey::generate(Curve::P256).unwrap();
+
+    let mut found = Outputs::new();
+    let command = "key enroll KEY --any-chain-from 0 --yes --json";
+    collect_command(&world, command, &key.public_key().to_string(), &mut found).await;
     found
 }
 
@@ -337,21 +349,23 @@ async fn collect_commands(world: &World, found: &mut Outputs) {
         "key generate p256 --json",
         "key disable KEY --yes --json",
         "key enable KEY --yes --json",
-        "key disable KEY --yes --json",
-        "key enroll KEY --any-chain-from 0 --override-stop --yes --json",
         "key edit KEY --role baker --ballot yay --yes --json",
         "watermarks raise KEY --chain NetXdQprcVkpaWU --level 5 --yes --json",
         "key check --json",
         "key list --json",
         "watermarks export --include-enabled",
     ] {
-        let line = command.replace("KEY", &key);
-        let args: Vec<&str> = line.split(' ').collect();
-        let output = world.quorate(1, &args).await;
-
-        let json = serde_json::from_str(&output).unwrap();
-        collect_fields(&format!("{command}: "), &json, found);
+        collect_command(world, command, &key, found).await;
     }
+}
+
+async fn collect_command(world: &World, command: &str, key: &str, found: &mut Outputs) {
+    let line = command.replace("KEY", key);
+    let args: Vec<&str> = line.split(' ').collect();
+    let output = world.quorate(1, &args).await;
+
+    let json = serde_json::from_str(&output).unwrap();
+    collect_fields(&format!("{command}: "), &json, found);
 }
 
 /// Unlike the other commands, `check` exits with 1 when it finds a problem.
