@@ -41,12 +41,13 @@ async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
     is_refused(APPLY, "another signer was using it").await;
     playbook.wait_for_alarm(true).await;
 
+    playbook.succeeds(1, "key enable $KEY").await;
     assert!(run("key disable $KEY").await.0);
-    is_refused(APPLY, "was disabled").await;
-    is_refused(MIGRATE, "was disabled").await;
+    is_refused(APPLY, "safety stop").await;
+    is_refused(MIGRATE, "safety stop").await;
 
     playbook.attest_elsewhere(150, 0);
-    playbook.0.chain.facts().level = 155;
+    playbook.0.chain.facts().level = 161;
     is_refused(
         "key enroll $KEY --watermarks $CHAIN=149",
         "that level again",

@@ -127,9 +127,15 @@ async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49()
     }
     playbook.wait_for_alarm(true).await;
 
-    // The other signer's level stays closed after the alarm, even without an octez-node.
+    // Acknowledging the alarm doesn't make a handover possible.
     playbook.succeeds(1, "key disable $KEY").await;
     playbook.wait_for_alarm(false).await;
+    let handover = "key enroll $KEY --watermarks $CHAIN=110";
+    playbook
+        .is_refused(3, handover, "another signer was using it")
+        .await;
+
+    // The other signer's level stays closed after the alarm, even without an octez-node.
     playbook.0.chain.facts().fault = Fault::Restarts;
     let output = playbook.succeeds(2, "key enable $KEY").await;
     assert!(output.contains("from level 111"), "{output}");
@@ -207,12 +213,12 @@ async fn a_key_returns_only_with_the_final_watermarks_of_a_stopped_signer_r49() 
 
     let stay_quiet = async {
         chain.wait_for_requests("0", 3).await;
-        chain.facts().level = 154;
+        chain.facts().level = 162;
     };
     let enroll = "key enroll $KEY --watermarks $CHAIN=151/0";
     tokio::join!(playbook.succeeds(3, enroll), stay_quiet);
     playbook.attest(151).await.conflict();
-    playbook.attest(154).await.signature();
+    playbook.attest(162).await.signature();
 }
 
 #[tokio::test]
@@ -230,6 +236,19 @@ async fn an_edit_cannot_open_a_level_that_the_chain_shows_as_attested_r49() {
     playbook
         .succeeds(1, "key edit $KEY --add-chain $CHAIN=155")
         .await;
+}
+
+#[tokio::test]
+async fn an_outdated_keys_file_does_not_start_beside_a_running_signer_r49() {
+    let playbook = Playbook::start().await;
+    playbook
+        .succeeds(1, "key edit $KEY --chain mainnet=5")
+        .await;
+    playbook.attest_elsewhere(150, 0);
+
+    let output = playbook.succeeds(1, APPLY).await;
+    assert!(output.contains("first level 181"), "{output}");
+    playbook.attest(151).await.conflict();
 }
 
 #[tokio::test]

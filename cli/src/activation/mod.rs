@@ -43,10 +43,10 @@ use crate::recovery::OldCluster;
 use crate::ui::{Progress, Prompt, output};
 
 /// How long a handover waits for the chain to show whether the other signer has stopped. That
-/// normally takes three blocks.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// takes a little over a minute on Mainnet.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(90);
 
-const HANDOVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The preflight check of one command. It remembers what the operator has accepted, so it can
 /// safely run repeatedly.

@@ -1,5 +1,8 @@
 //! Changes the settings of an existing node, with the confirmations and restarts that this takes.
 
+use std::net::IpAddr;
+
+use node::config::Config;
 use node::exit::ExitError;
 use status::Status;
 use toml_edit::Table;
@@ -51,27 +54,17 @@ async fn restart_and_load_keys(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-/// Offers to move the node if the machine has lost its address or `--address` names another one.
-/// Returns whether the node has moved, in which case it is left stopped.
+/// Offers to move the node if its address is outdated. Returns whether the node has moved, in which
+/// case it is left stopped.
 pub(crate) async fn update_address(
     machine: &Machine,
     host: &HostOptions,
     prompt: Prompt,
 ) -> Result<bool> {
     let config = machine.config()?;
-    let Some(old) = config.peers_address.ip() else {
+    let Some(old) = outdated_address(&config, host) else {
         return Ok(false);
     };
-
-    let has_changed = match host.address {
-        Some(new) => new != old,
-        // Behind NAT, a node advertises a public address that was never its own, so only a
-        // private address can count as lost.
-        None => !is_own(old) && is_private(old),
-    };
-    if !has_changed {
-        return Ok(false);
-    }
 
     let new = host.choose_address(config.octez_node.as_ref()).await?;
     // Even if the old address was public, we only move to a private one, as in setup. On a public
@@ -87,6 +80,18 @@ pub(crate) async fn update_address(
     settings::move_address(machine, old, new)?;
     machine.stop().await?;
     Ok(true)
+}
+
+/// Returns the node's address if the machine has lost it or `--address` names another one.
+pub(crate) fn outdated_address(config: &Config, host: &HostOptions) -> Option<IpAddr> {
+    let old = config.peers_address.ip()?;
+    let has_changed = match host.address {
+        Some(new) => new != old,
+        // Behind NAT, a node advertises a public address that was never its own, so only a
+        // private address can count as lost.
+        None => !is_own(old) && is_private(old),
+    };
+    has_changed.then_some(old)
 }
 
 /// Asks before restarting a node whose peers may be unable to sign without it.

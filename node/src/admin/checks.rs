@@ -9,7 +9,7 @@ use std::slice;
 
 use rules::change::{self, ChainView, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
-use rules::state::Chains;
+use rules::state::{Chains, State};
 use status::Rival;
 use tokio::time::{Instant, timeout_at};
 
@@ -48,7 +48,10 @@ async fn check_effects(
     let effects = change::rehearse(&replica.state(), slice::from_ref(command))?;
 
     let evidence = gather_evidence(admin, &effects, context, deadline).await;
-    let intent = context.map_or_else(|| intent_of_older_cli(command), |context| context.intent);
+    let intent = match context {
+        Some(context) => context.intent,
+        None => intent_of_older_cli(command, &replica.state()),
+    };
     for effect in &effects {
         let Some(&objection) = change::review(effect, intent, &evidence).first() else {
             continue;
@@ -101,13 +104,20 @@ async fn gather_evidence(
 
 /// An older CLI looks for other signers only before these two commands. It sends the same `Enable`
 /// for `key enable` as for a repeated `key apply`, so it can't lift a stop on purpose.
-fn intent_of_older_cli(command: &OperatorCommand) -> Intent {
+fn intent_of_older_cli(command: &OperatorCommand, state: &State) -> Intent {
+    // A repeated recovery would pass for a handover, because it imports the current chain head.
+    let resume = if state.lost_clusters.is_empty() {
+        Resume::InHandover
+    } else {
+        Resume::Never
+    };
+
     Intent {
         has_passed_preflight: matches!(
             command,
             OperatorCommand::Enroll(_) | OperatorCommand::Enable { .. }
         ),
-        resume: Resume::InHandover,
+        resume,
         ..Intent::default()
     }
 }

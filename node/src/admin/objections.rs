@@ -23,11 +23,11 @@ pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
              You can be slashed if that signer runs again"
         ),
         Objection::StoppedByOperator => format!(
-            "this would enable {key}, which was disabled, without newer watermarks from another \
-             signer. You can be slashed if one is using the key"
+            "this would enable {key}, which was disabled as a safety stop. You can be slashed if \
+             another signer is using the key"
         ),
         Objection::StillAttesting { chain, level } => format!(
-            "this would enable {key}, but its other signer seems to be running: it has just \
+            "this would enable {key}, but its other signer seems to be running: it has recently \
              attested level {level} on {chain}"
         ),
         Objection::StillClaimed => {

@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use rules::change::{ChainView, Effect, Head};
+use rules::change::{ChainView, Effect, Head, RECENT_LEVELS};
 use serde::Deserialize as _;
 use serde_json::Value;
 use tezos::{Kind, Level, LevelRound, PublicKeyHash, Round};
 
 use super::{OctezError, OctezNode};
-
-/// The number of blocks in a minute on Mainnet.
-const SEARCHED_BLOCKS: u32 = 10;
 
 impl OctezNode {
     /// Reads the head, and each key's last attestation in the past minute. Finding none doesn't
@@ -48,7 +45,7 @@ impl OctezNode {
 
             let watermark = effect.after.watermark(self.chain, Kind::Attestation);
             let start = opened.max(watermark.unwrap_or_default().level);
-            if let Some(last_block) = Level::new(start.get().saturating_add(SEARCHED_BLOCKS))
+            if let Some(last_block) = Level::new(start.get().saturating_add(RECENT_LEVELS))
                 && Some(last_block) < view.head.level()
             {
                 keys_by_last_block
@@ -72,7 +69,7 @@ impl OctezNode {
         keys: &[PublicKeyHash],
         view: &mut ChainView,
     ) -> Result<(), OctezError> {
-        for block in (0..SEARCHED_BLOCKS).filter_map(|back| last_block.get().checked_sub(back)) {
+        for block in (0..RECENT_LEVELS).filter_map(|back| last_block.get().checked_sub(back)) {
             if keys.iter().all(|key| view.attested.contains_key(key)) {
                 break;
             }

@@ -122,7 +122,7 @@ impl Witness {
         for (hash, record) in stops.iter_mut() {
             // A node that is behind may not know the key yet.
             if let Some(key) = state.keys.get(hash) {
-                record.clear_alarm_if_enabled(key);
+                record.note_if_enabled(key);
             }
         }
         findings.retain(|hash, _| stops.get(hash).is_some_and(StopRecord::has_alarm));

@@ -168,7 +168,11 @@ pub fn first_open_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
         .min()
 }
 
-fn first_open_position(key: &EnrolledKey, chain: ChainId, kind: Kind) -> Option<LevelRound> {
+pub(super) fn first_open_position(
+    key: &EnrolledKey,
+    chain: ChainId,
+    kind: Kind,
+) -> Option<LevelRound> {
     if !signs(key, kind) {
         return None;
     }

@@ -46,12 +46,17 @@ pub enum Head {
 
 impl Evidence {
     /// Returns why `key` is disabled, or `None` if it's enabled.
-    #[must_use]
-    pub fn stop(&self, key: &EnrolledKey) -> Option<Stop> {
+    pub(super) fn stop(&self, key: &EnrolledKey) -> Option<Stop> {
         match self.stops.get(&key.public_key.hash()) {
             Some(record) => record.stop(key),
             None => StopRecord::default().stop(key),
         }
+    }
+
+    /// Returns whether the chain monitor's alarm for `key` has yet to be cleared.
+    #[must_use]
+    pub fn has_alarm(&self, key: PublicKeyHash) -> bool {
+        self.stops.get(&key).is_some_and(StopRecord::has_alarm)
     }
 
     /// Returns the messages that the chain monitor has caught another signer signing with `key`.

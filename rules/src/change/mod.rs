@@ -35,3 +35,7 @@ pub const LEVELS_ABOVE_HEAD_MAX: u32 = 100;
 /// That signer may have signed two levels ahead, and the reported head can be 90 seconds old, which
 /// is 15 levels on Mainnet. Roughly doubling that costs three minutes.
 pub const OBSERVATION_LEVELS: u32 = 30;
+
+/// For how many levels an attestation counts as a sign that its signer is still running. That is a
+/// minute on Mainnet, because a small baker doesn't have rights at every level.
+pub const RECENT_LEVELS: u32 = 10;

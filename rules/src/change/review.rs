@@ -1,16 +1,13 @@
 //! The rules that every change to a key must pass.
 
 use serde::{Deserialize, Serialize};
-use tezos::{ChainId, Level};
+use tezos::{ChainId, Kind, Level};
 
-use super::effect::Effect;
+use super::effect::{Effect, first_open_position};
 use super::evidence::{Evidence, Head};
-use super::stop::Stop;
-use super::{LEVELS_ABOVE_HEAD_MAX, OBSERVATION_LEVELS};
+use super::stop::{Sighting, Stop};
+use super::{LEVELS_ABOVE_HEAD_MAX, OBSERVATION_LEVELS, RECENT_LEVELS};
 use crate::state::EnrolledKey;
-
-/// How many levels the chain must show without an attestation before its signer counts as stopped.
-const QUIET_LEVELS: u32 = 2;
 
 /// What the sender of a command vouches for. The default vouches for nothing.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -21,7 +18,8 @@ pub struct Intent {
     pub resume: Resume,
     /// Whether the operator means to close levels far above the chain head.
     pub allows_far_ahead: bool,
-    /// Whether the command only makes the key match a keys file.
+    /// Whether the command only makes the key match a keys file, so that disabling the key isn't a
+    /// safety stop.
     pub is_from_keys_file: bool,
 }
 
@@ -48,7 +46,7 @@ pub enum Objection {
     StoppedByMonitor,
     /// The change would enable a key that the operator has disabled, and isn't a handover.
     StoppedByOperator,
-    /// The change would be a handover, but the other signer has only just attested `level`.
+    /// The change would be a handover, but the other signer has recently attested `level`.
     StillAttesting { chain: ChainId, level: Level },
     /// The change would be a handover, but another cluster says that it's still using the key.
     StillClaimed,
@@ -101,28 +99,26 @@ fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Op
     }
 
     let before = effect.before.as_ref()?;
-    match (evidence.stop(before)?, resume) {
-        (Stop::KeysFile, _) | (_, Resume::OnPurpose) => None,
-        (Stop::OtherSigner, _) => Some(Objection::StoppedByMonitor),
-        (Stop::Operator, Resume::Never) => Some(Objection::StoppedByOperator),
-        (Stop::Operator, Resume::InHandover) => flaw_in_handover(effect, before, evidence),
-    }
-}
-
-fn flaw_in_handover(
-    effect: &Effect,
-    before: &EnrolledKey,
-    evidence: &Evidence,
-) -> Option<Objection> {
-    let has_newer_watermark = effect
+    let is_handover = effect
         .imports
         .iter()
         .any(|import| is_newer_watermark(before, import.chain, import.level));
-    if !has_newer_watermark {
-        return Some(Objection::StoppedByOperator);
-    }
 
-    // Newer watermarks aren't enough, because every fresh copy from a running signer has them.
+    match (evidence.stop(before)?, resume) {
+        (_, Resume::OnPurpose) => None,
+        (Stop::OtherSigner, _) => Some(Objection::StoppedByMonitor),
+        (Stop::Operator, Resume::InHandover) if is_handover => {
+            other_signer_is_active(effect, evidence)
+        }
+        (Stop::Operator, _) => Some(Objection::StoppedByOperator),
+        (Stop::KeysFile, _) if effect.imports.is_empty() => None,
+        (Stop::KeysFile, _) => other_signer_is_active(effect, evidence),
+    }
+}
+
+/// Newer watermarks aren't enough for a handover, because every fresh copy from a running signer
+/// has them.
+fn other_signer_is_active(effect: &Effect, evidence: &Evidence) -> Option<Objection> {
     if evidence.claimed_elsewhere.contains(&effect.key) {
         return Some(Objection::StillClaimed);
     }
@@ -132,7 +128,7 @@ fn flaw_in_handover(
 
         // The head contains the attestations for the level before it.
         let quiet_levels = head.get().saturating_sub(1).saturating_sub(level.get());
-        (quiet_levels < QUIET_LEVELS).then_some(Objection::StillAttesting { chain, level })
+        (quiet_levels < RECENT_LEVELS).then_some(Objection::StillAttesting { chain, level })
     })
 }
 
@@ -145,10 +141,28 @@ fn opens_signed_levels(effect: &Effect, evidence: &Evidence) -> impl Iterator<It
 
     sightings.filter_map(|(chain, sighting)| {
         let level = sighting.position.level;
-        let is_open =
-            effect.opens_from(chain)? <= level && !sighting.is_covered_by(&effect.after, chain);
+        let is_open = effect.opens_from(chain)? <= level && !is_covered(sighting, chain, effect);
         is_open.then_some(Objection::SignedElsewhere { chain, level })
     })
+}
+
+/// Returns whether the key's watermarks account for a message, because this cluster has signed that
+/// far or has imported the watermarks of the signer that did.
+fn is_covered(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
+    let has_signed_that_far = effect
+        .before
+        .as_ref()
+        .and_then(|before| before.watermarks.get(&(chain, sighting.kind)))
+        .is_some_and(|own| own.granted_digest().is_some() && own.level_round >= sighting.position);
+    if has_signed_that_far {
+        return true;
+    }
+
+    // Blocks don't show preattestations, but a signer that attests has been preattesting too.
+    let reopens_preattestations = first_open_position(&effect.after, chain, Kind::Preattestation)
+        .is_some_and(|open| open.level < sighting.position.level);
+    effect.after.watermark(chain, sighting.kind) >= Some(sighting.position)
+        && !reopens_preattestations
 }
 
 /// A first level may be all that protects the levels of a previous signer, whose signatures can be

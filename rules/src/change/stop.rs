@@ -21,7 +21,7 @@ pub enum Stop {
     KeysFile,
     /// The operator ran `key disable`, or there is no record of what happened.
     Operator,
-    /// The chain monitor found another signer, and its alarm is still raised.
+    /// The chain monitor found another signer.
     OtherSigner,
 }
 
@@ -42,11 +42,14 @@ pub type StopRecords = BTreeMap<PublicKeyHash, StopRecord>;
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct StopRecord {
     /// The last generation at which the key was disabled only because a keys file said so.
-    keys_file_at: Option<u64>,
+    keys_file_generation: Option<u64>,
     /// The last generation at which the chain monitor disabled the key.
-    alarm_at: Option<u64>,
-    /// Alarms up to this generation are over.
-    cleared_up_to: Option<u64>,
+    alarm_generation: Option<u64>,
+    /// The last generation at which an operator disabled the key. That clears an earlier alarm, but
+    /// leaves its stop in force, because scripts repeat `key disable` too.
+    acknowledged_generation: Option<u64>,
+    /// A generation at which the key was enabled, which ends an earlier alarm and its stop.
+    enabled_generation: Option<u64>,
     /// The latest message from another signer on each chain. This outlives the alarm, because
     /// clearing an alarm doesn't make that level safe to sign.
     signed_elsewhere: BTreeMap<ChainId, Sighting>,
@@ -61,10 +64,10 @@ impl StopRecord {
         }
 
         // An alarm is recorded just before the command that disables the key.
-        if self.has_alarm() && self.alarm_at <= Some(key.generation) {
+        if self.is_stopped_by_monitor() && self.alarm_generation <= Some(key.generation) {
             return Some(Stop::OtherSigner);
         }
-        if self.keys_file_at == Some(key.generation) {
+        if self.keys_file_generation == Some(key.generation) {
             return Some(Stop::KeysFile);
         }
         Some(Stop::Operator)
@@ -73,14 +76,18 @@ impl StopRecord {
     /// Returns whether the chain monitor has raised an alarm that the operator has yet to clear.
     #[must_use]
     pub fn has_alarm(&self) -> bool {
-        self.alarm_at > self.cleared_up_to
+        self.is_stopped_by_monitor() && self.alarm_generation > self.acknowledged_generation
+    }
+
+    fn is_stopped_by_monitor(&self) -> bool {
+        self.alarm_generation > self.enabled_generation
     }
 
     /// Records a message from another signer. `generation` is the key's generation once the chain
     /// monitor has disabled it.
     pub fn note_other_signer(&mut self, generation: u64, chain: ChainId, sighting: Sighting) {
         self.merge(Self {
-            alarm_at: Some(generation),
+            alarm_generation: Some(generation),
             signed_elsewhere: [(chain, sighting)].into(),
             ..Self::default()
         });
@@ -96,21 +103,25 @@ impl StopRecord {
             // Disabling a key again is how the operator acknowledges an alarm. `key apply` can't do
             // that by accident, because it never disables a key that is already disabled.
             OperatorCommand::Disable { generation, .. } => {
-                update.cleared_up_to = Some(generation);
+                update.acknowledged_generation = Some(generation);
                 if is_from_keys_file {
-                    update.keys_file_at = generation.checked_add(1);
+                    update.keys_file_generation = generation.checked_add(1);
                 }
             }
             // These start a new generation, but the key stays disabled for the same reason.
             OperatorCommand::Edit { generation, .. }
             | OperatorCommand::RaiseWatermark { generation, .. } => {
-                if self.keys_file_at == Some(generation) {
-                    update.keys_file_at = generation.checked_add(1);
+                if self.keys_file_generation == Some(generation) {
+                    update.keys_file_generation = generation.checked_add(1);
                 }
             }
-            OperatorCommand::Enroll(_)
-            | OperatorCommand::Enable { .. }
-            | OperatorCommand::Format { .. }
+            OperatorCommand::Enroll(ref enrollment) => {
+                self.note_enabled(enrollment.generation.saturating_add(1));
+            }
+            OperatorCommand::Enable { generation, .. } => {
+                self.note_enabled(generation.saturating_add(1));
+            }
+            OperatorCommand::Format { .. }
             | OperatorCommand::ChangeNodes { .. }
             | OperatorCommand::BackedUp { .. }
             | OperatorCommand::LostCluster { .. } => {}
@@ -118,18 +129,28 @@ impl StopRecord {
         self.merge(update);
     }
 
-    /// Clears the alarm if the key has been enabled since, through whichever node.
-    pub fn clear_alarm_if_enabled(&mut self, key: &EnrolledKey) {
-        if key.enabled && self.has_alarm() {
-            self.cleared_up_to = self.cleared_up_to.max(Some(key.generation));
+    /// Ends the chain monitor's stop if the key has been enabled since, through whichever node.
+    pub fn note_if_enabled(&mut self, key: &EnrolledKey) {
+        if key.enabled {
+            self.note_enabled(key.generation);
+        }
+    }
+
+    /// Does nothing unless there is a stop to end, so that most keys never need a record.
+    fn note_enabled(&mut self, generation: u64) {
+        if self.is_stopped_by_monitor() {
+            self.enabled_generation = self.enabled_generation.max(Some(generation));
         }
     }
 
     /// Adds whatever another copy of the record knows.
     pub fn merge(&mut self, other: Self) {
-        self.keys_file_at = self.keys_file_at.max(other.keys_file_at);
-        self.alarm_at = self.alarm_at.max(other.alarm_at);
-        self.cleared_up_to = self.cleared_up_to.max(other.cleared_up_to);
+        self.keys_file_generation = self.keys_file_generation.max(other.keys_file_generation);
+        self.alarm_generation = self.alarm_generation.max(other.alarm_generation);
+        self.acknowledged_generation = self
+            .acknowledged_generation
+            .max(other.acknowledged_generation);
+        self.enabled_generation = self.enabled_generation.max(other.enabled_generation);
 
         for (chain, sighting) in other.signed_elsewhere {
             let latest = self.signed_elsewhere.entry(chain).or_insert(sighting);
@@ -141,13 +162,5 @@ impl StopRecord {
         self.signed_elsewhere
             .iter()
             .map(|(chain, sighting)| (*chain, *sighting))
-    }
-}
-
-impl Sighting {
-    /// Returns whether the key's watermarks account for this message, because this cluster has
-    /// signed it or has imported the watermarks of the signer that did.
-    pub(super) fn is_covered_by(self, key: &EnrolledKey, chain: ChainId) -> bool {
-        key.watermark(chain, self.kind) >= Some(self.position)
     }
 }

@@ -161,6 +161,23 @@ fn a_cluster_is_recovered_only_once_r12() {
 }
 
 #[test]
+fn a_backup_with_a_mistyped_level_does_not_block_a_rebuilt_cluster_r49() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let raise = "watermarks raise $BAKER --chain mainnet --level 80000000 --allow-far-ahead --yes";
+    site.script(1, raise).unwrap();
+    site.script(1, "watermarks export --out backups").unwrap();
+    site.copy_backup(1, &[1]);
+    site.reinstall(1);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+
+    for command in ["cluster recover --watermarks backup --yes", RECOVER] {
+        site.fails_with(1, command, "cannot be undone");
+    }
+    assert!(site.signs(1, FIRST_LEVEL));
+}
+
+#[test]
 fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();

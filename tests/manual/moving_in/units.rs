@@ -362,6 +362,14 @@ async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
     host.paste("quorate status | grep paris");
     host.assert_fails("systemctl is-enabled quorate", "disabled");
 
+    // A new address would stop the node, so the refusal must come first.
+    host.paste("ip address add 10.99.0.1/32 dev lo");
+    host.assert_fails(
+        "quorate setup --no-key --address 10.99.0.1 --yes",
+        "service is disabled",
+    );
+    host.paste("systemctl is-active quorate");
+
     host.paste("systemctl stop quorate");
     host.assert_fails("quorate setup --no-key --yes", "service is disabled");
     host.assert_fails("systemctl is-active quorate", "inactive");

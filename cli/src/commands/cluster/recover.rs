@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use node::config::Config;
 use node::octez_node::OctezNode;
+use rules::change::Intent;
 use status::Status;
 use tezos::{ChainId, Level};
 
 use crate::Result;
-use crate::commands::shared::args::{OverrideStop, chain_and_first_level};
+use crate::commands::shared::args::{AllowFarAhead, OverrideStop, chain_and_first_level};
 use crate::commands::shared::path;
 use crate::local::with_node;
 use crate::operations::backups;
@@ -37,6 +38,8 @@ pub(in crate::commands) struct RecoverArgs {
     margin: u32,
     #[command(flatten)]
     stop: OverrideStop,
+    #[command(flatten)]
+    far_ahead: AllowFarAhead,
     /// Confirm that all old nodes are shut down
     #[arg(long)]
     yes: bool,
@@ -55,7 +58,10 @@ impl RecoverArgs {
             octez_nodes: self.head,
             given_levels: self.first_level,
             margin: self.margin,
-            resume: self.stop.resume(),
+            intent: Intent {
+                resume: self.stop.resume(),
+                ..self.far_ahead.intent()
+            },
             prompt: Prompt::new(self.yes),
         };
         with_node(config_file, async |node| {

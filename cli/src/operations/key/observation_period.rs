@@ -11,7 +11,7 @@ use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::{OctezError, OctezNode};
 use rules::change::plan::{end_of_observation, safe_first_levels};
-use rules::change::{ChainView, Evidence, Head, Stop, first_open_level};
+use rules::change::{ChainView, Evidence, Head, first_open_level};
 use rules::state::{Chains, EnrolledKey};
 use tezos::{ChainId, Level, PublicKeyHash};
 
@@ -54,6 +54,9 @@ impl ObservationPeriod {
         if let Some(octez_node) = given.or(config.octez_node.as_ref()) {
             let mut view = ChainView::default();
             if let Ok((_, level)) = head {
+                let _progress = Progress::start("Checking the chain for recent signatures");
+                // The preflight check reports any blocks that can't be read.
+                (view, _) = octez_node.view(keys).await;
                 view.head = Head::Current(level);
             }
             evidence.chains.insert(octez_node.chain(), view);
@@ -90,7 +93,7 @@ impl ObservationPeriod {
     /// Says when a disabled key will sign again, given its new `chains`.
     ///
     /// A key that gets no period is normally enabled with a warning, so that an unavailable
-    /// octez-node doesn't block the operator. That is an error if the chain monitor disabled it.
+    /// octez-node doesn't block the operator. That is an error during the chain monitor's alarm.
     fn resumption_notice(&self, current: &EnrolledKey, chains: &Chains) -> Result<Notice> {
         let key = current.public_key.hash();
         let mut resumed = current.clone();
@@ -98,7 +101,7 @@ impl ObservationPeriod {
         resumed.policy.chains = chains.clone();
 
         let end = self.end_for(&resumed);
-        if self.evidence.stop(current) == Some(Stop::OtherSigner) {
+        if self.evidence.has_alarm(key) {
             self.require_period_where_detected(key, &end)?;
         }
 
@@ -205,8 +208,7 @@ fn raised_level_notice(
         ),
         None => format!(
             "Using first level {level} for {key}, because the chain has passed the level in the \
-             file. If another signer was running in the last minute, it may already have signed \
-             that level, so put a higher one in the file."
+             file. If another signer may have signed level {level}, put a higher one in the file."
         ),
     };
     Some(Notice::Info(text))

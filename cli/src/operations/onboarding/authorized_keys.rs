@@ -81,7 +81,7 @@ pub(super) async fn infer(
             .flat_map(|key| &key.policy.authorized_keys)
             .find(|key| !keys.contains(key));
         if let Some(retired) = retired {
-            return ask_instead_of_inheriting(retired, baker, prompt).await;
+            keys.extend(ask_instead_of_inheriting(retired, baker, prompt).await?);
         }
     }
 
@@ -145,7 +145,7 @@ async fn ask_instead_of_inheriting(
     retired: &PublicKey,
     baker: &Baker,
     prompt: Prompt,
-) -> Result<Vec<PublicKey>> {
+) -> Result<Option<PublicKey>> {
     let reason = format!(
         "{retired} is authorized only for a disabled key, so new keys do not inherit it. Use it \
          again only if you still trust its baker host."
@@ -162,7 +162,7 @@ async fn ask_instead_of_inheriting(
     }
 
     output::paragraph(&format!("\n{reason}"));
-    Ok(ask(baker).await?.into_iter().collect())
+    ask(baker).await
 }
 
 /// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.

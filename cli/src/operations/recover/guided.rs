@@ -13,12 +13,12 @@ use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::peers::probe::fetch_fingerprint;
-use rules::change::Resume;
+use rules::change::{Intent, Resume};
 use status::Status;
 use status::phrasing::{join_with_and, join_with_or};
 use tezos::PublicKeyHash;
 
-use super::restore::{describe_age, intent, restore};
+use super::restore::{describe_age, restore};
 use crate::Result;
 use crate::activation::{Clearance, EntryPoint, Preflight};
 use crate::local::machine::Machine;
@@ -74,7 +74,13 @@ pub(crate) async fn from_survivor(
 
     // Run every check before this node leaves its cluster, which can't be undone. The peers are
     // checked again after the questions, because one may have come back while they were open.
-    let mut preflight = prepare(machine, &old, &octez_node, options.prompt).await?;
+    let mut preflight = prepare(machine, &old, &octez_node, options.prompt)
+        .await?
+        .with_intent(Intent {
+            // The old cluster may have signed its distant levels, so the new one must close them too.
+            allows_far_ahead: true,
+            ..Intent::default()
+        });
     check_peers_unreachable(machine).await?;
     let confirm = async || {
         downgrade::note_if_irreversible(None, old.signature_modes(&keys));
@@ -122,7 +128,15 @@ pub(crate) async fn from_backups(
         confirm_enabling_again(key, options.prompt)?;
     }
 
-    let mut preflight = prepare(machine, old, octez_node, options.prompt).await?;
+    let intent = Intent {
+        resume: Resume::OnPurpose,
+        // A new cluster inherits every watermark, but a backup must not block one that is signing.
+        allows_far_ahead: reports.enabled().is_empty(),
+        ..Intent::default()
+    };
+    let mut preflight = prepare(machine, old, octez_node, options.prompt)
+        .await?
+        .with_intent(intent);
 
     // If the backup predates a key rotation, a cluster that is still running has only the baker's
     // current key.
@@ -233,9 +247,7 @@ async fn prepare(
     }
 
     let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?;
-    // A disabled key gets this far only after `confirm_enabling_again`.
     Ok(preflight
-        .with_intent(intent(Resume::OnPurpose))
         .with_octez_nodes(slice::from_ref(octez_node))
         .recovering(old))
 }

@@ -6,12 +6,12 @@
 use node::admin::KeyReports;
 use node::config::Config;
 use node::octez_node::OctezNode;
-use rules::change::Resume;
+use rules::change::{Intent, Resume};
 use rules::command::{Enrollment, OperatorCommand};
 use status::phrasing::join_with_and;
 use tezos::{ChainId, Level};
 
-use super::restore::{check_new_cluster, describe, describe_age, enrollments, intent, restore};
+use super::restore::{check_new_cluster, describe, describe_age, enrollments, restore};
 use super::threshold;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::AdminClient;
@@ -27,7 +27,7 @@ pub(crate) struct ManualRecovery {
     pub(crate) given_levels: Vec<(ChainId, Level)>,
     /// The number of levels to skip above the highest known one.
     pub(crate) margin: u32,
-    pub(crate) resume: Resume,
+    pub(crate) intent: Intent,
     pub(crate) prompt: Prompt,
 }
 
@@ -41,7 +41,10 @@ impl ManualRecovery {
         let reports = node.keys().await?;
         let keys = self.old.keys_to_activate(&reports);
         let mut preflight = Preflight::new(config, EntryPoint::ManualRecovery, self.prompt)?
-            .with_intent(intent(self.resume(&reports)))
+            .with_intent(Intent {
+                resume: self.resume(&reports),
+                ..self.intent
+            })
             .with_octez_nodes(&self.octez_nodes)
             .recovering(&self.old);
         preflight.check_other_clusters(&keys).await?;
@@ -74,10 +77,10 @@ impl ManualRecovery {
             .into_iter()
             .filter_map(|key| reports.enrolled_key(key))
             .any(|key| !self.old.has_newer_watermark(&key));
-        if is_repeat && self.resume == Resume::InHandover {
+        if is_repeat && self.intent.resume == Resume::InHandover {
             return Resume::Never;
         }
-        self.resume
+        self.intent.resume
     }
 
     fn show_plan(&self, enrollments: &[Enrollment]) {

@@ -10,7 +10,6 @@ use node::admin::{KeyReports, check_deterministic_keystores};
 use node::config::Config;
 use node::exit::ExitError;
 use raft_store::replica::system_clock;
-use rules::change::{Intent, Resume};
 use rules::command::{Enrollment, OperatorCommand};
 use rules::state::{Chains, SignatureMode};
 use status::Status;
@@ -90,16 +89,6 @@ pub(super) fn enrollments(
         }
     }
     Ok(enrollments)
-}
-
-/// A recovery only carries over levels that are already closed. It must keep them however far ahead
-/// they are, because the old cluster may have signed there.
-pub(super) fn intent(resume: Resume) -> Intent {
-    Intent {
-        resume,
-        allows_far_ahead: true,
-        ..Intent::default()
-    }
 }
 
 /// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.

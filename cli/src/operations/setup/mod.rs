@@ -57,6 +57,10 @@ impl Setup {
         let mut has_moved = false;
         if machine.config_file.exists() {
             changes::apply(machine, self).await?;
+            // Moving stops the node, so find out first whether it could be started again.
+            if reconfigure::outdated_address(&machine.config()?, &self.host).is_some() {
+                start::check_can_enable_service(machine, self.add.prompt)?;
+            }
             has_moved = reconfigure::update_address(machine, &self.host, self.add.prompt).await?;
         } else {
             answers = first_run::configure(machine, self).await?;

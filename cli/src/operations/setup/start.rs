@@ -11,6 +11,9 @@ use crate::operations::downgrade::{REINSTALL_ADVICE, is_data_too_new};
 use crate::operations::next_steps;
 use crate::ui::{Prompt, output, prompt};
 
+const SERVICE_IS_DISABLED: &str = "This node's service is disabled. If you have recovered its \
+    cluster on other machines, starting it can get you slashed for double signing.";
+
 enum ExistingNode {
     Running,
     Unusable { reason: String },
@@ -93,9 +96,10 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
 /// Starting a node can restore its cluster's quorum, so nothing else must have taken over its keys.
 async fn check_safe_to_start(machine: &Machine, setup: &Setup) -> Result<()> {
     let prompt = setup.add.prompt;
-    // The service is also disabled before its first start, when the node has nothing to sign with.
-    if machine.is_service() && systemctl("is-enabled quorate").is_err() && !machine.is_unused() {
-        confirm_enabling_service(prompt)?;
+    check_can_enable_service(machine, prompt)?;
+    if is_disabled_by_operator(machine) {
+        let question = format!("{SERVICE_IS_DISABLED} Start it?");
+        prompt.require(&question, "the node was not started.")?;
     }
 
     let entry_point = match setup.goal {
@@ -115,18 +119,22 @@ async fn check_safe_to_start(machine: &Machine, setup: &Setup) -> Result<()> {
 }
 
 /// Disabling the service is a safety stop, so a script that is repeated must not undo it.
-fn confirm_enabling_service(prompt: Prompt) -> Result<()> {
-    let risk = "This node's service is disabled. If you have recovered its cluster on other \
-                machines, starting it can get you slashed for double signing.";
-    if !prompt.is_attended() {
-        return Err(ExitError::failed(format!(
-            "the node was not started.\n\
-             {risk}\n\
-             If no other signer has taken over, run `systemctl enable quorate`, and then this \
-             command again."
-        )));
+pub(super) fn check_can_enable_service(machine: &Machine, prompt: Prompt) -> Result<()> {
+    if prompt.is_attended() || !is_disabled_by_operator(machine) {
+        return Ok(());
     }
-    prompt.require(&format!("{risk} Start it?"), "the node was not started.")
+
+    Err(ExitError::failed(format!(
+        "refused to start the node unattended.\n\
+         {SERVICE_IS_DISABLED}\n\
+         If no other signer has taken over, run `systemctl enable quorate`, and then this command \
+         again."
+    )))
+}
+
+/// The service is also disabled before its first start, when the node has nothing to sign with.
+fn is_disabled_by_operator(machine: &Machine) -> bool {
+    machine.is_service() && systemctl("is-enabled quorate").is_err() && !machine.is_unused()
 }
 
 async fn start_and_settle(machine: &Machine) -> Result<Status> {

@@ -2,7 +2,10 @@
 //! nodes exchange.
 
 use rules::ClusterId;
-use rules::change::{Effect, Sighting, Stop, StopRecord, is_newer_watermark, rehearse};
+use rules::change::{
+    ChainView, Effect, Evidence, Head, Intent, Objection, Resume, Sighting, Stop, StopRecord,
+    is_newer_watermark, rehearse, review,
+};
 use rules::command::{Edit, OperatorCommand};
 use rules::state::{Chains, SignatureMode};
 use tezos::Kind;
@@ -81,6 +84,46 @@ fn watermarks_from_before_an_unused_keys_enrollment_are_not_newer_r49() {
 }
 
 #[test]
+fn closing_only_attestations_does_not_cover_another_signers_levels_r49() {
+    let view = ChainView {
+        head: Head::Current(level(151)),
+        attested: [(hash(), level_round(150, 0))].into(),
+    };
+    let evidence = Evidence {
+        chains: [(CHAIN, view)].into(),
+        ..Evidence::default()
+    };
+    let intent = Intent {
+        has_passed_preflight: true,
+        resume: Resume::OnPurpose,
+        ..Intent::default()
+    };
+    let review_enabling = |cluster: &Cluster| {
+        let enable = OperatorCommand::Enable {
+            key: hash(),
+            generation: cluster.generation(),
+        };
+        review(
+            &rehearse(&cluster.state, &[enable]).unwrap()[0],
+            intent,
+            &evidence,
+        )
+    };
+
+    let mut cluster = cluster_on(listed(&[(CHAIN, 10)]));
+    cluster.disable();
+    cluster.raise(Some(Kind::Attestation), 150);
+    let objection = Objection::SignedElsewhere {
+        chain: CHAIN,
+        level: level(150),
+    };
+    assert_eq!(review_enabling(&cluster), [objection]);
+
+    cluster.raise(Some(Kind::Preattestation), 150);
+    assert_eq!(review_enabling(&cluster), []);
+}
+
+#[test]
 fn an_outdated_record_does_not_bring_back_a_cleared_alarm_r49() {
     let mut cluster = cluster_on(listed(&[(CHAIN, 10)]));
     let sighting = Sighting {
@@ -92,16 +135,16 @@ fn an_outdated_record_does_not_bring_back_a_cleared_alarm_r49() {
     let outdated = record.clone();
 
     // A node can learn of the alarm before it applies the command that disables the key.
-    record.clear_alarm_if_enabled(&cluster.state.keys[&hash()]);
+    record.note_if_enabled(&cluster.state.keys[&hash()]);
     cluster.disable();
-    record.clear_alarm_if_enabled(&cluster.state.keys[&hash()]);
+    record.note_if_enabled(&cluster.state.keys[&hash()]);
     assert_eq!(
         record.stop(&cluster.state.keys[&hash()]),
         Some(Stop::OtherSigner)
     );
 
     cluster.enable();
-    record.clear_alarm_if_enabled(&cluster.state.keys[&hash()]);
+    record.note_if_enabled(&cluster.state.keys[&hash()]);
     cluster.disable();
     record.merge(outdated);
     assert_eq!(

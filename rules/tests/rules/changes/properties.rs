@@ -65,6 +65,16 @@ fn check_opened_levels(before: &World, command: Command, after: &World) -> Resul
     if known.into_iter().flatten().any(is_opened) {
         return Err(Violation::OpenedSignedLevel);
     }
+
+    // A first level that Quorate has chosen must also skip what that signer is attesting now.
+    let is_new_to_chain = first_level(before).is_none();
+    if matches!(command, Command::Apply { .. })
+        && is_new_to_chain
+        && before.visible_attestation().is_some()
+        && is_opened(before.head)
+    {
+        return Err(Violation::ObservationSkipped);
+    }
     Ok(())
 }
 
@@ -75,6 +85,9 @@ fn check_resumption(before: &World, command: Command, after: &World) -> Result<(
 
     let is_allowed = match (stop, command) {
         _ if command.intent().resume == Resume::OnPurpose => true,
+        (Stop::KeysFile, Command::Migrate(level)) if level > highest_watermark(before) => {
+            !other_seems_active(before)
+        }
         (Stop::KeysFile, _) => true,
         (Stop::Operator, Command::Migrate(level)) => {
             level > highest_watermark(before) && !other_seems_active(before)
@@ -133,7 +146,7 @@ fn must_be_accepted(world: &World, command: Command) -> bool {
 }
 
 fn other_seems_active(world: &World) -> bool {
-    world.is_claimed || world.visible_attestation() == Some(world.head - 1)
+    world.is_claimed || world.visible_attestation().is_some()
 }
 
 fn highest_watermark(world: &World) -> u32 {

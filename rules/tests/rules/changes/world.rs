@@ -263,6 +263,8 @@ impl World {
 
         if self.is_enabled() {
             self.stop = None;
+        } else if matches!(self.stop, Some((Stop::OtherSigner, _))) {
+            // Only enabling the key ends the monitor's stop.
         } else if command == Command::Disable {
             self.stop = Some((Stop::Operator, self.head));
         } else if was_enabled {
