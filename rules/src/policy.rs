@@ -113,9 +113,6 @@ pub enum NonConsensusMessage {
     FencingOrder(FencingOrder),
 }
 
-/// The newest signature version that Octez defines.
-const VERSION_MAX: u8 = 3;
-
 /// The first signature version in which tz4 keys use the proof-of-possession scheme, which is the
 /// only BLS scheme that Quorate implements.
 const VERSION_POP_MIN: u8 = 2;
@@ -238,10 +235,13 @@ fn check_possession(state: &State, request: &PossessionRequest) -> Result<Policy
 
 /// Checks that the client expects the BLS scheme that we use. The version doesn't affect other
 /// curves.
+///
+/// There is no upper bound, because Octez raises the version for every new key type. Should a later
+/// version change the scheme, Octez would reject our signature when it verifies it.
 fn check_version(key: &EnrolledKey, version: Option<u8>) -> Result<(), Refusal> {
     if key.public_key.curve() == Curve::Bls12_381
         && let Some(version) = version
-        && !(VERSION_POP_MIN..=VERSION_MAX).contains(&version)
+        && version < VERSION_POP_MIN
     {
         return Err(Refusal::VersionNotSupported { version });
     }

@@ -73,7 +73,7 @@ def answer(request: str, body: Any) -> tuple[int, object]:
     match request.split("/"):
         case ["GET ", "version"]:
             return 200, {"network_version": {"chain_name": "TEZOS_MAINNET"}}
-        case ["GET ", "config", "network", "user_activated_upgrades"]:
+        case ["GET ", "config", "network", "user_activated_upgrades" | "user_activated_protocol_overrides"]:
             return 200, []
         case ["GET ", "monitor", "heads", "main"] | ["GET ", "chains", "main", "blocks", "head", "header"]:
             return 200, {"chain_id": MAINNET, "level": level, "timestamp": time.strftime("%FT%TZ", time.gmtime())}

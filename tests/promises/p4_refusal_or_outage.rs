@@ -120,10 +120,10 @@ fn malformed_requests(key: &PublicKey, valid: &[u8]) -> Vec<Case> {
             "version",
         ),
         case(
-            "unknown parameter",
-            raw::post(&format!("{path}?vresion=3"), &quoted(valid)),
+            "repeated parameter",
+            raw::post(&format!("{path}?version=3&version=1"), &quoted(valid)),
             400,
-            "vresion",
+            "more than once",
         ),
     ]
 }

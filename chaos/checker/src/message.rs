@@ -80,6 +80,8 @@ const ATTESTATION_WITH_DAL: u8 = 23;
 const BLS_PREATTESTATION: u8 = 40;
 const BLS_ATTESTATION: u8 = 41;
 
+const PROTOCOL_DATA_LEN_MAX: usize = 4096;
+
 type DecodeResult<T> = Result<T, &'static str>;
 
 /// A cursor over the unread part of a message.
@@ -119,22 +121,11 @@ impl Reader<'_> {
         let round = self.fitness(level)?;
         let _context = self.take::<32>()?;
 
-        let _payload_hash = self.take::<32>()?;
-        let payload_round = self.non_negative()?;
-        if payload_round > round {
-            return Err("its payload round is above its round");
+        // The rest belongs to the protocol, and has no bearing on the level or round.
+        let protocol_data = std::mem::take(&mut self.0);
+        if protocol_data.len() > PROTOCOL_DATA_LEN_MAX {
+            return Err("its protocol data is too long");
         }
-
-        let _proof_of_work_nonce = self.take::<8>()?;
-        match self.byte()? {
-            0x00 => {}
-            0xff => {
-                let _seed_nonce_hash = self.take::<32>()?;
-            }
-            _ => return Err("its seed nonce flag is invalid"),
-        }
-        let _per_block_votes = self.byte()?;
-
         Ok(LevelRound { level, round })
     }
 
@@ -284,7 +275,15 @@ mod tests {
     #[test]
     fn a_message_of_the_wrong_length_is_invalid() {
         for (bytes, case) in messages() {
-            for length in 0..bytes.len() {
+            // A block can have any protocol data after its fitness and context hash.
+            let (shortest, longest, reason) = if bytes[0] == 0x11 {
+                let header = 87 + usize::from(bytes[86]) + 32;
+                (header, header + 4096, "its protocol data is too long")
+            } else {
+                (bytes.len(), bytes.len(), "it has trailing bytes")
+            };
+
+            for length in 0..shortest {
                 let truncated = Content::decode(&bytes[..length], case.key());
                 assert!(
                     matches!(truncated, Content::Malformed(_)),
@@ -293,9 +292,15 @@ mod tests {
             }
 
             let mut extended = bytes.clone();
+            extended.resize(longest, 1);
+            assert_eq!(
+                Content::decode(&extended, case.key()),
+                Content::decode(&bytes, case.key())
+            );
+
             extended.push(1);
             let extended = Content::decode(&extended, case.key());
-            assert_eq!(extended, Content::Malformed("it has trailing bytes"));
+            assert_eq!(extended, Content::Malformed(reason));
         }
     }
 

@@ -1,5 +1,9 @@
-//! The query string of a request. Unknown and repeated parameters are errors: if a misspelled
-//! `authentication` were ignored, it would look like a missing one.
+//! The query string of a request.
+//!
+//! Like octez-signer, we ignore unknown parameters, because any Octez release can add one. A
+//! parameter that we use must be unambiguous.
+
+use std::num::IntErrorKind;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Query {
@@ -16,22 +20,13 @@ impl Query {
     pub(crate) const SIGN: &'static [&'static str] = &["authentication", "version"];
     /// The query of `GET /bls_prove_possession/<pkh>`.
     pub(crate) const PROVE: &'static [&'static str] = &["authentication", "bls_pk"];
-    /// The query of a route without parameters.
-    pub(crate) const NONE: &'static [&'static str] = &[];
 
-    /// Parses a query string. `known` lists the allowed parameters.
+    /// Parses a query string. `known` lists the parameters that the route uses.
     pub(crate) fn parse(text: Option<&str>, known: &[&str]) -> Result<Self, String> {
         let mut query = Self::default();
         for (name, value) in form_urlencoded::parse(text.unwrap_or_default().as_bytes()) {
             if !known.contains(&&*name) {
-                let name = truncated(&name);
-                let known = match known {
-                    [] => "none".to_owned(),
-                    known => known.join(" and "),
-                };
-                return Err(format!(
-                    "unknown parameter {name:?}; the parameters are: {known}"
-                ));
+                continue;
             }
             if value.is_empty() {
                 return Err(format!("parameter {name:?} is empty"));
@@ -52,10 +47,11 @@ impl Query {
 
 /// Saturates instead of failing on a large number, so that future Octez releases keep working.
 fn parse_version(text: &str) -> Result<u8, String> {
-    let Ok(version) = text.parse::<u64>() else {
-        return Err(format!("version {:?} is not a number", truncated(text)));
-    };
-    Ok(u8::try_from(version).unwrap_or(u8::MAX))
+    match text.parse::<u8>() {
+        Ok(version) => Ok(version),
+        Err(error) if *error.kind() == IntErrorKind::PosOverflow => Ok(u8::MAX),
+        Err(_) => Err(format!("version {:?} is not a number", truncated(text))),
+    }
 }
 
 /// Limits how much of the client's input an error message echoes.
@@ -72,37 +68,36 @@ mod tests {
         let query = Query::parse(Some("authentication=edsig%31&version=3"), Query::SIGN).unwrap();
         assert_eq!(query.authentication.as_deref(), Some("edsig1"));
         assert_eq!(query.version, Some(3));
-        for (text, version) in [("version=4", 4), ("version=1000", 255)] {
+        for (text, version) in [
+            ("version=4", 4),
+            ("version=1000", 255),
+            ("version=100000000000000000000", 255),
+        ] {
             let query = Query::parse(Some(text), Query::SIGN).unwrap();
             assert_eq!(query.version, Some(version), "a later release of Octez");
         }
-        assert_eq!(Query::parse(None, Query::NONE), Ok(Query::default()));
+        assert_eq!(Query::parse(None, Query::SIGN), Ok(Query::default()));
         assert_eq!(Query::parse(Some(""), Query::SIGN), Ok(Query::default()));
+    }
+
+    #[test]
+    fn parameters_that_a_route_does_not_use_are_ignored() {
+        for (text, known) in [
+            ("trace=1&trace=2&flag", Query::SIGN),
+            ("bls_pk=BLpk1", Query::SIGN),
+            ("version=4", Query::PROVE),
+        ] {
+            assert_eq!(
+                Query::parse(Some(text), known),
+                Ok(Query::default()),
+                "{text}"
+            );
+        }
     }
 
     #[test]
     fn invalid_queries_are_rejected() {
         for (text, known, expected) in [
-            (
-                "versoin=3",
-                Query::SIGN,
-                r#"unknown parameter "versoin"; the parameters are: authentication and version"#,
-            ),
-            (
-                "bls_pk=BLpk1",
-                Query::SIGN,
-                r#"unknown parameter "bls_pk"; the parameters are: authentication and version"#,
-            ),
-            (
-                "version=3",
-                Query::PROVE,
-                r#"unknown parameter "version"; the parameters are: authentication and bls_pk"#,
-            ),
-            (
-                "x",
-                Query::NONE,
-                r#"unknown parameter "x"; the parameters are: none"#,
-            ),
             (
                 "version=3&version=3",
                 Query::SIGN,

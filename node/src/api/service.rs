@@ -60,8 +60,8 @@ impl SignerService {
     }
 
     async fn try_respond(&self, request: Request<Body>) -> Result<HttpResponse, RequestError> {
-        let (route, query) = match self.parse_head(&request) {
-            Ok(head) => head,
+        let route = match self.check_head(&request) {
+            Ok(route) => route,
             Err(error) => {
                 body::discard(request, &self.config.limits);
                 return Err(error);
@@ -75,11 +75,10 @@ impl SignerService {
                 text: "List known keys request not allowed.",
                 setting: "allow_list_known_keys",
             }),
-            Route::Key(key) if request.method() == Method::POST => {
-                self.sign(key, query, request).await
-            }
+            Route::Key(key) if request.method() == Method::POST => self.sign(key, request).await,
             Route::Key(key) => Ok(self.public_key(key)),
             Route::ProvePossession(key) if self.config.allow_to_prove_possession => {
+                let query = parse_query(&request, Query::PROVE)?;
                 self.prove(key, query, ClientAddress::from_request(&request))
                     .await
             }
@@ -90,9 +89,9 @@ impl SignerService {
         }
     }
 
-    /// Validates everything but the body. The checks run in the same order as octez-signer's, so
-    /// that a request with several problems gets the same error from both.
-    fn parse_head(&self, request: &Request<Body>) -> Result<(Route, Query), RequestError> {
+    /// Validates the method, path and headers. These and the later checks run in the same order as
+    /// octez-signer's, so that a request with several problems gets the same error from both.
+    fn check_head(&self, request: &Request<Body>) -> Result<Route, RequestError> {
         if request.method() == Method::HEAD {
             return Err(RequestError::Head);
         }
@@ -105,35 +104,39 @@ impl SignerService {
         }
 
         let is_post = request.method() == Method::POST;
-        if is_post && !negotiation::has_json_body(request.headers()) {
-            return Err(RequestError::ContentType);
-        }
-        if !negotiation::accepts_json(request.headers()) {
-            return Err(RequestError::NotAcceptable);
-        }
-
-        let known = match route {
-            Route::Key(_) if is_post => Query::SIGN,
-            Route::ProvePossession(_) => Query::PROVE,
-            Route::Key(_) | Route::KnownKeys | Route::AuthorizedKeys => Query::NONE,
+        let error = if is_post && !negotiation::has_json_body(request.headers()) {
+            RequestError::ContentType
+        } else if !negotiation::accepts_json(request.headers()) {
+            RequestError::NotAcceptable
+        } else {
+            return Ok(route);
         };
-        let query = Query::parse(request.uri().query(), known).map_err(|error| {
-            RequestError::Malformed(format!("Failed to parse the query string: {error}"))
-        })?;
-        Ok((route, query))
+
+        if is_post && let Route::Key(key) = route {
+            self.record_rejection(
+                ClientAddress::from_request(request),
+                key,
+                Vec::new(),
+                &error,
+            );
+        }
+        Err(error)
     }
 
     async fn sign(
         &self,
         key: PublicKeyHash,
-        query: Query,
         request: Request<Body>,
     ) -> Result<HttpResponse, RequestError> {
         let client = ClientAddress::from_request(&request);
-        let body = body::read(request, &self.config.limits).await?;
-        let bytes = message::parse(&body).map_err(|error| {
-            RequestError::Malformed(format!("Failed to parse the request body: {error}"))
-        })?;
+        let query = parse_query(&request, Query::SIGN);
+        // Read the message even after a bad query, so that the status can say what wasn't signed.
+        let message = self.read_message(request).await;
+        if let Err(error) = query.as_ref().and(message.as_ref()) {
+            self.record_rejection(client, key, message.clone().unwrap_or_default(), error);
+        }
+        let query = query?;
+        let bytes = message?;
 
         // The reply to a test says that the key is enrolled, so an unknown key must take the normal
         // path and be refused there.
@@ -151,6 +154,41 @@ impl SignerService {
             authorized_only: self.authorized_only(),
         });
         Ok(self.reply(client, signer_request).await)
+    }
+
+    async fn read_message(&self, request: Request<Body>) -> Result<Vec<u8>, RequestError> {
+        let body = body::read(request, &self.config.limits).await?;
+        message::parse(&body).map_err(|error| {
+            RequestError::Malformed(format!("Failed to parse the request body: {error}"))
+        })
+    }
+
+    /// Records a malformed signing request as a refusal. Otherwise, a baker whose requests we can't
+    /// parse would seem to have stopped sending any. `bytes` is empty if the message wasn't read.
+    fn record_rejection(
+        &self,
+        client: ClientAddress,
+        key: PublicKeyHash,
+        bytes: Vec<u8>,
+        error: &RequestError,
+    ) {
+        let is_interrupted = matches!(
+            error,
+            RequestError::BodyTimeout(_) | RequestError::UnreadableBody(_)
+        );
+        if is_interrupted || !self.path.replica().state().keys.contains_key(&key) {
+            return;
+        }
+
+        let request = SignerRequest::Sign(SignRequest {
+            key,
+            bytes,
+            authentication: None,
+            version: None,
+            authorized_only: self.authorized_only(),
+        });
+        self.path
+            .record_malformed(client, &request, error.to_string());
     }
 
     async fn prove(
@@ -247,4 +285,10 @@ impl Handler for SignerService {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> HttpResponse {
         self.respond(request.map(Body::new)).await
     }
+}
+
+fn parse_query(request: &Request<Body>, known: &[&str]) -> Result<Query, RequestError> {
+    Query::parse(request.uri().query(), known).map_err(|error| {
+        RequestError::Malformed(format!("Failed to parse the query string: {error}"))
+    })
 }

@@ -1,5 +1,7 @@
 //! RPCs for upcoming protocol changes. Octez's default access list allows them.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use tezos::Level;
 
@@ -23,6 +25,12 @@ struct VotingPeriod {
 struct UserActivatedUpgrade {
     /// The last level of the outgoing protocol.
     level: Level,
+    replacement_protocol: String,
+}
+
+#[derive(Deserialize)]
+struct ProtocolOverride {
+    replaced_protocol: String,
     replacement_protocol: String,
 }
 
@@ -53,6 +61,20 @@ impl OctezNode {
             .into_iter()
             .filter(|upgrade| is_plausible_hash(&upgrade.replacement_protocol))
             .filter_map(|upgrade| Some((upgrade.replacement_protocol, upgrade.level.next()?)))
+            .collect())
+    }
+
+    /// Maps protocols to the ones that octez-node activates in their place. This is how a bug is
+    /// fixed in a protocol that has already been voted for.
+    pub(crate) async fn protocol_overrides(&self) -> Result<BTreeMap<String, String>, OctezError> {
+        let overrides: Vec<ProtocolOverride> = self
+            .get("/config/network/user_activated_protocol_overrides")
+            .await?;
+
+        Ok(overrides
+            .into_iter()
+            .filter(|entry| is_plausible_hash(&entry.replacement_protocol))
+            .map(|entry| (entry.replaced_protocol, entry.replacement_protocol))
             .collect())
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! | Step                                                          | Produces           |
 //! |---------------------------------------------------------------|--------------------|
-//! | Decode the entire message                                     | `SignableMessage`  |
+//! | Decode the message                                            | `SignableMessage`  |
 //! | Check the key's policy                                        | `AllowedConsensus` |
 //! | Commit the new high watermark to a quorum                     | `Grant`            |
 //! | Sign the granted message, or combine partial signatures       | `Signed`           |
@@ -142,6 +142,20 @@ impl SignPath {
             self.cluster.request_timeout(),
         )
         .await
+    }
+
+    /// Counts, audits and logs a request that the signer API has refused because it couldn't parse
+    /// it.
+    pub(crate) fn record_malformed(
+        &self,
+        client: ClientAddress,
+        request: &SignerRequest,
+        reason: String,
+    ) {
+        let mut context = RequestContext::new(request, Origin::Client(client), Instant::now());
+        let refusal = context.refuse(Refusal::Malformed { reason });
+        let reply = self.finish(&mut context, refusal);
+        decision_log::write(&context, &reply, self.replica.node_id());
     }
 
     /// Admits and starts a request, and waits up to `timeout` for its reply.
@@ -520,7 +534,7 @@ impl SignPath {
     }
 }
 
-/// Decodes a request's message for the policy check, refusing anything that isn't fully understood.
+/// Decodes a request's message for the policy check, refusing any layout that we don't know.
 fn decode(request: &SignRequest) -> Result<policy::Request, Refusal> {
     match SignableMessage::decode(request.key.curve(), request.bytes.clone()) {
         Ok(message) => Ok(policy::Request {

@@ -125,14 +125,22 @@ impl Poll<'_> {
         let head = self.position.level;
         let voted = self.node.upcoming_protocol(head).await;
         let user_activated = self.node.user_activated_upgrades().await;
+        let overrides = self.node.protocol_overrides().await;
 
         // A failed RPC must not clear a warning that it raised earlier.
         let mut protocols = Vec::new();
-        if voted.is_err() || user_activated.is_err() {
+        if voted.is_err() || user_activated.is_err() || overrides.is_err() {
             protocols.extend(tally.upcoming_protocol.take());
         }
-        protocols.extend(voted.unwrap_or_default());
-        protocols.extend(user_activated.unwrap_or_default());
+
+        let overrides = overrides.unwrap_or_default();
+        let scheduled = voted
+            .unwrap_or_default()
+            .into_iter()
+            .chain(user_activated.unwrap_or_default());
+        for (hash, first_level) in scheduled {
+            protocols.push((overrides.get(&hash).cloned().unwrap_or(hash), first_level));
+        }
 
         // The tally has room for one protocol, so a known one must not hide an unknown one.
         tally.upcoming_protocol = protocols

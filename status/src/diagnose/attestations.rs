@@ -353,9 +353,9 @@ fn rejections_since_attesting<'a>(
             Some(level) => Some(level) > last_level(key),
             None => requests.last.age_s < attestation_gap_s(key).min(RECENT_S),
         };
-        is_newer
-            && requests.kind == Some(Kind::Attestation)
-            && requests.last.reason != Reason::BelowFirstLevel
+        let may_be_attestation =
+            requests.kind == Some(Kind::Attestation) || requests.last.kind == "unread";
+        is_newer && may_be_attestation && requests.last.reason != Reason::BelowFirstLevel
     })
 }
 

@@ -145,6 +145,28 @@ async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
 }
 
 #[tokio::test]
+async fn the_warning_judges_the_protocol_that_overrides_the_voted_one() {
+    const KNOWN_PROTOCOL: &str = "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY";
+
+    let bakery = monitored_bakery(90).await;
+    let adopt = |voted, replacement| {
+        let overrides = serde_json::json!([{ "replaced_protocol": voted, "replacement_protocol": replacement }]);
+        bakery
+            .chain
+            .stub("user_activated_protocol_overrides", overrides);
+        bakery.chain.facts().adoption = Some(voted);
+    };
+
+    adopt(KNOWN_PROTOCOL, UNKNOWN_PROTOCOL);
+    bakery.wait_for_text("PtVersai activates at level").await;
+
+    adopt(UNKNOWN_PROTOCOL, KNOWN_PROTOCOL);
+    bakery
+        .status(1, |status| !has_problem(status, Code::NewProtocol))
+        .await;
+}
+
+#[tokio::test]
 async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
     let other = ChainId([1, 2, 3, 4]);
     let bakery = Bakery::start(Curve::Ed25519, 100, "").await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cli::dev::message::consensus;
 use parking_lot::Mutex;
-use status::{Code, Problem, Severity};
+use status::{Code, Problem, Reason, Severity, Status};
 use test_kit::octez_node::{Fault, MockOctezNode};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::bakery::Bakery;
 use crate::status::commands::check_json;
+use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, level_round, post};
 
 /// A minute on the chain monitor's accelerated clock.
@@ -312,6 +313,54 @@ async fn send(ports: &[u16], request: &[u8]) {
             return;
         }
     }
+}
+
+#[tokio::test]
+async fn requests_that_cannot_be_parsed_are_reported_as_refusals() {
+    let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
+    let path = format!("/keys/{}", bakery.hash);
+    let vote = consensus(
+        Curve::Ed25519,
+        Kind::Attestation,
+        CHAIN,
+        level_round(100, 0),
+        0,
+    );
+    let valid = String::from_utf8(post(&bakery.key, &vote)).unwrap();
+
+    for (request, kind, reason) in [
+        (
+            valid.replace("version=3", "version=v4").into_bytes(),
+            "attestation",
+            "is not a number",
+        ),
+        (raw::post(&path, "{}"), "unread", "the request body"),
+        (
+            valid.replace("application/json", "text/plain").into_bytes(),
+            "unread",
+            "is not JSON",
+        ),
+    ] {
+        for _ in 0..3 {
+            raw::exchange(bakery.world.port(1), &request).await;
+        }
+
+        let is_listed = |status: &Status| {
+            let mut refusals = status.unsigned.iter();
+            refusals.any(|refusal| refusal.kind == kind && refusal.text.contains(reason))
+        };
+        let status = bakery.status(2, is_listed).await;
+        assert!(
+            status
+                .unsigned
+                .iter()
+                .all(|refusal| refusal.reason == Reason::Malformed)
+        );
+    }
+
+    let blames_requests = |status: &Status| status.problems()[0].code == Code::UnknownMessage;
+    bakery.status(2, blames_requests).await;
 }
 
 #[tokio::test]

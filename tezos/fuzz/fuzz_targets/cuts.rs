@@ -1,10 +1,11 @@
-//! Checks that a consensus message no longer decodes once it's truncated or extended.
+//! Checks that truncating or extending a consensus message never changes how it's read. Only a
+//! block can still decode, and then conflicts with the original.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use tezos::Curve;
 use tezos::message::SignableMessage;
+use tezos::{Curve, Kind};
 
 fuzz_target!(|message: &[u8]| {
     for curve in Curve::ALL {
@@ -14,13 +15,20 @@ fuzz_target!(|message: &[u8]| {
         };
         assert_eq!(consensus.bytes(), message);
 
-        for end in 0..message.len() {
-            let truncated = SignableMessage::decode(*curve, message[..end].to_vec());
-            assert!(truncated.is_err(), "cut at {end}");
-        }
-        for extra in 0..=u8::MAX {
-            let extended = SignableMessage::decode(*curve, [message, &[extra]].concat());
-            assert!(extended.is_err(), "one byte longer: {extra}");
+        let truncated = (0..message.len()).map(|end| message[..end].to_vec());
+        let extended = (0..=u8::MAX).map(|extra| [message, &[extra]].concat());
+        for bytes in truncated.chain(extended) {
+            let Ok(changed) = SignableMessage::decode(*curve, bytes) else {
+                continue;
+            };
+            let SignableMessage::Consensus(changed) = changed else {
+                panic!("decoded as an operation");
+            };
+
+            assert_eq!(changed.kind(), Kind::Block);
+            assert_eq!(changed.chain(), consensus.chain());
+            assert_eq!(changed.level_round(), consensus.level_round());
+            assert_ne!(changed.digest(), consensus.digest());
         }
     }
 });

@@ -1,7 +1,9 @@
 //! Decodes unsigned Tenderbake block headers.
 //!
-//! The watermark needs only the chain, level and round. The remaining fields are still read and
-//! cross-checked, so that a header in an unknown layout is refused rather than misread.
+//! A decision needs only the chain, level and round, which are in the shell header and its fitness.
+//! Those are read and cross-checked in full, so that an unknown layout is refused rather than
+//! misread. The protocol data after them is opaque, so that a new protocol can change it. The
+//! message's digest still covers it, so only one block can be signed for each level and round.
 
 use super::DecodeError;
 use super::header::{Header, Kind};
@@ -14,6 +16,9 @@ const FITNESS_VERSION: u8 = 2;
 /// The length of a fitness without and with a locked round.
 const UNLOCKED_LEN: u32 = 33;
 const LOCKED_LEN: u32 = 37;
+
+/// Protocol 025 has at most 78 bytes of protocol data.
+const PROTOCOL_DATA_LEN_MAX: usize = 4096;
 
 /// Reads a block header, starting after the magic byte.
 pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
@@ -29,20 +34,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     let round = read_fitness(reader, level)?;
     reader.slice("context hash", 32)?;
 
-    // The protocol-specific data.
-    reader.slice("payload hash", 32)?;
-    let payload_round: Round = reader.non_negative("payload round")?;
-    if payload_round > round {
-        return Err(DecodeError::Inconsistent(format!(
-            "the payload round {payload_round} is above the round {round}"
-        )));
-    }
-    reader.slice("proof of work nonce", 8)?;
-    reader.optional("seed nonce hash", |reader| {
-        reader.slice("seed nonce hash", 32)
-    })?;
-    // This byte holds one vote in protocol 025, and two in earlier protocols.
-    reader.slice("per-block votes", 1)?;
+    reader.rest("protocol data", PROTOCOL_DATA_LEN_MAX)?;
 
     Ok(Header {
         kind: Kind::Block,

@@ -1,8 +1,9 @@
 //! Decodes the messages that a baker asks to have signed.
 //!
 //! The layouts follow `block_header_repr.ml`, `operation_repr.ml` and `fitness_repr.ml` in the
-//! Octez protocols listed in [`PROTOCOLS`]. Decoding is deliberately strict: every byte must be
-//! accounted for, because a signer that misreads a level can double sign.
+//! Octez protocols listed in [`PROTOCOLS`]. Decoding is deliberately strict, because a signer that
+//! misreads a level can double sign. The exception is a block's protocol data, on which no decision
+//! depends.
 
 mod block;
 mod consensus_operation;

@@ -51,6 +51,19 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    /// Consumes all remaining bytes.
+    pub(super) fn rest(
+        &mut self,
+        field: &'static str,
+        len_max: usize,
+    ) -> Result<&'a [u8], DecodeError> {
+        if self.rest.len() > len_max {
+            let problem = format!("is longer than {len_max} bytes");
+            return Err(DecodeError::field(field, self.offset, problem));
+        }
+        self.slice(field, self.rest.len())
+    }
+
     pub(super) fn array<const N: usize>(
         &mut self,
         field: &'static str,

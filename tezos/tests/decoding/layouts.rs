@@ -115,17 +115,6 @@ fn impossible_levels_and_rounds_are_refused_r35() {
                 "the predecessor round at byte 112 must be encoded as a negative number",
             ),
             (120, &[0x80, 0, 0, 5], "the round at byte 120 is negative"),
-            (
-                188,
-                &[0, 0, 0, 6],
-                "the payload round 6 is above the round 5",
-            ),
-            (188, &[0xff; 4], "the payload round at byte 188 is negative"),
-            (
-                200,
-                &[1],
-                "the seed nonce hash at byte 200 starts with 0x01, not with 0x00 (absent) or 0xFF",
-            ),
         ],
     );
 }
@@ -136,6 +125,21 @@ fn the_round_of_a_block_is_that_of_its_fitness() {
         panic!()
     };
     assert_eq!(block.level_round().round.get(), 5);
+}
+
+#[test]
+fn the_protocol_data_of_a_block_has_a_size_limit() {
+    let decode_with_data = |length: usize| {
+        let mut block = locked_block();
+        block.resize(156 + length, 0);
+        SignableMessage::decode(Curve::Ed25519, block)
+    };
+
+    decode_with_data(4096).unwrap();
+    assert_eq!(
+        decode_with_data(4097).unwrap_err().to_string(),
+        "the protocol data at byte 156 is longer than 4096 bytes"
+    );
 }
 
 #[test]

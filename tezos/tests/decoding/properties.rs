@@ -75,8 +75,32 @@ proptest! {
     }
 
     #[test]
-    fn a_consensus_message_of_another_length_is_refused_r35(
-        sample in prop_oneof![block(), consensus_operation()],
+    fn a_block_needs_its_shell_header_but_can_have_any_protocol_data_r35(
+        sample in block(),
+        data in vec(any::<u8>(), 0..200),
+    ) {
+        // The length of the fitness ends at byte 86, and the context hash follows the fitness.
+        let header = &sample.bytes[..87 + usize::from(sample.bytes[86]) + 32];
+        for end in 0..header.len() {
+            let cut = SignableMessage::decode(sample.curve, header[..end].to_vec());
+            prop_assert!(cut.is_err(), "cut at {}", end);
+        }
+
+        let bytes = [header, &data].concat();
+        let changed = SignableMessage::decode(sample.curve, bytes.clone());
+        let (SignableMessage::Consensus(original), Ok(SignableMessage::Consensus(changed))) =
+            (decode(&sample), changed)
+        else {
+            return Err(TestCaseError::fail("not decoded as a block"));
+        };
+        prop_assert_eq!(changed.chain(), original.chain());
+        prop_assert_eq!(changed.level_round(), original.level_round());
+        prop_assert_eq!(changed.digest(), Digest::of(&bytes));
+    }
+
+    #[test]
+    fn a_consensus_operation_of_another_length_is_refused_r35(
+        sample in consensus_operation(),
         extra in vec(any::<u8>(), 1..40),
     ) {
         for end in 0..sample.bytes.len() {

@@ -62,10 +62,6 @@ fn invalid_heads(path: &str, good: &str) -> Vec<Case> {
             "Failed to parse the query string: version \"new\" is not a number",
         ),
         query(
-            "versoin=3",
-            "Failed to parse the query string: unknown parameter \"versoin\"",
-        ),
-        query(
             "version=3&version=3",
             "Failed to parse the query string: parameter \"version\" appears more than once",
         ),

@@ -110,13 +110,13 @@ impl Refused {
             ),
             Refusal::VersionNotSupported { version } => {
                 let advice = match version {
-                    0 | 1 => "use an Octez release for protocol 023 or later",
-                    2.. => "install a newer version of Quorate",
+                    0 | 1 => {
+                        "tz4 needs version 2 or later; use an Octez release for protocol 023 or later"
+                    }
+                    // Only a node that runs 0.8.0 or earlier refuses these.
+                    2.. => "upgrade Quorate on every node",
                 };
-                format!(
-                    "signature version {version} is not supported for {key}: tz4 needs version 2 \
-                     or 3; {advice}"
-                )
+                format!("signature version {version} is not supported for {key}: {advice}")
             }
             Refusal::NotAuthenticated if context.is_proof_of_possession => format!(
                 "missing authentication signature field: octez-client sends none for a proof of \

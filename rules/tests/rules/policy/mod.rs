@@ -206,7 +206,7 @@ fn a_companion_key_signs_only_tz4_attestations() {
 }
 
 #[test]
-fn only_tz4_keys_need_signature_version_2_or_3() {
+fn only_tz4_keys_need_signature_version_2_or_later() {
     let bls = SecretKey::generate(Curve::Bls12_381).unwrap();
     let baker = Baker::new(&bls, enrollment());
     let with_version = |version| Request {
@@ -214,10 +214,10 @@ fn only_tz4_keys_need_signature_version_2_or_3() {
         ..baker.request(attestation(Curve::Bls12_381, 0x13, 41))
     };
 
-    for version in [None, Some(2), Some(3)] {
+    for version in [None, Some(2), Some(3), Some(4), Some(u8::MAX)] {
         baker.allowed(&with_version(version));
     }
-    for version in [0, 1, 4] {
+    for version in [0, 1] {
         assert_eq!(
             baker.refused(&with_version(Some(version))),
             Refusal::VersionNotSupported { version }

@@ -203,6 +203,7 @@ impl Facts {
                 "cycle_position": self.head_level() % CYCLE,
                 "expected_commitment": false,
             }),
+            (_, ["config", "network", "user_activated_protocol_overrides"]) => json!([]),
             (_, ["config", "network", "user_activated_upgrades"]) => self
                 .upgrades
                 .iter()

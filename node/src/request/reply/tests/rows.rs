@@ -91,7 +91,7 @@ fn by_policy() -> Vec<Row> {
             400,
             "unsupported_version",
             "signature version 1 is not supported for tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: tz4 \
-             needs version 2 or 3; use an Octez release for protocol 023 or later",
+             needs version 2 or later; use an Octez release for protocol 023 or later",
         ),
         (
             refused(Refusal::CompanionKey),
