@@ -69,7 +69,11 @@ impl AlertState {
 const fn topic(code: Code) -> Code {
     if matches!(
         code,
-        Code::Balancer | Code::KeyNeeded | Code::NewProtocol | Code::SharedBakers
+        Code::Balancer
+            | Code::CompanionUnregistered
+            | Code::KeyNeeded
+            | Code::NewProtocol
+            | Code::SharedBakers
     ) {
         code
     } else {

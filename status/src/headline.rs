@@ -18,6 +18,7 @@ use crate::diagnose::attestations::{
     Activity, THREE_LEVELS_S, attestation_gap_s, describe_attestation_gap, has_recent_miss_check,
     has_resumed, is_overdue,
 };
+use crate::diagnose::registration::is_unregistered;
 use crate::phrasing::{capitalize, duration};
 use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
@@ -287,7 +288,8 @@ impl Evidence<'_> {
         if self
             .keys
             .iter()
-            .any(|(key, _)| key.is_expected_to_bake() && key.missed_attestations.is_none())
+            .filter(|(key, _)| key.is_expected_to_bake() && !is_unregistered(self.facts, key))
+            .any(|(key, _)| key.missed_attestations.is_none())
         {
             reason.push_str(" (missed attestations cannot be checked on the chain)");
         }

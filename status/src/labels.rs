@@ -68,6 +68,7 @@ labels! {
         KeyMissing = "key_missing",
         Deactivated = "deactivated",
         KeyNeeded = "key_needed",
+        CompanionUnregistered = "companion_unregistered",
         Certificate = "certificate",
         UnknownMessage = "unknown_message",
         Refused = "refused",

@@ -23,7 +23,9 @@ mod text;
 
 pub use alerting::AlertState;
 pub use diagnose::bakers::LAG_LEVELS_MAX;
-pub use diagnose::{diagnose_registered_keys, unknown_members_fix, voting_command};
+pub use diagnose::{
+    diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
+};
 pub use facts::{
     BLOCK_TIME_S, Delegate, DelegateKey, Facts, KeyFacts, NodeFacts, NodeReport, RecentMisses,
     Role, StuckReason, UnreachableReason,

@@ -10,6 +10,7 @@ use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
+use crate::diagnose::registration::is_unregistered;
 use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
 use crate::phrasing::count_noun;
 use crate::{
@@ -246,8 +247,11 @@ fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
     if !key.enabled {
         return format!("disabled; {counts}");
     }
-    if let Some(notice) = activation_notice(facts, key) {
-        return notice;
+    match (is_unregistered(facts, key), activation_notice(facts, key)) {
+        (true, Some(notice)) => return format!("not registered for your baker; {notice}"),
+        (true, None) => return "not registered for your baker".to_owned(),
+        (false, Some(notice)) => return notice,
+        (false, None) => {}
     }
     if key.delegate.is_some() && !key.is_expected_to_bake() {
         return format!("not the baker's active key; {counts}");

@@ -98,6 +98,7 @@ impl Sources<'_> {
                 .other_signer_proof(hash, key)
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
             delegate: tally.and_then(|tally| self.delegate(tally)),
+            unlisted_by: tally.and_then(|tally| tally.unlisted_by),
             upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
         }
     }

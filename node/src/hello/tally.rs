@@ -64,6 +64,10 @@ pub(crate) struct Tally {
     /// nothing. Versions up to 0.7.0 neither send nor keep this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stalled: bool,
+    /// The baker that `node.toml` names, if the chain doesn't list this key for it. Versions up to
+    /// 0.8.0 neither send nor keep this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unlisted_by: Option<PublicKeyHash>,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -141,6 +145,7 @@ impl Tally {
             missed_after_s: 0,
             miss_streak: MissStreak::default(),
             registration: None,
+            unlisted_by: None,
             upcoming_protocol: None,
             recent_misses: RecentMisses::default(),
             is_stalled: false,

@@ -106,7 +106,7 @@ impl Poll<'_> {
         // The delegate is looked up anew in each cycle, when consensus keys can change. The tally
         // keeps the previous answer until that succeeds.
         if !cache.has_delegate
-            && let Some(delegate) = self.find_delegate(key, cache).await
+            && let Some(delegate) = self.find_delegate(tally, key, cache).await
         {
             tally.delegate_address = Some(delegate);
             cache.has_delegate = true;
@@ -177,14 +177,18 @@ impl Poll<'_> {
     /// Finds the delegate that a key signs for, trying the cheapest sources first.
     async fn find_delegate(
         &self,
+        tally: &mut Tally,
         key: &KeyActivity,
         cache: &mut CycleCache,
     ) -> Option<PublicKeyHash> {
         if let Some(baker) = self.configured_delegate
             && let Ok(keys) = self.node.delegate_keys(baker).await
-            && keys.iter().any(|registered| registered.hash == key.hash)
         {
-            return Some(baker);
+            let is_listed = keys.iter().any(|registered| registered.hash == key.hash);
+            tally.unlisted_by = (!is_listed).then_some(baker);
+            if is_listed {
+                return Some(baker);
+            }
         }
 
         // This RPC only succeeds if the key is itself a delegate.

@@ -105,7 +105,7 @@ fn needed_key(
     Some(problem(&format!("is not allowed to sign on {chain}")).with_command(IF_SAFE, command))
 }
 
-pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
+pub(super) fn deactivated(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let address = key
         .delegate
         .as_ref()
@@ -114,16 +114,28 @@ pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
 
     let diagnosis =
         format!("The chain has deactivated your baker {address}, so it receives no new rights");
-    let command = format!(
-        "octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {address} as \
-             delegate"
+    let problem = Problem::new(Code::Deactivated, Severity::Now, diagnosis);
+    let register = format!("octez-client --base-dir WALLET register key {address} as delegate");
+
+    // Registering is a delegation to oneself, which our own policy may refuse.
+    let would_refuse = facts.enrolled.get(&address).is_some_and(|manager| {
+        manager.enabled
+            && !manager
+                .policy
+                .operations
+                .contains(&OperationName::Delegation)
+    });
+    if !would_refuse {
+        let fix = "To reactivate it, run this with the wallet that holds its manager key";
+        return Some(problem.with_command(fix, register));
+    }
+
+    let fix = format!(
+        "On a node, allow the reactivation with `quorate key edit {address} --add-operation \
+         delegation`, and revoke it afterward with `--remove-operation`. In between, run this on \
+         the baker host"
     );
-    Some(
-        Problem::new(Code::Deactivated, Severity::Now, diagnosis).with_command(
-            "To reactivate it, run this with the wallet that holds its manager key",
-            command,
-        ),
-    )
+    Some(problem.with_command(fix, register))
 }
 
 pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {

@@ -6,7 +6,7 @@ use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
-use super::{attestations, delegate, refusals};
+use super::{attestations, delegate, refusals, registration};
 use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
@@ -54,11 +54,15 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     }
     problems.extend(needed);
 
-    // Any problem so far could explain why nothing has been signed. The two after this concern the
-    // future, so they are reported in addition to a key's root cause.
+    // Any problem so far could explain why nothing has been signed. The ones after this don't
+    // stop baking, so they are reported in addition to a key's root cause.
     if problems.is_empty() {
         problems.extend(never_requested(facts, &keys));
     }
+    problems.extend(
+        keys.iter()
+            .filter_map(|key| registration::diagnose(facts, key)),
+    );
     problems.extend(keys.iter().find_map(|key| delegate::unknown_protocol(key)));
     problems.extend(
         keys.iter()
@@ -85,7 +89,7 @@ fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     if !facts.can_sign(key.hash) {
         return Some(unusable(facts, key.hash));
     }
-    if let Some(problem) = delegate::deactivated(key) {
+    if let Some(problem) = delegate::deactivated(facts, key) {
         return Some(problem);
     }
     if facts

@@ -17,6 +17,7 @@ mod lifecycle;
 mod nodes;
 mod other_signers;
 mod refusals;
+pub(crate) mod registration;
 mod settings;
 mod shares;
 
@@ -28,6 +29,7 @@ pub(crate) use self::activation::activation_notice;
 pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
 pub use self::nodes::unknown_members_fix;
+pub use self::registration::diagnose_unused_companion;
 use crate::{Code, Facts, OldNode, Problem, Severity, Verdict};
 
 /// Returns all problems, most serious first.

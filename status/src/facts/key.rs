@@ -57,6 +57,8 @@ pub struct KeyFacts {
     /// Proof that another signer uses the key, and the proof's age in seconds.
     pub other_signer: Option<(OtherSignerProof, u64)>,
     pub delegate: Option<Delegate>,
+    /// The configured baker, if the chain doesn't list this key for it.
+    pub unlisted_by: Option<PublicKeyHash>,
     /// The hash and first level of an upcoming protocol.
     pub upcoming_protocol: Option<(String, Level)>,
 }

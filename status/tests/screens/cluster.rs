@@ -75,6 +75,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
             }],
             is_deactivated: false,
         }),
+        unlisted_by: None,
         upcoming_protocol: None,
     }
 }

@@ -53,6 +53,37 @@ fn set_delegate_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
     the_key(facts).delegate.as_mut().unwrap().keys = keys.collect();
 }
 
+/// Enrolls a tz4 consensus key and its companion, and registers the first `registered` of them.
+fn rotate(facts: &mut Facts, registered: usize) {
+    let new_keys = [
+        ("tz4TpqTtA6YtZcUzncD2JpBS73VKUwdzXmbN", KeyRole::Consensus),
+        ("tz4HVR6aty9KwsQFHh81C1G7gBdhxT8kuytm", KeyRole::Companion),
+    ]
+    .map(|(hash, role)| DelegateKey {
+        hash: hash.parse().unwrap(),
+        role,
+        pending: Some(1378),
+    });
+    set_delegate_keys(facts, &[(0, None)]);
+    let delegate = the_key(facts).delegate.as_mut().unwrap();
+    delegate.keys.extend(&new_keys[..registered]);
+    let delegate = delegate.clone();
+
+    for DelegateKey { hash, role, .. } in new_keys {
+        let mut new = key(1);
+        new.hash = hash;
+        new.policy.role = role;
+        new.delegate = (role == KeyRole::Consensus && registered > 0).then(|| delegate.clone());
+        new.last_signed.clear();
+        new.attested_levels.clear();
+        new.baked_levels.clear();
+        new.missed_attestations = None;
+        new.miss_check_age_s = None;
+        new.last_miss_age_s = None;
+        facts.enrolled.insert(hash, new);
+    }
+}
+
 fn set_all(facts: &mut Facts, name: &str, value: &str) {
     for node in &mut facts.nodes {
         let settings = &mut node.facts.diagnostics.settings;
@@ -315,6 +346,16 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         silent(facts, 9000);
         the_key(facts).delegate.as_mut().unwrap().is_deactivated = true
     }),
+    ("deactivated, and Quorate holds the manager key", |facts| {
+        silent(facts, 9000);
+        let key = the_key(facts);
+        let delegate = key.delegate.as_mut().unwrap();
+        delegate.address = key.hash;
+        delegate.is_deactivated = true;
+    }),
+    ("new keys not registered", |facts| rotate(facts, 0)),
+    ("companion key not registered", |facts| rotate(facts, 1)),
+    ("new keys registered", |facts| rotate(facts, 2)),
     ("pending key", |facts| {
         silent(facts, 9000);
         the_key(facts).last_signed.clear();

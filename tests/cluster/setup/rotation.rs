@@ -2,7 +2,7 @@
 
 use node::admin::WatermarkExport;
 use serde_json::json;
-use tezos::{Curve, OperationName, SecretKey};
+use tezos::{Curve, OperationName, PublicKey, SecretKey};
 
 use super::site::{Site, UNATTENDED_SETUP};
 
@@ -37,7 +37,7 @@ fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
             "{commands}"
         );
         assert!(
-            commands.ends_with("--operation transaction\n"),
+            commands.ends_with("--remove-operation update_consensus_key,update_companion_key\n"),
             "{commands}"
         );
         assert_eq!(site.script(1, "key rotate new --yes").unwrap(), commands);
@@ -115,4 +115,47 @@ fn a_new_key_does_not_inherit_authorized_keys_from_a_disabled_one_r49() {
         .play("... only for a disabled key, ... Authorized key (edpk...):");
     site.script(1, "key rotate new --authorized-key $CLIENT_KEY --yes")
         .unwrap();
+}
+
+#[test]
+fn a_companion_key_that_was_never_registered_is_reported() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site.write(1, "words", "correct horse battery staple\n");
+    let commands = site
+        .script(
+            1,
+            "key rotate new --generate --password-file words --yes",
+        )
+        .unwrap();
+    let pending = |role: &str| {
+        let command = commands
+            .lines()
+            .find(|line| line.contains(&format!("set {role} key")));
+        let key = command
+            .unwrap()
+            .split([' ', ':'])
+            .find_map(|word| word.parse::<PublicKey>().ok());
+        json!([{ "cycle": 900, "pkh": key.unwrap().hash() }])
+    };
+    let is_reported = || {
+        let (Ok(report) | Err(report)) = site.script(1, "check --json");
+        report.contains("companion_unregistered")
+    };
+
+    assert!(!is_reported());
+
+    let active = json!({ "pkh": "$BAKER" });
+    site.stub_rpc("companion_key", &json!({ "active": null }));
+    site.stub_rpc(
+        "$BAKER/consensus_key",
+        &json!({ "active": active, "pendings": pending("consensus") }),
+    );
+    assert!(is_reported());
+
+    site.stub_rpc(
+        "companion_key",
+        &json!({ "active": null, "pendings": pending("companion") }),
+    );
+    assert!(!is_reported());
 }

@@ -365,6 +365,8 @@ async fn octez_client_accepts_every_command_in_docs_and_messages() {
         ("ALIAS", "baker"),
         ("MY_BAKER", "baker"),
         ("NAME", "baker"),
+        ("PUBLIC_KEY", &new.public_key().to_string()),
+        ("PROOF", &proof),
         ("{address}", &hash),
         ("{manager}", &hash),
         ("{name}", "consensus"),

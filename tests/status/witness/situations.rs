@@ -451,6 +451,28 @@ async fn on_chain_problems_are_reported() {
 }
 
 #[tokio::test]
+async fn a_new_key_is_labeled_until_the_configured_baker_registers_it() {
+    let baker = unknown_key().hash();
+    let bakery = Bakery::start(Curve::Ed25519, 100, &format!("baker = '{baker}'")).await;
+    bakery.chain.facts().baker = Some((baker, baker));
+    bakery.chain.facts().keys = Some((baker, None));
+    bakery
+        .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
+        .await;
+
+    let is_labeled = |status: &Status| {
+        status
+            .keys
+            .iter()
+            .any(|key| key.text.contains("not registered"))
+    };
+    bakery.status(2, is_labeled).await;
+
+    bakery.chain.facts().keys = Some((baker, Some(bakery.key.hash())));
+    bakery.status(2, |status| !is_labeled(status)).await;
+}
+
+#[tokio::test]
 async fn protocol_and_key_changes_are_reported_in_advance() {
     let scenario = Scenario::healthy().await;
     let chain = &scenario.bakery.chain;

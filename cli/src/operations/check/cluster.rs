@@ -5,12 +5,18 @@
 //!
 //! More serious severities compare as smaller.
 
+use std::collections::BTreeSet;
+
 use node::admin::KeyReports;
 use node::config::Config;
 use node::keys::device::listeners::diagnose_exposure;
 use node::octez_node::OctezNode;
+use rules::state::KeyRole;
 use status::phrasing::{duration, join_with_and};
-use status::{Code, Headline, Problem, Severity, Status, diagnose_registered_keys};
+use status::{
+    Code, DelegateKey, Headline, Problem, Severity, Status, diagnose_registered_keys,
+    diagnose_unused_companion,
+};
 use tezos::{ChainId, Level, OperationName, PublicKeyHash};
 
 use super::finding::{Finding, LocalCode};
@@ -159,6 +165,12 @@ impl Cluster<'_> {
         };
         let mut needed =
             diagnose_registered_keys(&registered, chain, enrolled, &self.status.rivals);
+        needed.extend(self.unregistered_companions(&registered, chain));
+        problems.retain(|problem| {
+            let is_registered = registered.iter().any(|key| Some(key.hash) == problem.key);
+            !(problem.code == Code::CompanionUnregistered && is_registered)
+        });
+
         // Skip the keys for which the node already reports a serious problem.
         needed.retain(|new| {
             !problems
@@ -171,6 +183,23 @@ impl Cluster<'_> {
             self.last_attestation(octez_node, chain, hash).await
         })
         .await
+    }
+
+    fn unregistered_companions(&self, registered: &[DelegateKey], chain: ChainId) -> Vec<Problem> {
+        let is_unused_companion = |hash: &&PublicKeyHash| {
+            self.keys.enrolled(**hash).is_some_and(|key| {
+                key.policy.role == KeyRole::Companion
+                    && key.policy.chains.first_level(chain).is_some()
+                    && key.watermarks.iter().all(|watermark| watermark.closed)
+            })
+        };
+
+        let enabled = BTreeSet::from_iter(self.keys.enabled());
+        enabled
+            .iter()
+            .filter(is_unused_companion)
+            .filter_map(|hash| diagnose_unused_companion(*hash, registered, &enabled))
+            .collect()
     }
 
     async fn last_attestation(

@@ -29,7 +29,7 @@ pub(crate) fn commands(split: &Split, report: &SplitReport) -> Option<String> {
         // Spell out the public key instead of using a wallet alias. For a remote key, Octez stores
         // whichever public key a node sends it.
         registrations += &format!(
-            "octez-client --base-dir WALLET --endpoint OCTEZ_NODE set {role} key for MY_BAKER to \
+            "octez-client --base-dir WALLET set {role} key for MY_BAKER to \
              text:unencrypted:{} --{role}-key-pop {}\n",
             key.public_key, key.proof_of_possession
         );

@@ -4,7 +4,6 @@
 //! copy before the node stores them, so a second run can resume from that copy. They are then
 //! enrolled and sent to the other nodes. Registering them is left to the operator, and comes last.
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
 
@@ -15,7 +14,7 @@ use rules::state::KeyRole;
 use serde_json::json;
 use status::DelegateKey;
 use status::phrasing::join_with_and;
-use tezos::{Curve, OperationName, PublicKey, PublicKeyHash, SecretKey};
+use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
@@ -302,17 +301,13 @@ async fn show_next_steps(
     next_steps::show_connect(machine, "Now", &hashes)?;
     output::paragraph("\nIf you run two bakers, do that on both hosts.");
 
-    let registering = BTreeSet::from([
-        OperationName::UpdateConsensusKey,
-        OperationName::UpdateCompanionKey,
-    ]);
-    let allowed = reports
-        .enrolled(manager)
-        .filter(|key| key.enabled)
-        .map(|key| &key.policy.operations);
-    if let Some(allowed) = allowed {
+    let operations = "update_consensus_key,update_companion_key";
+    let holds_manager_key = reports.enabled().contains(&manager);
+    if holds_manager_key {
         output::paragraph("\nQuorate holds your manager key. To let it register keys, run here:\n");
-        print_command(&allow_only(manager, allowed.union(&registering)));
+        print_command(&format!(
+            "quorate key edit {manager} --add-operation {operations}"
+        ));
     }
 
     output::paragraph(
@@ -333,28 +328,16 @@ async fn show_next_steps(
         print_command(&command);
     }
 
-    if let Some(allowed) = allowed {
+    if holds_manager_key {
         output::paragraph(
             "\nFinally, revoke that permission, because an attacker on the baker host could use it \
              to take your tez:\n",
         );
-        print_command(&allow_only(manager, allowed.difference(&registering)));
+        print_command(&format!(
+            "quorate key edit {manager} --remove-operation {operations}"
+        ));
     }
     Ok(())
-}
-
-/// Returns the command that restricts a key to these operations.
-fn allow_only<'a>(
-    key: PublicKeyHash,
-    operations: impl Iterator<Item = &'a OperationName>,
-) -> String {
-    let names: Vec<_> = operations.map(ToString::to_string).collect();
-    let list = if names.is_empty() {
-        "none".to_owned()
-    } else {
-        names.join(",")
-    };
-    format!("quorate key edit {key} --operation {list}")
 }
 
 fn print_command(command: &str) {
