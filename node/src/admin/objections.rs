@@ -83,7 +83,8 @@ fn fix(key: PublicKeyHash, objection: Objection) -> String {
         } => format!("Choose a first level above {head}."),
         Objection::LoweredIntoPast { .. } => "Try again when the octez-node is synced.".to_owned(),
         Objection::FarAhead { .. } => {
-            "Check the level for a typo. If it is correct, add --allow-far-ahead.".to_owned()
+            "Check the level for a typo. If it is correct, add --allow-far-ahead (in a recovery, to \
+             `quorate cluster recover`).".to_owned()
         }
     }
 }

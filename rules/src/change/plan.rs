@@ -56,14 +56,14 @@ pub fn safe_first_levels(
 
     let from_heads = evidence.chains.iter().filter_map(|(chain, view)| {
         let first_level = current.and_then(|current| current.policy.chains.first_level(*chain));
-        let attested = view.attested.get(&key).map(|position| position.level);
-        let is_overtaken = attested >= wanted.first_level(*chain);
+        let is_outdated = wanted.first_level(*chain) < view.head.level();
+        let is_overtaken = is_outdated && view.attested.contains_key(&key);
 
         let floor = match (view.head, first_level) {
             (Head::Current(head), _) if is_resuming => end_of_observation(head),
             // A first level can drop, but only to the end of a period that starts now.
             (Head::Current(head), Some(first_level)) => first_level.min(end_of_observation(head)),
-            // Another signer has passed the wanted level, and may be attesting the head right now.
+            // We have to choose the level, and another signer may be attesting the head right now.
             (Head::Current(head), None) if is_overtaken => end_of_observation(head),
             // The key is new to this chain, so nothing else keeps it out of the past.
             (Head::Current(head), None) => head,

@@ -89,8 +89,12 @@ pub fn is_newer_watermark(key: &EnrolledKey, chain: ChainId, level: Level) -> bo
     // that was, to within an observation period.
     let first_level = key.policy.chains.first_level(chain).unwrap_or(Level::ZERO);
     let enabled_at = first_level.get().saturating_sub(OBSERVATION_LEVELS);
-    let highest = key.highest_watermark(chain);
-    level.get() > enabled_at && highest.is_none_or(|highest| level > highest.level)
+    level.get() > enabled_at && is_above_watermarks(key, chain, level)
+}
+
+fn is_above_watermarks(key: &EnrolledKey, chain: ChainId, level: Level) -> bool {
+    key.highest_watermark(chain)
+        .is_none_or(|highest| level > highest.level)
 }
 
 fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Option<Objection> {
@@ -99,10 +103,11 @@ fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Op
     }
 
     let before = effect.before.as_ref()?;
-    let is_handover = effect
-        .imports
-        .iter()
-        .any(|import| is_newer_watermark(before, import.chain, import.level));
+    let imports = || effect.imports.iter();
+    let is_handover =
+        imports().any(|import| is_newer_watermark(before, import.chain, import.level));
+    let was_used_elsewhere =
+        imports().any(|import| is_above_watermarks(before, import.chain, import.level));
 
     match (evidence.stop(before)?, resume) {
         (_, Resume::OnPurpose) => None,
@@ -111,8 +116,8 @@ fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Op
             other_signer_is_active(effect, evidence)
         }
         (Stop::Operator, _) => Some(Objection::StoppedByOperator),
-        (Stop::KeysFile, _) if effect.imports.is_empty() => None,
-        (Stop::KeysFile, _) => other_signer_is_active(effect, evidence),
+        (Stop::KeysFile, _) if was_used_elsewhere => other_signer_is_active(effect, evidence),
+        (Stop::KeysFile, _) => None,
     }
 }
 
@@ -149,20 +154,24 @@ fn opens_signed_levels(effect: &Effect, evidence: &Evidence) -> impl Iterator<It
 /// Returns whether the key's watermarks account for a message, because this cluster has signed that
 /// far or has imported the watermarks of the signer that did.
 fn is_covered(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
-    let has_signed_that_far = effect
-        .before
-        .as_ref()
-        .and_then(|before| before.watermarks.get(&(chain, sighting.kind)))
-        .is_some_and(|own| own.granted_digest().is_some() && own.level_round >= sighting.position);
-    if has_signed_that_far {
+    if has_signed_as_far_as(sighting, chain, effect) {
         return true;
     }
 
-    // Blocks don't show preattestations, but a signer that attests has been preattesting too.
+    // Blocks don't show preattestations, but a signer that attests has been preattesting too. It can
+    // have skipped the last one, so correct watermarks may leave that level itself open.
     let reopens_preattestations = first_open_position(&effect.after, chain, Kind::Preattestation)
         .is_some_and(|open| open.level < sighting.position.level);
     effect.after.watermark(chain, sighting.kind) >= Some(sighting.position)
         && !reopens_preattestations
+}
+
+fn has_signed_as_far_as(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
+    effect
+        .before
+        .as_ref()
+        .and_then(|before| before.watermarks.get(&(chain, sighting.kind)))
+        .is_some_and(|own| own.granted_digest().is_some() && own.level_round >= sighting.position)
 }
 
 /// A first level may be all that protects the levels of a previous signer, whose signatures can be

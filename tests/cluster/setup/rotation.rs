@@ -123,10 +123,7 @@ fn a_companion_key_that_was_never_registered_is_reported() {
     site.script(1, UNATTENDED_SETUP).unwrap();
     site.write(1, "words", "correct horse battery staple\n");
     let commands = site
-        .script(
-            1,
-            "key rotate new --generate --password-file words --yes",
-        )
+        .script(1, "key rotate new --generate --password-file words --yes")
         .unwrap();
     let pending = |role: &str| {
         let command = commands

@@ -130,8 +130,8 @@ pub(crate) async fn from_backups(
 
     let intent = Intent {
         resume: Resume::OnPurpose,
-        // A new cluster inherits every watermark, but a backup must not block one that is signing.
-        allows_far_ahead: reports.enabled().is_empty(),
+        // A new cluster inherits every watermark, but a backup must not block an enrolled key.
+        allows_far_ahead: old.keys.keys().all(|key| reports.enrolled(*key).is_none()),
         ..Intent::default()
     };
     let mut preflight = prepare(machine, old, octez_node, options.prompt)
