@@ -9,7 +9,7 @@ from wallet import OLD, Wallet, take
 
 
 def main(words: list[str]) -> None:
-    wallet = Wallet(words, ".tezos-signer")
+    wallet = Wallet(words, is_signer=True)
     if manage_keys(wallet, words, is_mainnet=False):
         return
     for file in wallet.directory.iterdir():

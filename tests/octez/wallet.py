@@ -13,7 +13,7 @@ import keys
 
 # The signature of the stand-in for octez-signer, and of a key that the wallet has.
 OLD = "old"
-NAMES = {"-d": "--base-dir", "-E": "--endpoint", "-R": "--remote-signer"}
+NAMES = {"-d": "--base-dir", "-c": "--config-file", "-E": "--endpoint", "-R": "--remote-signer"}
 
 
 def call(url: str, body: object = None) -> Any:
@@ -37,22 +37,39 @@ def take(words: list[str], *names: str) -> list[str]:
     return values
 
 
+def signer_from_environment() -> str | None:
+    """Returns the default remote signer that the `TEZOS_SIGNER_*` variables name."""
+    if path := os.environ.get("TEZOS_SIGNER_UNIX_PATH"):
+        return f"unix:{path}"
+    for scheme, port in ("tcp", "7732"), ("http", "6732"), ("https", "443"):
+        prefix = f"TEZOS_SIGNER_{scheme.upper()}"
+        if host := os.environ.get(f"{prefix}_HOST"):
+            return f"{scheme}://{host}:{os.environ.get(f'{prefix}_PORT', port)}"
+    return None
+
+
 class Wallet:
     """The newest entry of each file is the first. A baker keeps the entries that it has read at its start."""
 
-    def __init__(self, words: list[str], usual: str = ".tezos-client") -> None:
+    def __init__(self, words: list[str], is_signer: bool = False) -> None:
         options = {}
         while words and words[0].startswith("-"):
             name = words.pop(0)
             if NAMES.get(name, name) not in NAMES.values():
                 raise OSError(f"Unexpected command line option {name}")
             options[NAMES.get(name, name)] = words.pop(0)
-        self.directory = Path(options.get("--base-dir") or os.environ.get("TEZOS_CLIENT_DIR") or Path.home() / usual)
-        if "--base-dir" in options and not self.directory.exists():
+        client_directory = os.environ.get("TEZOS_CLIENT_DIR") or Path.home() / ".tezos-client"
+        directory = Path(options.get("--base-dir") or (Path.home() / ".tezos-signer" if is_signer else client_directory))
+        if "--base-dir" in options and not directory.exists():
             raise OSError("the directory of --base-dir does not exist")
-        config = self.directory / "config"
-        usual = json.loads(config.read_text())["endpoint"] if config.exists() else "http://localhost:8732"
-        self.endpoint, self.remote = options.get("--endpoint", usual), options.get("--remote-signer", "")
+
+        # The configuration file overrides even --base-dir. octez-signer has none.
+        file = Path(options.get("--config-file", directory / "config"))
+        has_config = not is_signer and ("--config-file" in options or file.exists())
+        config = json.loads(file.read_text()) if has_config else {}
+        self.directory = Path(config.get("base_dir", directory))
+        self.endpoint = options.get("--endpoint") or config.get("endpoint", "http://localhost:8732")
+        self.remote = options.get("--remote-signer") or signer_from_environment() or config.get("remote_signer", "")
         self.secrets, self.publics, self.hashes = map(self.read, ("secret_keys", "public_keys", "public_key_hashs"))
 
     def read(self, file: str) -> dict[str, Any]:
@@ -95,7 +112,7 @@ class Wallet:
 
     def sign(self, name: str, message: bytes) -> str:
         """Returns who has signed."""
-        locator, key = self.secrets[name].replace("remote:", self.remote), self.hashes[name]
+        locator, key = self.secrets[name].replace("remote:", self.remote.rstrip("/") + "/"), self.hashes[name]
         base = locator.rpartition("/")[0]
         if locator.startswith("tcp:"):
             socket.create_connection(("127.0.0.1", int(base.rsplit(":", 1)[1]))).close()

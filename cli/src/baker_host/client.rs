@@ -6,8 +6,7 @@
 //! has stored for one cluster, and a `Frontend` holds the addresses of that cluster's load
 //! balancer.
 
-use std::env;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
@@ -21,13 +20,17 @@ use super::connection::Connection;
 use super::frontend::Frontend;
 use crate::Result;
 use crate::local::http::get;
-use crate::local::octez::{Container, Program, is_owned_by_root_or, owner};
+use crate::local::machine::is_in_path;
+use crate::local::octez::{
+    Container, Program, Settings, default_endpoint, is_owned_by_root_or, owner,
+};
 use crate::local::process::Process;
 use crate::local::shell_command::{ShellCommand, account};
-use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet};
+use crate::local::wallets::{
+    AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet, real_path,
+};
 
 const OCTEZ_CLIENT: &str = "octez-client";
-const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:8732";
 
 /// Builds commands for one wallet. They run as its owner, so root never writes to the wallet.
 pub(crate) struct WalletClient<'a> {
@@ -54,7 +57,7 @@ impl<'a> WalletClient<'a> {
             .canonicalize()
             .ok()
             .filter(|dir| dir.is_dir())
-            .map(Wallet::new);
+            .map(|dir| Wallet::new(dir).follow_redirect(programs));
         wallet
             .and_then(|wallet| Self::open(programs, wallet))
             .ok_or_else(|| {
@@ -304,14 +307,44 @@ impl<'a> WalletClient<'a> {
 
     /// Returns the keys on a baker's command line. Without any, it uses the whole wallet.
     pub(crate) fn keys_named_by(&self, baker: &Program) -> Vec<PublicKeyHash> {
-        let arguments = || baker.argv.iter().skip_while(|word| *word != "run");
-        let is_named = |alias: &&Alias| {
-            arguments().any(|word| *word == alias.name || *word == alias.key.to_string())
-        };
-        self.aliases
+        let names = baker
+            .settings
             .iter()
-            .filter(is_named)
-            .map(|alias| alias.key)
+            .flat_map(|settings| &settings.named_keys);
+        names.filter_map(|name| self.find_key(name)).collect()
+    }
+
+    /// Returns the names on a running baker's command line for which it would find no key if it
+    /// started now. A stopped baker's command line isn't exact enough to tell.
+    pub(crate) fn unknown_keys_named_by(&self, baker: &Program) -> Vec<String> {
+        let Ok(settings) = &baker.settings else {
+            return Vec::new();
+        };
+
+        let mut names = settings.named_keys.clone();
+        names.retain(|name| match self.find_key(name) {
+            Some(key) => !self.can_sign_with(key) && settings.remote_signer.is_none(),
+            // Octez can also read an address from a file.
+            None => !name.starts_with("file:") && !name.contains('/'),
+        });
+        names
+    }
+
+    /// Resolves an alias or an address.
+    fn find_key(&self, name: &str) -> Option<PublicKeyHash> {
+        let alias = self.aliases.iter().find(|alias| alias.name == name);
+        alias.map(|alias| alias.key).or_else(|| name.parse().ok())
+    }
+
+    /// Returns the settings of its bakers that are in use, or else our best guess.
+    pub(crate) fn settings(&self) -> Vec<Settings> {
+        if !self.is_in_use() {
+            return Vec::from_iter(settings(self.bakers.first().copied(), &self.wallet));
+        }
+
+        let in_use = self.bakers.iter().filter(|baker| baker.is_in_use());
+        in_use
+            .filter_map(|baker| settings(Some(baker), &self.wallet))
             .collect()
     }
 
@@ -411,14 +444,26 @@ fn why_unrunnable(
     if octez_client.is_none() && !is_in_path(OCTEZ_CLIENT) {
         return Some("this host has no octez-client");
     }
-    None
+
+    // We would back up this wallet, but octez-client would change another.
+    match wallet.redirect() {
+        Ok(None) => None,
+        Ok(Some(_)) => Some(
+            "`base_dir` in its `config` file names another directory, which you must correct first",
+        ),
+        Err(_) => Some("its `config` file is unreadable or invalid, which you must correct first"),
+    }
+}
+
+/// Falls back on the wallet's own `config` file if we don't know the baker's command line.
+fn settings(baker: Option<&Program>, wallet: &Wallet) -> Option<Settings> {
+    baker
+        .and_then(|baker| baker.settings.clone().ok())
+        .or_else(|| wallet.client_settings().ok())
 }
 
 fn endpoint(baker: Option<&Program>, wallet: &Wallet) -> String {
-    baker
-        .and_then(|baker| baker.option(["--endpoint", "-E"]))
-        .or_else(|| wallet.endpoint())
-        .unwrap_or_else(|| DEFAULT_ENDPOINT.to_owned())
+    settings(baker, wallet).map_or_else(default_endpoint, |settings| settings.endpoint)
 }
 
 /// Returns whether every key of the cluster is restricted to other chains. A cluster without keys
@@ -432,20 +477,10 @@ pub(super) fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {
     !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
 }
 
-fn is_in_path(program: &str) -> bool {
-    env::split_paths(&env::var_os("PATH").unwrap_or_default())
-        .any(|dir| dir.join(program).is_file())
-}
-
 /// Returns whether `wallet` is the program's base directory.
 pub(super) fn has_base_dir(program: &Program, wallet: &Path) -> bool {
     program
         .wallet
         .as_deref()
         .is_some_and(|dir| dir == wallet || real_path(dir) == wallet)
-}
-
-/// Returns the form in which records store a wallet's path.
-pub(crate) fn real_path(path: &Path) -> PathBuf {
-    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }

@@ -87,10 +87,15 @@ impl Frontend {
             return None;
         };
         let (base, key) = locator.rsplit_once('/')?;
-        if base != self.url && !self.listens_at(base) {
+        if !self.is_at(base) {
             return None;
         }
         key.parse().ok()
+    }
+
+    /// Returns whether a URL without a trailing slash leads to this load balancer.
+    pub(crate) fn is_at(&self, url: &str) -> bool {
+        url == self.url || self.listens_at(url)
     }
 
     fn listens_at(&self, url: &str) -> bool {

@@ -146,8 +146,6 @@ impl BakerProcess<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use nix::unistd::Uid;
 
     use super::*;
@@ -182,15 +180,8 @@ mod tests {
 
     fn baker(command: &str) -> Program {
         Program {
-            is_baker: true,
             user: Uid::from_raw(1000),
-            wallet: None,
-            service: None,
-            container: None,
-            pid: None,
-            is_enabled: false,
-            started_by: BTreeSet::new(),
-            argv: command.split(' ').map(str::to_owned).collect(),
+            ..Program::baker(command)
         }
     }
 }

@@ -6,17 +6,23 @@
 //! wallets that use that cluster.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::ptr;
 
-use super::client::{WalletClient, has_base_dir, real_path};
+use super::client::{WalletClient, has_base_dir};
 use super::connection::Connection;
-use crate::local::octez::Program;
-use crate::local::wallets::Wallet;
+use crate::local::octez::{Program, Survey, UnidentifiedUnit};
+use crate::local::shell_command::{Inspection, NotInspected};
+use crate::local::systemd::Unit;
+use crate::local::wallets::{Wallet, real_path};
 use crate::ui::Progress;
 
 pub(crate) struct HostInventory {
     pub(crate) connections: Vec<Connection>,
     pub(crate) programs: Vec<Program>,
+    pub(crate) unidentified_units: Vec<UnidentifiedUnit>,
+    /// What the search couldn't look at.
+    pub(crate) gaps: Vec<NotInspected>,
 }
 
 impl HostInventory {
@@ -25,28 +31,32 @@ impl HostInventory {
         // A program is opaque if its container hides both its wallet and its ports. Keep such
         // bakers, so that `uninspected_bakers` can report them.
         let include_opaque = true;
-        let mut programs = Program::find(include_opaque);
-        programs.retain(|program| program.is_baker || !program.is_opaque());
+        let mut survey = Survey::run(include_opaque);
+        survey
+            .programs
+            .retain(|program| program.is_baker || !program.is_opaque());
 
-        // A baker that a script starts is invisible while it is stopped, unless we recorded its
-        // unit.
         for connection in &connections {
             for (wallet, unit) in &connection.record.wallets {
                 let Some(unit) = unit else { continue };
-                let was_found = programs
-                    .iter()
-                    .filter(|program| program.is_baker)
-                    .any(|baker| baker.belongs_to(unit) || has_base_dir(baker, wallet));
-                if !was_found {
-                    programs.extend(Program::from_recorded_unit(wallet, unit));
-                }
+                let result = add_recorded_baker(&mut survey, wallet, unit);
+                survey.gaps.extend(result.err());
             }
         }
 
         Self {
             connections,
-            programs,
+            programs: survey.programs,
+            unidentified_units: survey.unidentified_units,
+            gaps: survey.gaps,
         }
+    }
+
+    /// Returns whether a unit will start a baker whose wallet we can't determine.
+    pub(crate) fn has_unidentified_baker(&self) -> bool {
+        self.unidentified_units
+            .iter()
+            .any(UnidentifiedUnit::is_enabled_baker)
     }
 
     /// Returns the running or enabled bakers that we can't match with a readable wallet.
@@ -71,8 +81,9 @@ impl HostInventory {
 
         for connection in &self.connections {
             for dir in connection.record.wallets.keys() {
-                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.dir) == *dir) {
-                    wallets.insert(Wallet::new(dir.clone()));
+                let dir = real_path(&Wallet::new(dir.clone()).follow_redirect(&self.programs).dir);
+                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.dir) == dir) {
+                    wallets.insert(Wallet::new(dir));
                 }
             }
         }
@@ -124,4 +135,20 @@ impl HostInventory {
         });
         clients
     }
+}
+
+/// A baker that a script starts is invisible while it is stopped, unless we recorded its unit.
+fn add_recorded_baker(survey: &mut Survey, wallet: &Path, unit: &Unit) -> Inspection<()> {
+    let was_found = survey
+        .programs
+        .iter()
+        .filter(|program| program.is_baker)
+        .any(|baker| baker.belongs_to(unit) || has_base_dir(baker, wallet));
+    if !was_found
+        && unit.exists()?
+        && let Some(baker) = Program::recorded_baker(wallet)
+    {
+        survey.add_stopped(baker, unit.clone())?;
+    }
+    Ok(())
 }

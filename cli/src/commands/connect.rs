@@ -89,7 +89,7 @@ impl ConnectArgs {
                 return authorized_key::run(&inventory, self.base_dir.as_deref(), prompt).await;
             }
             if self.show {
-                show::run(machine, &collect_inventory(machine).programs);
+                show::run(machine, &collect_inventory(machine));
                 return Ok(());
             }
 

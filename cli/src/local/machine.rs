@@ -1,12 +1,12 @@
 //! Creates, starts, stops and queries the local node, with or without systemd.
 
 use std::fs::{self, File};
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use std::{env, io};
 
 use node::admin::WatermarkExport;
 use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
@@ -367,12 +367,23 @@ pub(crate) fn systemctl(words: &str) -> Result<String> {
 
 /// Runs a program and returns its standard output, or its standard error if it fails.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|error| {
-        ExitError::io(format!(
-            "cannot run {}: {error}",
-            command.get_program().display()
-        ))
-    })?;
+    // After a plain `su`, and in cron jobs, `PATH` lacks some of these.
+    let mut path = env::var_os("PATH").unwrap_or_default();
+    if !path.is_empty() {
+        path.push(":");
+    }
+    path.push("/usr/sbin:/usr/bin:/sbin:/bin");
+
+    let output = command
+        .env("PATH", path)
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| {
+            ExitError::io(format!(
+                "cannot run {}: {error}",
+                command.get_program().display()
+            ))
+        })?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
@@ -382,4 +393,10 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
         exit_from_code(output.status.code()),
         error.trim(),
     ))
+}
+
+/// Returns whether the operator's shell can find a program.
+pub(crate) fn is_in_path(program: &str) -> bool {
+    env::split_paths(&env::var_os("PATH").unwrap_or_default())
+        .any(|dir| dir.join(program).is_file())
 }

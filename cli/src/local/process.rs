@@ -1,6 +1,7 @@
 //! Inspects the processes of this machine through `/proc`, including those in containers.
 
 use std::fs::{self, File};
+use std::io;
 use std::iter::successors;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -48,6 +49,11 @@ impl Process {
             .split_terminator('\0')
             .map(str::to_owned)
             .collect()
+    }
+
+    /// A process that has exited has an empty command line, even before it is reaped.
+    pub(super) fn has_exited(self) -> bool {
+        self.argv().is_empty()
     }
 
     pub(crate) fn name(self) -> Option<String> {
@@ -122,12 +128,29 @@ impl Process {
             .any(|entry| self.differs_from_ours(entry))
     }
 
+    /// Returns whether it has its own PID namespace, which even an unprivileged user can see.
+    pub(super) fn has_own_pids(self) -> bool {
+        let status = self.read("status").unwrap_or_default();
+        let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:"));
+        ids.is_some_and(|ids| ids.split_whitespace().count() > 1)
+    }
+
+    /// Looks a path up as this process would, even in a container. The file isn't opened for reading,
+    /// because it could be a device or a pipe.
+    pub(super) fn locate(self, inside: &Path) -> io::Result<File> {
+        let root = File::open(self.path("root"))?;
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        Ok(openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT)?.into())
+    }
+
     /// Returns where the host sees a directory of this process's container, if it does.
     pub(super) fn host_path(self, inside: &Path) -> Option<PathBuf> {
-        let root = File::open(self.path("root")).ok()?;
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let dir = openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT).ok()?;
-        let metadata = File::from(dir).metadata().ok()?;
+        let metadata = self
+            .locate(inside)
+            .ok()?
+            .metadata()
+            .ok()
+            .filter(fs::Metadata::is_dir)?;
 
         // Symbolic links can hide which mount contains the directory, so try them all and compare
         // the inodes.

@@ -1,17 +1,56 @@
 //! Commands that run as a particular user, and that can be shown to the operator first.
 
+use std::fmt;
 use std::process::Command;
 use std::time::Duration;
 
 use nix::unistd::{Uid, User};
 use tezos::sanitize::shell_quote;
 
-use super::machine::run;
+use super::machine::{is_in_path, run};
 use crate::Result;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A complete command line, including any prefix that switches to another user.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct ShellCommand(Vec<String>);
+
+/// The answer to a question about this machine, unless we couldn't look.
+pub(crate) type Inspection<T> = Result<T, NotInspected>;
+
+/// Something that we couldn't look at. It proves nothing, so it must neither pass a check nor
+/// justify stopping a program.
+#[derive(Clone, Debug)]
+pub(crate) struct NotInspected {
+    subject: String,
+    reason: String,
+}
+
+impl NotInspected {
+    pub(super) fn new(subject: impl fmt::Display, reason: impl fmt::Display) -> Self {
+        Self {
+            subject: subject.to_string(),
+            reason: reason.to_string().trim_end_matches('.').to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for NotInspected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "Quorate could not inspect {}: {}",
+            self.subject, self.reason
+        )
+    }
+}
+
+impl From<NotInspected> for String {
+    fn from(gap: NotInspected) -> Self {
+        format!("{gap}.")
+    }
+}
 
 impl ShellCommand {
     /// Creates a command that runs as `user`, so that root never executes another user's programs
@@ -26,10 +65,19 @@ impl ShellCommand {
         self.run_with_timeout(Duration::from_mins(10))
     }
 
-    /// Runs a quick, read-only command. Its output is empty if it fails.
-    pub(super) fn query(&self) -> String {
-        self.run_with_timeout(Duration::from_secs(10))
-            .unwrap_or_default()
+    /// Runs a quick, read-only command that inspects `subject`.
+    pub(super) fn query(&self, subject: &str) -> Inspection<String> {
+        self.search(subject)?
+            .ok_or_else(|| NotInspected::new(subject, format!("`{}` failed", self.text())))
+    }
+
+    /// Like `query`, for a command such as `grep`, which fails without a message if it finds nothing.
+    pub(super) fn search(&self, subject: &str) -> Inspection<Option<String>> {
+        match self.run_with_timeout(QUERY_TIMEOUT) {
+            Ok(output) => Ok(Some(output)),
+            Err(error) if error.message.is_empty() => Ok(None),
+            Err(error) => Err(NotInspected::new(subject, error)),
+        }
     }
 
     /// Runs the command with a time limit. It's detached from our terminal, because another user's
@@ -53,7 +101,13 @@ fn switch_user_prefix(user: Uid) -> Vec<String> {
         return Vec::new();
     }
     if let Some(account) = account(user) {
-        return ["runuser", "-u", &account.name, "--"]
+        // The operator may paste this command into a shell whose `PATH` lacks the system directories.
+        let runuser = if is_in_path("runuser") {
+            "runuser"
+        } else {
+            "/sbin/runuser"
+        };
+        return [runuser, "-u", &account.name, "--"]
             .map(str::to_owned)
             .into();
     }

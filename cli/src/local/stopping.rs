@@ -24,7 +24,7 @@ use status::phrasing::join_with_and;
 
 use super::octez::{Program, SIGNER_PATTERN, Service, file_name, is_dedicated, starts_baker};
 use super::process::Process;
-use super::shell_command::ShellCommand;
+use super::shell_command::{Inspection, ShellCommand};
 use super::systemd::Unit;
 
 /// Programs that serve only as plumbing in a start script.
@@ -83,7 +83,7 @@ pub(crate) fn stop_command(program: &Program) -> Result<ShellCommand, String> {
 
 fn stop_baker_service(baker: &Program, service: &Service) -> Result<ShellCommand, String> {
     let name = &service.unit.name;
-    let others = other_programs(baker, service);
+    let others = other_programs(baker, service)?;
     if !others.is_empty() {
         return Err(format!(
             "Stopping {name} would also stop {}.",
@@ -91,38 +91,38 @@ fn stop_baker_service(baker: &Program, service: &Service) -> Result<ShellCommand
         ));
     }
 
-    if !is_dedicated(&service.unit) {
+    if !is_dedicated(&service.unit)? {
         return Err(format!(
             "{name} may do more than run the baker, so you must stop and start the baker yourself."
         ));
     }
 
-    let dependents = dependents(baker, service);
+    let dependents = dependents(baker, service)?;
     if !dependents.is_empty() {
         let names = join_with_and(dependents.iter().map(|unit| &unit.name));
         return Err(format!("Stopping {name} would also stop {names}."));
     }
-    Ok(unit_to_stop(service).systemctl("stop"))
+    Ok(unit_to_stop(service)?.systemctl("stop"))
 }
 
 fn stop_signer_service(signer: &Program, service: &Service) -> Result<ShellCommand, String> {
     let name = &service.unit.name;
-    let others = other_programs(signer, service);
+    let others = other_programs(signer, service)?;
     if !others.is_empty() {
         return Err(format!(
             "Stopping {name} would also stop {}. Remove the signer from {}, and restart the unit.",
             join_with_and(others),
-            locate_signer(&service.unit)
+            locate_signer(&service.unit)?
         ));
     }
-    if !starts_only_signer(&service.unit) {
+    if !starts_only_signer(&service.unit)? {
         return Err(format!(
             "{name} may start other programs too. Remove the signer from {}, and restart the unit.",
-            locate_signer(&service.unit)
+            locate_signer(&service.unit)?
         ));
     }
 
-    let instructions: Vec<String> = dependents(signer, service)
+    let instructions: Vec<String> = dependents(signer, service)?
         .iter()
         .map(|dependent| how_to_unbind(dependent, &service.unit))
         .collect();
@@ -139,48 +139,38 @@ pub(crate) fn can_restart(baker: &Program) -> bool {
     // off.
     baker.service.as_ref().is_some_and(|service| {
         service.unit == service.control_unit
-            && is_dedicated(&service.unit)
-            && other_programs(baker, service).is_empty()
+            && matches!(is_dedicated(&service.unit), Ok(true))
+            && other_programs(baker, service).is_ok_and(|others| others.is_empty())
     })
 }
 
 /// Returns a baker's wrapper, or its inner unit if stopping the wrapper would take other units
 /// down.
-fn unit_to_stop(service: &Service) -> &Unit {
-    let is_affected =
-        |unit: &Unit| *unit != service.unit && !unit.is_boot_target() && unit.is_active();
-    if service
-        .control_unit
-        .related(STOP_PROPAGATION)
-        .iter()
-        .any(is_affected)
-    {
-        &service.unit
-    } else {
-        &service.control_unit
+fn unit_to_stop(service: &Service) -> Inspection<&Unit> {
+    for unit in service.control_unit.related(STOP_PROPAGATION)? {
+        if unit != service.unit && !unit.is_boot_target() && unit.is_active()? {
+            return Ok(&service.unit);
+        }
     }
+    Ok(&service.control_unit)
 }
 
 /// Returns whether a unit's command line or script starts a signer, and no baker or background job.
 /// Its current processes don't show this, because the operator may have just killed its baker.
-fn starts_only_signer(unit: &Unit) -> bool {
-    if starts_baker(unit) || !is_dedicated(unit) {
-        return false;
+fn starts_only_signer(unit: &Unit) -> Inspection<bool> {
+    if starts_baker(unit)? || !is_dedicated(unit)? {
+        return Ok(false);
     }
 
-    match Program::from_unit(unit) {
-        Some(program) => {
-            let has_background_job = program
-                .argv
-                .iter()
-                .any(|word| word.ends_with('&') && !word.ends_with("&&"));
-            !program.is_baker && !has_background_job
-        }
-        None => {
-            unit.locate_in_script(SIGNER_PATTERN).is_some()
-                && unit.locate_in_script(BACKGROUND_JOB).is_none()
-        }
-    }
+    let Some(program) = Program::from_unit(unit)? else {
+        return Ok(unit.locate_in_script(SIGNER_PATTERN)?.is_some()
+            && unit.locate_in_script(BACKGROUND_JOB)?.is_none());
+    };
+    let has_background_job = program
+        .argv
+        .iter()
+        .any(|word| word.ends_with('&') && !word.ends_with("&&"));
+    Ok(!program.is_baker && !has_background_job)
 }
 
 /// Returns the stop command, or else the explanation, indented for a list.
@@ -208,13 +198,13 @@ pub(crate) fn how_to_unbind(dependent: &Unit, signer: &Unit) -> String {
 }
 
 /// Returns the names of the unrelated programs in a service.
-fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
+fn other_programs(program: &Program, service: &Service) -> Inspection<BTreeSet<String>> {
     // A stopped program has no processes to inspect, but `&` reveals a second command.
     if program.pid.is_none() && program.argv.iter().any(|word| word == "&") {
-        return BTreeSet::from(["the other commands in its `ExecStart=`".to_owned()]);
+        return Ok(["the other commands in its `ExecStart=`".to_owned()].into());
     }
 
-    let group = service.unit.property("ControlGroup");
+    let group = service.unit.property("ControlGroup")?;
     let lineage = Vec::from_iter(successors(program.pid.map(Process::new), |process| {
         process.parent()
     }));
@@ -222,7 +212,7 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for process in Process::all() {
         let is_in_unit = process.service_group().as_ref() == Some(&group);
-        if !is_in_unit || has_exited(process) || is_part_of(process, program, &lineage) {
+        if !is_in_unit || process.has_exited() || is_part_of(process, program, &lineage) {
             continue;
         }
         let Some(name) = process.name() else {
@@ -232,7 +222,7 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
             names.insert(name);
         }
     }
-    names
+    Ok(names)
 }
 
 /// Returns whether a process launches the program, is an instance of it, or reads its output.
@@ -257,11 +247,6 @@ fn is_launcher(process: Process) -> bool {
         .is_some_and(|executable| LAUNCHERS.contains(&file_name(executable)))
 }
 
-/// A process that has exited has an empty command line, even before it is reaped.
-fn has_exited(process: Process) -> bool {
-    process.argv().is_empty()
-}
-
 /// Waits to see whether one of a program's descendants exits promptly. Ancestry alone proves
 /// nothing, because a script's background jobs become children of the program that it `exec`s.
 fn is_brief_subprocess(process: Process, program: &Program) -> bool {
@@ -269,39 +254,41 @@ fn is_brief_subprocess(process: Process, program: &Program) -> bool {
         .ancestors()
         .any(|ancestor| Some(ancestor.pid) == program.pid);
     let is_young = || process.age().is_some_and(|age| age < SUBPROCESS_LIFETIME);
-    while is_descendant && !has_exited(process) && is_young() {
+    while is_descendant && !process.has_exited() && is_young() {
         thread::sleep(POLL_INTERVAL);
     }
-    has_exited(process)
+    process.has_exited()
 }
 
 /// Returns the units that would stop along with a program, or that would start a signer again.
-fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
-    let mut units = service.unit.related(STOP_PROPAGATION);
+fn dependents(program: &Program, service: &Service) -> Inspection<BTreeSet<Unit>> {
+    let mut units = service.unit.related(STOP_PROPAGATION)?;
     units.retain(|unit| !unit.is_boot_target() && *unit != service.control_unit);
     if program.is_baker {
-        units.retain(Unit::is_active);
-        return units;
+        // A unit whose state is unknown may well be active.
+        units.retain(|unit| unit.is_active().unwrap_or(true));
+        return Ok(units);
     }
 
     // Disabling the signer removes it from the targets that want it, but not from other services.
     units.extend(
         service
             .unit
-            .related("WantedBy,UpheldBy")
+            .related("WantedBy,UpheldBy")?
             .into_iter()
             .filter(|unit| unit.name.ends_with(".service")),
     );
     units.extend(program.started_by.iter().cloned());
-    units
+    Ok(units)
 }
 
 /// Names the line that starts a signer in a shared unit.
-fn locate_signer(unit: &Unit) -> String {
-    unit.locate_in_script(SIGNER_PATTERN).unwrap_or_else(|| {
-        format!(
+fn locate_signer(unit: &Unit) -> Inspection<String> {
+    match unit.locate_in_script(SIGNER_PATTERN)? {
+        Some(line) => Ok(line),
+        None => Ok(format!(
             "what `ExecStart=` runs in {}",
-            unit.property("FragmentPath")
-        )
-    })
+            unit.property("FragmentPath")?
+        )),
+    }
 }

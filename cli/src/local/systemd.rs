@@ -7,7 +7,7 @@ use std::path::Path;
 use nix::unistd::Uid;
 use serde::{Deserialize, Serialize};
 
-use super::shell_command::{ShellCommand, account};
+use super::shell_command::{Inspection, ShellCommand, account};
 
 /// The targets that a normal boot reaches.
 const BOOT_TARGETS: [&str; 4] = [
@@ -54,44 +54,52 @@ impl Unit {
         })
     }
 
-    /// Returns the system and user services whose names match one of the patterns.
-    pub(super) fn matching(patterns: &[&str]) -> BTreeSet<Self> {
-        let mut units = BTreeSet::new();
+    /// Lists the services whose names match one of the patterns, separately for the system's service
+    /// manager and each user's.
+    pub(super) fn matching(patterns: &[&str]) -> Vec<Inspection<BTreeSet<Self>>> {
         if !has_systemd() {
-            return units;
+            return Vec::new();
         }
 
-        units.extend(Self::matching_in_manager(None, patterns));
+        let mut listings = vec![Self::matching_in_manager(None, patterns)];
         for session in fs::read_dir("/run/user").into_iter().flatten().flatten() {
-            if let Ok(uid) = session.file_name().to_string_lossy().parse::<u32>() {
-                units.extend(Self::matching_in_manager(Some(uid), patterns));
+            if may_exist(session.path().join("systemd/private"))
+                && let Ok(uid) = session.file_name().to_string_lossy().parse()
+            {
+                listings.push(Self::matching_in_manager(Some(uid), patterns));
             }
         }
-        units
+        listings
     }
 
     /// Asks one user's service manager, or the system's, for both its loaded and installed units.
-    fn matching_in_manager(uid: Option<u32>, patterns: &[&str]) -> Vec<Self> {
-        let mut units = Vec::new();
-        for verb in ["list-units --all", "list-unit-files"] {
+    fn matching_in_manager(uid: Option<u32>, patterns: &[&str]) -> Inspection<BTreeSet<Self>> {
+        let subject = match uid {
+            Some(uid) => format!("the services of user {uid}"),
+            None => "the system's services".to_owned(),
+        };
+        let list = |verb: &str| {
             let words = verb
                 .split(' ')
                 .chain(["--type=service", "--plain", "--no-legend"]);
-            let list = systemctl(uid, words.chain(patterns.iter().copied())).query();
+            systemctl(uid, words.chain(patterns.iter().copied()))
+        };
+        let loaded = list("list-units --all").query(&subject)?;
+        let installed = list("list-unit-files")
+            .search(&subject)?
+            .unwrap_or_default();
 
-            for line in list.lines() {
-                // Skip templates such as `baker@.service`, which can't run themselves.
-                if let Some(name) = line.split_whitespace().next()
-                    && !name.contains("@.")
-                {
-                    units.push(Self {
-                        name: name.to_owned(),
-                        uid,
-                    });
-                }
-            }
-        }
-        units
+        Ok(loaded
+            .lines()
+            .chain(installed.lines())
+            .filter_map(|line| line.split_whitespace().next())
+            // Skip templates such as `baker@.service`, which can't run themselves.
+            .filter(|name| !name.contains("@."))
+            .map(|name| Self {
+                name: name.to_owned(),
+                uid,
+            })
+            .collect())
     }
 
     pub(crate) fn user(&self) -> Option<Uid> {
@@ -103,35 +111,48 @@ impl Unit {
     }
 
     /// Reads a comma-separated list of properties.
-    pub(super) fn show(&self, properties: &str) -> Properties {
-        Properties(self.systemctl(&format!("show -p {properties}")).query())
+    pub(super) fn show(&self, properties: &str) -> Inspection<Properties> {
+        self.systemctl(&format!("show -p {properties}"))
+            .query(&self.name)
+            .map(Properties)
     }
 
-    pub(super) fn property(&self, name: &str) -> String {
-        self.systemctl(&format!("show --value -p {name}")).query()
+    pub(super) fn property(&self, name: &str) -> Inspection<String> {
+        self.systemctl(&format!("show --value -p {name}"))
+            .query(&self.name)
     }
 
     /// Returns the units that these comma-separated dependency properties name.
-    pub(super) fn related(&self, properties: &str) -> BTreeSet<Self> {
-        self.property(properties)
+    pub(super) fn related(&self, properties: &str) -> Inspection<BTreeSet<Self>> {
+        Ok(self
+            .property(properties)?
             .split_whitespace()
             .map(|name| Self {
                 name: name.to_owned(),
                 uid: self.uid,
             })
-            .collect()
+            .collect())
     }
 
-    pub(crate) fn exists(&self) -> bool {
-        self.property("LoadState") == "loaded"
+    pub(crate) fn exists(&self) -> Inspection<bool> {
+        Ok(self.property("LoadState")? == "loaded")
     }
 
-    pub(crate) fn is_active(&self) -> bool {
-        matches!(&*self.property("ActiveState"), "active" | "reloading")
+    pub(crate) fn is_active(&self) -> Inspection<bool> {
+        Ok(matches!(
+            &*self.property("ActiveState")?,
+            "active" | "reloading"
+        ))
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.systemctl("is-enabled").query() == "enabled"
+    pub(crate) fn is_enabled(&self) -> Inspection<bool> {
+        // `is-enabled` has the current state, but also fails for a unit that is disabled or has no
+        // file. The cached property tells those cases from a failure of systemd.
+        let state = self
+            .systemctl("is-enabled")
+            .query(&self.name)
+            .or_else(|_| self.property("UnitFileState"))?;
+        Ok(state == "enabled")
     }
 
     pub(super) fn is_boot_target(&self) -> bool {
@@ -139,20 +160,19 @@ impl Unit {
     }
 
     /// Returns whether it is enabled, or pulled in by a unit that is.
-    pub(crate) fn starts_at_boot(&self) -> bool {
+    pub(super) fn starts_at_boot(&self) -> Inspection<bool> {
         let mut units = BTreeSet::from([self.clone()]);
         for _ in 0..DEPTH_MAX {
-            if units
-                .iter()
-                .any(|unit| unit.is_boot_target() || unit.is_enabled())
-            {
-                return true;
+            let mut starters = BTreeSet::new();
+            for unit in &units {
+                if unit.is_boot_target() || unit.is_enabled()? {
+                    return Ok(true);
+                }
+                starters.extend(unit.related("WantedBy,RequiredBy,BoundBy,UpheldBy,TriggeredBy")?);
             }
-            let starters =
-                |unit: &Self| unit.related("WantedBy,RequiredBy,BoundBy,UpheldBy,TriggeredBy");
-            units = units.iter().flat_map(starters).collect();
+            units = starters;
         }
-        false
+        Ok(false)
     }
 
     /// Returns the user who must log in before this unit can start, because their service manager
@@ -167,29 +187,33 @@ impl Unit {
 
     /// Searches the scripts that `ExecStart=` names for a regular expression, outside of comments,
     /// and says where it is. The line itself isn't quoted, because it may contain a password.
-    pub(super) fn locate_in_script(&self, pattern: &str) -> Option<String> {
+    pub(super) fn locate_in_script(&self, pattern: &str) -> Inspection<Option<String>> {
         // A user's unit can name any path, so search with that user's permissions, not root's.
         let reader = self.user().unwrap_or_else(Uid::effective);
         let pattern = format!("^[^#]*({pattern})");
-        let exec_start = self.property("ExecStart");
+        let exec_start = self.property("ExecStart")?;
         let paths = exec_start
             .split([' ', '='])
-            .filter(|word| word.starts_with('/'));
+            .filter(|word| word.starts_with('/') && may_exist(word));
 
-        BTreeSet::from_iter(paths).into_iter().find_map(|path| {
-            let found = ShellCommand::for_user(
-                reader,
-                ["grep", "-nIE", "-m1", "-D", "skip", &pattern, path],
-            )
-            .query();
-            let (number, _) = found.split_once(':')?;
-            Some(format!("line {number} of {path}"))
-        })
+        for path in BTreeSet::from_iter(paths) {
+            let grep = [
+                "grep", "-nIE", "-m1", "-D", "skip", "-d", "skip", &pattern, path,
+            ];
+            if let Some(found) = ShellCommand::for_user(reader, grep).search(&self.name)?
+                && let Some((number, _)) = found.split_once(':')
+            {
+                return Ok(Some(format!("line {number} of {path}")));
+            }
+        }
+        Ok(None)
     }
 
     /// Says where this unit's files make it depend on `other`.
     pub(super) fn locate_dependency(&self, other: &Self) -> String {
-        find_dependency(&self.systemctl("cat").query(), &other.name)
+        let files = self.systemctl("cat").query(&self.name).ok();
+        files
+            .and_then(|files| find_dependency(&files, &other.name))
             .unwrap_or_else(|| format!("the dependencies of {}", self.name))
     }
 }
@@ -204,6 +228,11 @@ impl Properties {
 
 pub(crate) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
+}
+
+/// Returns false only if a path is known not to exist.
+pub(super) fn may_exist(path: impl AsRef<Path>) -> bool {
+    path.as_ref().try_exists().unwrap_or(true)
 }
 
 fn systemctl<'a>(uid: Option<u32>, words: impl Iterator<Item = &'a str>) -> ShellCommand {

@@ -13,7 +13,7 @@ use tezos::user_input::trim;
 use tezos::{Level, PublicKey, PublicKeyHash};
 use zeroize::Zeroizing;
 
-use super::octez::Program;
+use super::octez::{Program, Settings, Survey, client_settings, is_owned_by_root_or, owner};
 use crate::migrate::octez_baker;
 
 /// The alias of the key with which a baker authenticates its requests.
@@ -72,15 +72,46 @@ impl Wallet {
     pub(crate) fn all(programs: &[Program]) -> BTreeSet<Self> {
         usual_locations()
             .into_iter()
-            .filter(|dir| dir.join("public_key_hashs").exists())
-            .chain(programs.iter().filter_map(|program| program.wallet.clone()))
-            .map(Self::new)
+            .map(|dir| Self::new(dir).follow_redirect(programs))
+            .filter(|wallet| wallet.dir.join("public_key_hashs").exists())
+            .chain(
+                programs
+                    .iter()
+                    .filter_map(|program| program.wallet.clone().map(Self::new)),
+            )
             .collect()
+    }
+
+    /// Returns the wallet that Octez uses when it's given this directory, unless one of `programs`
+    /// uses the directory itself.
+    pub(crate) fn follow_redirect(self, programs: &[Program]) -> Self {
+        let Ok(Some(target)) = self.redirect() else {
+            return self;
+        };
+        let is_used = programs
+            .iter()
+            .filter_map(|program| program.wallet.as_deref())
+            .any(|dir| real_path(dir) == real_path(&self.dir));
+
+        // A path that doesn't exist here is probably meant for a container. And one user must not
+        // be able to point us at another's wallet.
+        let is_trusted = owner(&target).is_some_and(|user| is_owned_by_root_or(user, &self.dir));
+        if is_used || !is_trusted {
+            return self;
+        }
+        Self::new(target)
+    }
+
+    /// Returns the other directory that its `config` file names as `base_dir`, if any. This happens
+    /// when a wallet is copied.
+    pub(crate) fn redirect(&self) -> Result<Option<PathBuf>, String> {
+        let target = self.client_settings()?.wallet;
+        Ok((real_path(&target) != real_path(&self.dir)).then_some(target))
     }
 
     /// Returns every wallet on this machine.
     pub(crate) fn discover() -> BTreeSet<Self> {
-        Self::all(&Program::all())
+        Self::all(&Survey::visible().programs)
     }
 
     /// Returns the backups that `quorate connect` has made of it.
@@ -123,10 +154,9 @@ impl Wallet {
             .ok()
     }
 
-    /// Returns the address of its octez-node.
-    pub(crate) fn endpoint(&self) -> Option<String> {
-        let config: Value = self.json("config")?;
-        config.get("endpoint")?.as_str().map(str::to_owned)
+    /// Returns the settings that octez-client has with this directory as `--base-dir`.
+    pub(crate) fn client_settings(&self) -> Result<Settings, String> {
+        client_settings(&self.dir)
     }
 
     /// Returns all aliases, or `None` if the wallet can't be read.
@@ -218,6 +248,11 @@ impl Wallet {
             .find(|alias| alias.name == name || aliases.len() == 1)
             .map(|alias| alias.key)
     }
+}
+
+/// Returns the form in which records store a wallet's path.
+pub(crate) fn real_path(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
 /// Returns the directories in which Octez, octez-manager and TezBake keep wallets by default.

@@ -4,6 +4,7 @@
 mod connect;
 mod host;
 mod other_bakers;
+mod settings;
 mod units;
 
 use serde_json::json;

@@ -6,14 +6,14 @@ use super::connect::{assert_contains_all, enroll};
 use super::host::BakerHost;
 use super::{WALLET, key, local_entry};
 
-const CONNECT: &str = "quorate connect 127.0.0.2 --yes";
+pub(super) const CONNECT: &str = "quorate connect 127.0.0.2 --yes";
 const CONNECTED: &str = "Connected: ";
 
 /// A copy of the mock baker that listens on port 9001, so that two can run at once.
 const SECOND_BAKER: &str = "/opt/second/octez-baker";
 
 /// Starts a packaged baker whose key is enrolled. Other wallets have the secret key too.
-async fn enrolled_baker() -> BakerHost {
+pub(super) async fn enrolled_baker() -> BakerHost {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
     for dir in [WALLET, "var/tezos/old", "var/tezos/.tezos-signer"] {
@@ -30,7 +30,7 @@ async fn enrolled_baker() -> BakerHost {
     host
 }
 
-async fn connected_baker() -> BakerHost {
+pub(super) async fn connected_baker() -> BakerHost {
     let host = enrolled_baker().await;
     host.paste(CONNECT);
     assert_eq!(host.attest(1), "501 quorate");
@@ -38,14 +38,14 @@ async fn connected_baker() -> BakerHost {
 }
 
 /// Installs and enables a unit without starting it.
-fn enable_unit(host: &BakerHost, name: &str, settings: &str) {
+pub(super) fn enable_unit(host: &BakerHost, name: &str, settings: &str) {
     host.paste(&format!(
         "printf '[Service]\nUser=tezos\n{settings}\n[Install]\nWantedBy=multi-user.target\n' \
          >/etc/systemd/system/{name}.service && systemctl enable {name}"
     ));
 }
 
-fn wait_for_port(host: &BakerHost, port: u16) {
+pub(super) fn wait_for_port(host: &BakerHost, port: u16) {
     host.paste(&format!(
         "timeout 60 sh -c 'until ss -ltn | grep -q 127.0.0.1:{port}; do sleep 0.2; done'"
     ));

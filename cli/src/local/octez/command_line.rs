@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use nix::unistd::{Uid, User};
 
-use crate::local::shell_command::{ShellCommand, account};
-use crate::local::systemd::{Properties, Unit};
+use crate::local::shell_command::{Inspection, ShellCommand, account};
+use crate::local::systemd::{Properties, Unit, may_exist};
 
 pub(super) type Environment = BTreeMap<String, String>;
 
@@ -20,10 +20,17 @@ pub(super) struct Invocation {
 }
 
 impl Invocation {
-    pub(super) fn from_unit(unit: &Unit) -> Option<Self> {
-        let properties = unit.show("ExecStart,User,Environment,EnvironmentFiles,WorkingDirectory");
-        let user = unit.user().or_else(|| configured_user(&properties))?;
-        let environment = unit_environment(unit, &properties, user)?;
+    /// Returns `None` if the unit has no command, or its user has no account.
+    pub(super) fn from_unit(unit: &Unit) -> Inspection<Option<Self>> {
+        let properties =
+            unit.show("ExecStart,User,Environment,EnvironmentFiles,WorkingDirectory")?;
+        let files = read_environment_files(unit, &properties)?;
+        Ok(Self::from_properties(unit, &properties, &files))
+    }
+
+    fn from_properties(unit: &Unit, properties: &Properties, files: &[String]) -> Option<Self> {
+        let user = unit.user().or_else(|| configured_user(properties))?;
+        let environment = unit_environment(properties, files, user)?;
 
         // systemd prints `{ path=... ; argv[]=COMMAND ; ignore_errors=... }`.
         let exec_start = properties.values("ExecStart").next()?;
@@ -34,7 +41,7 @@ impl Invocation {
             argv: split_words(&expand_variables(command, &environment)),
             environment,
             user,
-            working_dir: working_dir(&properties, user)?,
+            working_dir: working_dir(properties, user)?,
         })
     }
 }
@@ -110,15 +117,18 @@ fn working_dir(properties: &Properties, user: Uid) -> Option<PathBuf> {
     })
 }
 
-fn unit_environment(unit: &Unit, properties: &Properties, user: Uid) -> Option<Environment> {
+fn read_environment_files(unit: &Unit, properties: &Properties) -> Inspection<Vec<String>> {
     // A user unit can name any file, so read the files with that user's permissions.
     let reader = unit.user().unwrap_or_else(Uid::effective);
-    let files: Vec<String> = properties
+    properties
         .values("EnvironmentFiles")
         .filter_map(|value| value.rsplit_once(" ("))
-        .map(|(path, _flags)| ShellCommand::for_user(reader, ["cat", "--", path]).query())
-        .collect();
+        .filter(|(path, _flags)| may_exist(path))
+        .map(|(path, _flags)| ShellCommand::for_user(reader, ["cat", "--", path]).query(&unit.name))
+        .collect()
+}
 
+fn unit_environment(properties: &Properties, files: &[String], user: Uid) -> Option<Environment> {
     let home = format!("HOME={}", account(user)?.dir.display());
     let inline = properties
         .values("Environment")

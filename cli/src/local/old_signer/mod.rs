@@ -21,7 +21,7 @@ use tezos::PublicKeyHash;
 use self::probe::Probe;
 pub(crate) use self::probe::{NO_KEY, OldSigner};
 use super::machine::Machine;
-use super::octez::Program;
+use super::octez::{Program, Survey};
 use super::stopping::stop_command;
 use super::wallets::{SigningMethod, Wallet};
 use crate::ui::Progress;
@@ -57,8 +57,8 @@ pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be
     /// ruled out.
     pub(crate) conflicting_signers: Vec<String>,
-    /// Listeners that could be signers but don't report any of the keys, and signer programs that
-    /// have or may have a key but weren't seen serving it.
+    /// Listeners that could be signers but don't report any of the keys, signer programs that have
+    /// or may have a key but weren't seen serving it, and whatever couldn't be inspected.
     pub(crate) possible_signers: Vec<String>,
 }
 
@@ -241,7 +241,10 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
         return Scan::default();
     }
 
-    let mut scan = Scan::from_detected(&search(&Program::all(), named, keys, node).await, named);
+    let survey = Survey::visible();
+    let mut scan = Scan::from_detected(&search(&survey.programs, named, keys, node).await, named);
+    scan.possible_signers
+        .extend(survey.gaps.iter().map(ToString::to_string));
     let exposed = node.signers.iter().filter_map(diagnose_exposure);
     scan.conflicting_signers.splice(
         ..0,
@@ -315,7 +318,11 @@ fn addresses_of(signer: &Program) -> Vec<OldSigner> {
     let Some(pid) = signer.pid else {
         return Vec::new();
     };
-    match signer.address().and_then(|address| address.parse().ok()) {
+    match signer
+        .address
+        .as_ref()
+        .and_then(|address| address.parse().ok())
+    {
         Some(address) => vec![address],
         None => Listener::for_process(pid)
             .filter_map(|listener| listener.address.to_string().parse().ok())

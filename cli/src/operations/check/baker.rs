@@ -26,10 +26,11 @@ use super::remote_cluster::Strictness;
 use super::report::Report;
 use super::wallets::WalletCheck;
 use super::{
-    attribution, authorization, baker_process, cluster, load_balancer, needed_keys, remote_cluster,
+    attribution, authorization, baker_process, baker_settings, cluster, load_balancer, needed_keys,
+    remote_cluster,
 };
 use crate::Result;
-use crate::baker_host::client::{WalletClient, real_path};
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::{DEFAULT_ADDRESS, Frontend};
 use crate::baker_host::instances::BakerInstance;
@@ -38,6 +39,7 @@ use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes::{self, HostReports};
 use crate::local::machine::Machine;
 use crate::local::old_signer::DetectedSigner;
+use crate::local::wallets::real_path;
 use crate::ui::Progress;
 
 /// Checks the signer at a URL, which doesn't have to come from `quorate connect`. Without a URL,
@@ -96,7 +98,15 @@ pub(crate) async fn check_url(
     for client in clients.iter().filter(|client| client.may_bake(&clients)) {
         authorization::check(report, &url, client, known_keys).await;
         baker_process::check(report, client, known_keys, &signers);
+        baker_settings::check(report, client, &frontend);
     }
+
+    // These must not keep a start script from starting a baker that works.
+    report.make_advisory(&[
+        LocalCode::BakerNamesUnknownKey,
+        LocalCode::DefaultRemoteSigner,
+        LocalCode::NotInspected,
+    ]);
     report.note("Not checked: whether the cluster has signed for your baker.");
     Ok(())
 }
@@ -263,6 +273,7 @@ impl BakerCheck<'_> {
         authorization::check(report, &frontend.url, client, &requested).await;
         baker_process::check(report, client, &requested, self.signers);
         baker_process::check_starts_at_boot(report, client);
+        baker_settings::check(report, client, frontend);
         needed_keys::check(report, client, &requested);
         self.evidence.check(report, Some(client), &requested);
     }

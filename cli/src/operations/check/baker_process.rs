@@ -138,7 +138,7 @@ fn stopped(baker: &Program, other: OtherBaker, signers: &[DetectedSigner<'_>]) -
         return Some(finding.with_fix(advice));
     }
     // Restarting a general-purpose unit, such as `rc-local.service`, could do anything.
-    if !is_dedicated(&service.unit) {
+    if !matches!(is_dedicated(&service.unit), Ok(true)) {
         return Some(finding.with_fix(
             "If no other baker has replaced it, start it with the command in that unit's script.",
         ));

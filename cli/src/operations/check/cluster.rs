@@ -25,7 +25,7 @@ use super::signers;
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
-use crate::local::octez::Program;
+use crate::local::octez::Survey;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, Scan};
 use crate::ui::Progress;
 
@@ -246,7 +246,9 @@ impl Cluster<'_> {
         }
 
         // Only a packaged node also considers containers that hide both their wallet and ports.
-        let mut programs = Program::find(self.machine.is_service());
+        let Survey {
+            mut programs, gaps, ..
+        } = Survey::run(self.machine.is_service());
         programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
         let local_node = LocalNode::running(&self.config, &self.keys);
         // Unlike key activation, a check takes no old signer addresses from the operator.
@@ -262,9 +264,10 @@ impl Cluster<'_> {
             Some(danger) => Some(Finding::new(LocalCode::OldSigner, Severity::Stake, danger)),
             None => self.most_serious_signer(&detected_signers),
         };
-        report.record(
+        report.record_search(
             "no other signer with your keys was found on this host",
             finding.map(|finding| self.with_device_advice(finding)),
+            &gaps,
         );
     }
 

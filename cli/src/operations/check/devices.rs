@@ -16,7 +16,7 @@ use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::octez::Program;
+use crate::local::octez::{Program, Survey};
 use crate::local::wallets::{SigningMethod, Wallet};
 
 pub(crate) fn check(report: &mut Report, machine: &Machine) {
@@ -29,9 +29,13 @@ pub(crate) fn check(report: &mut Report, machine: &Machine) {
         "no other host can reach this node's upstream signer",
         signers.iter().filter_map(exposed),
     );
-    report.record(
+    let survey = Survey::visible();
+    report.record_search(
         "no baker on this host uses the upstream signer directly",
-        signers.iter().filter_map(used_directly),
+        signers
+            .iter()
+            .filter_map(|signer| used_directly(signer, &survey)),
+        &survey.gaps,
     );
 
     // The test needs a user other than the node's, and we run as root if the node is a service.
@@ -58,7 +62,15 @@ pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()>
         } else {
             "Stop that baker, and move the signer to a new address."
         };
-        used_directly(signer).map(|finding| finding.with_fix(fix))
+        let survey = Survey::visible();
+        let gap = survey
+            .gaps
+            .iter()
+            .map(Finding::not_inspected)
+            .find(Finding::fails_check);
+        used_directly(signer, &survey)
+            .map(|finding| finding.with_fix(fix))
+            .or(gap)
     };
 
     match exposed(signer).or(bypass) {
@@ -76,9 +88,10 @@ fn exposed(signer: &SignerAddress) -> Option<Finding> {
     Some(finding.with_fix(exposure.advice))
 }
 
-fn used_directly(signer: &SignerAddress) -> Option<Finding> {
-    let baker = Program::all()
-        .into_iter()
+fn used_directly(signer: &SignerAddress, survey: &Survey) -> Option<Finding> {
+    let baker = survey
+        .programs
+        .iter()
         .filter(|program| program.is_baker && !program.has_own_network())
         .filter(|baker| baker.pid.is_some() || baker.is_enabled)
         .find(|baker| uses_signer(baker, signer))?;
@@ -90,14 +103,18 @@ fn used_directly(signer: &SignerAddress) -> Option<Finding> {
     Some(
         Finding::new(LocalCode::DeviceBypassed, Severity::Stake, diagnosis).with_command(
             "You could be slashed for double signing. Remove that address from the baker's \
-             command line, then run this with a node's address",
+             settings, then run this with a node's address",
             "quorate connect ADDRESS",
         ),
     )
 }
 
 fn uses_signer(baker: &Program, signer: &SignerAddress) -> bool {
-    let mut urls = Vec::from_iter(baker.option(["--remote-signer", "-R"]));
+    let default_signer = baker
+        .settings
+        .iter()
+        .flat_map(|settings| &settings.remote_signer);
+    let mut urls = Vec::from_iter(default_signer.map(|signer| signer.url.clone()));
     let aliases = baker
         .wallet
         .clone()

@@ -4,9 +4,12 @@
 
 use std::fmt;
 
+use nix::unistd::Uid;
 use serde::Serialize;
 use serde_json::{Value, json};
 use status::{Code, Problem, Severity};
+
+use crate::local::shell_command::NotInspected;
 
 /// Identifies a problem that only the CLI can detect. The nodes' own problems have a [`Code`].
 ///
@@ -32,6 +35,9 @@ pub(crate) enum LocalCode {
     ChainUnavailable,
     ClusterAlert,
     DrillFailed,
+
+    // This host
+    NotInspected,
 
     // Other signers
     DeviceBypassed,
@@ -81,11 +87,13 @@ pub(crate) enum LocalCode {
     BakerElsewhere,
     BakerHidden,
     BakerLacksKey,
+    BakerNamesUnknownKey,
     BakerNeedsRestart,
     BakerNotFound,
     BakerOverdue,
     BakerStopped,
     BakerUnconfirmed,
+    DefaultRemoteSigner,
     DuplicateBaker,
     NoRecordState,
 }
@@ -93,7 +101,7 @@ pub(crate) enum LocalCode {
 #[derive(Clone)]
 pub(crate) struct Finding {
     /// If this is set, the problem's own code is [`Code::Other`].
-    local_code: Option<LocalCode>,
+    pub(super) local_code: Option<LocalCode>,
     pub(crate) problem: Problem,
     /// Whether the check passes despite the problem's severity.
     pub(super) is_advisory: bool,
@@ -111,6 +119,17 @@ impl Finding {
     /// Creates a finding for a condition that the nodes can report too, under the same code.
     pub(super) fn cluster(code: Code, severity: Severity, diagnosis: impl Into<String>) -> Self {
         Problem::new(code, severity, diagnosis).into()
+    }
+
+    pub(super) fn not_inspected(gap: &NotInspected) -> Self {
+        // Other users can never inspect everything, and their checks must still be able to pass.
+        let (severity, fix) = if Uid::effective().is_root() {
+            (Severity::Later, "Fix that, and run this command again.")
+        } else {
+            (Severity::Nothing, "Run this command as root.")
+        };
+        Self::new(LocalCode::NotInspected, severity, gap.to_string())
+            .with_fix(format!("The checks of this host are incomplete. {fix}"))
     }
 
     pub(crate) fn with_fix(mut self, fix: impl Into<String>) -> Self {

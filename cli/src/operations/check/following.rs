@@ -19,6 +19,7 @@ use crate::baker_host::services::{self, FOLLOWER_UNIT};
 use crate::baker_host::trust::{self, Refusal};
 use crate::baker_host::{addresses, nodes};
 use crate::local::machine::Machine;
+use crate::local::shell_command::Inspection;
 use crate::local::systemd::Unit;
 
 /// Returns the roster with the nodes that the load balancer should have. Those are the ones that a
@@ -100,9 +101,9 @@ pub(super) async fn check(
     let stopped = if services::uses_systemd(machine) {
         report.record(
             "the load balancer starts at boot",
-            disabled_haproxy(connection),
+            or_not_inspected(disabled_haproxy(connection)),
         );
-        stopped_follower_unit(report)
+        or_not_inspected(stopped_follower_unit(report))
     } else {
         stopped_follower_process(machine)
     };
@@ -141,35 +142,39 @@ fn stalled(report: &Report, refusal: &Refusal) -> Finding {
     }
 }
 
-fn disabled_haproxy(connection: &Connection) -> Option<Finding> {
-    if Unit::system(&connection.slot.unit_name()).is_enabled() {
-        return None;
+fn disabled_haproxy(connection: &Connection) -> Inspection<Option<Finding>> {
+    if Unit::system(&connection.slot.unit_name()).is_enabled()? {
+        return Ok(None);
     }
 
     let diagnosis = "The load balancer won't start after a reboot";
-    Some(
+    Ok(Some(
         Finding::new(LocalCode::BalancerDisabled, Severity::Later, diagnosis)
             .with_command("To enable it, run", "quorate connect"),
-    )
+    ))
 }
 
-fn stopped_follower_unit(report: &Report) -> Option<Finding> {
+fn stopped_follower_unit(report: &Report) -> Inspection<Option<Finding>> {
     let unit = Unit::system(FOLLOWER_UNIT);
-    if unit.is_active() && unit.is_enabled() {
-        return None;
+    if unit.is_active()? && unit.is_enabled()? {
+        return Ok(None);
     }
 
     // The operator has masked the unit, or hasn't run `connect` since version 0.7.0.
-    if !unit.exists() {
-        return Some(not_following(Severity::Nothing).with_command(
+    if !unit.exists()? {
+        return Ok(Some(not_following(Severity::Nothing).with_command(
             format!("To install {FOLLOWER_UNIT}, run"),
             "quorate connect",
-        ));
+        )));
     }
-    Some(
+    Ok(Some(
         not_following(report.unless_connecting(Severity::Later))
             .with_command("Run", unit.systemctl("enable --now").text()),
-    )
+    ))
+}
+
+fn or_not_inspected(result: Inspection<Option<Finding>>) -> Option<Finding> {
+    result.unwrap_or_else(|gap| Some(Finding::not_inspected(&gap)))
 }
 
 fn stopped_follower_process(machine: &Machine) -> Option<Finding> {

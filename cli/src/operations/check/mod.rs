@@ -6,6 +6,7 @@ mod attribution;
 mod authorization;
 pub(crate) mod baker;
 mod baker_process;
+mod baker_settings;
 mod cluster;
 mod connected;
 pub(crate) mod devices;

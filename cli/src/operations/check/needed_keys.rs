@@ -116,9 +116,6 @@ fn check_command_line(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use nix::unistd::Uid;
     use serde_json::json;
 
     use super::*;
@@ -138,15 +135,10 @@ mod tests {
     fn lacks_key(pid: Option<u32>, commands: [&str; 2]) -> bool {
         let dir = tempfile::tempdir().unwrap();
         let bakers = commands.map(|command| Program {
-            is_baker: true,
-            user: Uid::effective(),
             wallet: Some(dir.path().to_owned()),
-            service: None,
-            container: None,
             pid,
             is_enabled: true,
-            started_by: BTreeSet::new(),
-            argv: command.split(' ').map(str::to_owned).collect(),
+            ..Program::baker(command)
         });
         let mut client = WalletClient::open(&bakers, Wallet::new(dir.path().to_owned())).unwrap();
 

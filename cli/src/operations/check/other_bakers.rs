@@ -12,8 +12,6 @@ use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::inventory::HostInventory;
-use crate::local::octez::{starts_baker, unidentified_units};
-use crate::local::systemd::Unit;
 
 /// What we know about the baker that the operator means to use.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -74,24 +72,25 @@ pub(super) fn check_hidden(
     inventory: &HostInventory,
     intended: IntendedBaker,
 ) {
-    let mut units = unidentified_units(&inventory.programs);
-    if intended != IntendedBaker::Missing {
-        units.retain(Unit::starts_at_boot);
-    }
+    let units = inventory
+        .unidentified_units
+        .iter()
+        .filter(|unit| unit.starts_at_boot || intended == IntendedBaker::Missing);
 
     // A suggestive name alone doesn't fail the check, because the unit could just as well pay
     // rewards.
     let mut suspects = Vec::new();
     let mut unchecked = Vec::new();
     let mut severity = Severity::Nothing;
-    for unit in units {
-        if intended != IntendedBaker::Named && starts_baker(&unit) {
+    for unidentified in units {
+        let name = unidentified.unit.name.clone();
+        if intended != IntendedBaker::Named && unidentified.starts_baker {
             severity = Severity::Now;
-            suspects.push(unit.name);
+            suspects.push(name);
         } else if intended == IntendedBaker::Missing {
-            suspects.push(unit.name);
+            suspects.push(name);
         } else {
-            unchecked.push(unit.name);
+            unchecked.push(name);
         }
     }
 

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use status::phrasing::join_with_and;
 use status::{Headline, Outlook, Severity};
 
-use super::finding::Finding;
+use super::finding::{Finding, LocalCode};
 use crate::Result;
+use crate::local::shell_command::NotInspected;
 use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Screen, Style, Text};
 
@@ -66,6 +67,21 @@ impl Report {
         }
     }
 
+    /// Like `record`, for a claim that a search has found nothing. It can't pass if the search had
+    /// `gaps`.
+    pub(super) fn record_search(
+        &mut self,
+        claim: &'static str,
+        findings: impl IntoIterator<Item = Finding>,
+        gaps: &[NotInspected],
+    ) {
+        if gaps.is_empty() {
+            return self.record(claim, findings);
+        }
+        self.extend(findings);
+        self.extend(gaps.iter().map(Finding::not_inspected));
+    }
+
     /// Adds a finding, unless the same diagnosis is already listed.
     pub(crate) fn add(&mut self, finding: Finding) {
         let is_listed = self
@@ -80,6 +96,13 @@ impl Report {
     pub(crate) fn extend(&mut self, findings: impl IntoIterator<Item = Finding>) {
         for finding in findings {
             self.add(finding);
+        }
+    }
+
+    /// Lets the check pass despite the findings with these codes.
+    pub(super) fn make_advisory(&mut self, codes: &[LocalCode]) {
+        for finding in &mut self.findings {
+            finding.is_advisory |= finding.local_code.is_some_and(|code| codes.contains(&code));
         }
     }
 

@@ -62,9 +62,10 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
         )
         .await;
         if !enrolled.is_empty() {
-            report.record(
+            report.record_search(
                 "no other signer with your keys was found on this host",
                 detected_signers.iter().filter_map(signers::finding),
+                &self.inventory.gaps,
             );
         }
         detected_signers
@@ -127,9 +128,15 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
             .collect();
         if dirs.is_empty() {
             report.note("No Octez wallet was found on this host.");
+        } else {
+            report.note(format!("Wallets checked: {}.", join_with_and(&dirs)));
+        }
+
+        let gaps = &self.inventory.gaps;
+        report.extend(gaps.iter().map(Finding::not_inspected));
+        if dirs.is_empty() || !gaps.is_empty() || self.inventory.has_unidentified_baker() {
             report.extend(findings);
         } else {
-            report.note(format!("Wallets checked: {}.", join_with_and(dirs)));
             report.record("none of the checked wallets bypasses Quorate", findings);
         }
     }

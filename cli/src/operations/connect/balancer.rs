@@ -300,7 +300,8 @@ fn free_address(inventory: &HostInventory, requested: Option<SocketAddr>) -> Res
         active_signers(&inventory.programs, &excluded).filter(|signer| signer.pid.is_none());
     let reserved = Vec::from_iter(stopped.map(|signer| {
         signer
-            .address()
+            .address
+            .clone()
             .unwrap_or_else(|| DEFAULT_ADDRESS.to_string())
     }));
     for port in (DEFAULT_ADDRESS.port()..).take(DEFAULT_PORT_COUNT) {

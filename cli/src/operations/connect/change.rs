@@ -166,6 +166,25 @@ impl<'a> Change<'a> {
             return Some(format!("{}.", capitalize(reason)));
         }
 
+        for baker in client.running_bakers() {
+            let is_imported = |name: &String| {
+                self.imports
+                    .iter()
+                    .any(|import| *name == import.name || *name == import.key.to_string())
+            };
+            if let Some(name) = client
+                .unknown_keys_named_by(baker)
+                .iter()
+                .find(|name| !is_imported(name))
+            {
+                return Some(format!(
+                    "The baker in {} would not start again, because its wallet lacks {name:?}. \
+                     Remove that key from its command line.",
+                    baker.name()
+                ));
+            }
+        }
+
         client
             .running_bakers()
             .find_map(|baker| match baker.service {

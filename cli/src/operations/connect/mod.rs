@@ -37,7 +37,7 @@ use super::check::load_balancer::{self, ManagedBy};
 use super::check::ports::{Reachability, firewall_rule};
 use super::check::report::{PassedChecks, Report};
 use crate::Result;
-use crate::baker_host::client::{WalletClient, real_path};
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::inventory::HostInventory;
@@ -47,7 +47,7 @@ use crate::baker_host::{addresses, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
 use crate::local::shell_command::ShellCommand;
-use crate::local::wallets::SigningMethod;
+use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, SigningMethod, real_path};
 use crate::ui::{Progress, Prompt, Screen, Style, Text, output};
 
 /// What to connect. Anything that is left out is discovered on this host.
@@ -64,7 +64,7 @@ struct Wallets<'a> {
     clients: Vec<WalletClient<'a>>,
     /// Whether nothing shows that a baker uses any of them.
     is_guess: bool,
-    /// Whether this host has bakers that we won't connect.
+    /// Whether this host has, or may have, bakers that we won't connect.
     has_other_bakers: bool,
 }
 
@@ -254,13 +254,38 @@ impl Connect {
         let has_known_wallet = clients
             .iter()
             .any(|client| client.has_baker() || client.is_recorded_in(connection));
-        let has_other_bakers =
-            has_other_networks || leaves_baker_behind(inventory, connection, &clients);
+        let has_other_bakers = has_other_networks
+            || self.may_miss_baker(inventory, &clients)
+            || leaves_baker_behind(inventory, connection, &clients);
         Ok(Wallets {
             clients,
             is_guess: self.base_dir.is_none() && !has_known_wallet,
             has_other_bakers,
         })
+    }
+
+    /// Returns whether a baker could be using a wallet that we haven't seen.
+    fn may_miss_baker(&self, inventory: &HostInventory, selected: &[WalletClient<'_>]) -> bool {
+        if !inventory.gaps.is_empty() {
+            return true;
+        }
+
+        // A wallet that the operator names, and that no known baker uses, must be the hidden one's.
+        let is_named = self.base_dir.is_some();
+        let names_hidden_baker = is_named && !selected.iter().any(WalletClient::has_baker);
+        if inventory.has_unidentified_baker() && !names_hidden_baker {
+            return true;
+        }
+
+        // A baker that runs with an empty wallet must be getting its keys from somewhere else.
+        let is_implausible = |client: &WalletClient<'_>| {
+            client.running_bakers().next().is_some()
+                && client
+                    .aliases
+                    .iter()
+                    .all(|alias| alias.name == AUTHORIZED_KEY_ALIAS)
+        };
+        !is_named && selected.iter().any(is_implausible)
     }
 
     /// Checks the result, and says what to do next.
@@ -273,12 +298,15 @@ impl Connect {
     ) -> Result<()> {
         // Bakers and signers may have been started or stopped since the first inventory.
         let inventory = collect_inventory(machine);
+        let named_wallet = self
+            .named_wallet(&inventory)?
+            .map(|client| client.wallet.dir);
         baker::check(
             &mut report,
             machine,
             &inventory,
             connection,
-            self.base_dir.as_deref(),
+            named_wallet.as_deref(),
         )
         .await;
 

@@ -248,6 +248,8 @@ mod tests {
             is_baker: false,
             user: Uid::effective(),
             wallet: Some(dir.path().to_owned()),
+            settings: Err(String::new()),
+            address: None,
             service: None,
             container: None,
             pid: None,

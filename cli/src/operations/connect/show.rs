@@ -2,14 +2,16 @@
 
 use std::slice;
 
+use crate::baker_host::inventory::HostInventory;
 use crate::local::machine::Machine;
-use crate::local::octez::{Program, unidentified_units};
+use crate::local::octez::Program;
 use crate::local::old_signer::active_signers;
 use crate::local::shell_command::account;
 use crate::local::stopping::stop_command;
 use crate::ui::{Style, Text, output};
 
-pub(crate) fn run(machine: &Machine, programs: &[Program]) {
+pub(crate) fn run(machine: &Machine, inventory: &HostInventory) {
+    let programs = &inventory.programs;
     let mut listed = Vec::from_iter(
         programs
             .iter()
@@ -27,13 +29,17 @@ pub(crate) fn run(machine: &Machine, programs: &[Program]) {
         output::print(&describe(program));
     }
 
-    if !programs.iter().any(|program| program.is_baker) {
-        for unit in unidentified_units(programs) {
+    let has_baker = programs.iter().any(|program| program.is_baker);
+    for unidentified in &inventory.unidentified_units {
+        if !has_baker || unidentified.is_enabled_baker() {
             output::paragraph(&format!(
                 "{} is stopped, and its command line doesn't show whether it starts a baker.",
-                unit.name
+                unidentified.unit.name
             ));
         }
+    }
+    for gap in &inventory.gaps {
+        output::warning(&gap.to_string());
     }
 }
 

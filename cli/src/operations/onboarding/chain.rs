@@ -6,7 +6,7 @@ use tezos::ChainId;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::octez::Program;
+use crate::local::octez::{Survey, default_endpoint};
 use crate::local::wallets::Wallet;
 use crate::operations::with_progress;
 use crate::ui::{Progress, output, prompt};
@@ -44,17 +44,24 @@ pub(crate) async fn find_octez_node(given: Option<&str>) -> Result<Option<OctezN
 }
 
 fn candidates() -> Vec<String> {
-    let programs = Program::all();
+    let programs = Survey::visible().programs;
 
     // An address from another network namespace could mean something else in ours.
-    let baker_endpoints = programs
+    let of_bakers = programs
         .iter()
         .filter(|program| program.is_baker && !program.has_own_network())
-        .filter_map(|baker| baker.option(["--endpoint", "-E"]));
+        .flat_map(|baker| baker.settings.clone());
+    let of_wallets = Wallet::all(&programs)
+        .into_iter()
+        .flat_map(|wallet| wallet.client_settings());
 
     let mut addresses = vec!["127.0.0.1".to_owned()];
-    addresses.extend(baker_endpoints);
-    addresses.extend(Wallet::all(&programs).iter().filter_map(Wallet::endpoint));
+    addresses.extend(
+        of_bakers
+            .chain(of_wallets)
+            .map(|settings| settings.endpoint),
+    );
+    addresses.retain(|address| *address != default_endpoint());
     addresses
 }
 

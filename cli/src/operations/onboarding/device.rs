@@ -21,7 +21,7 @@ use toml_edit::{Array, Table};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::network::address_towards;
-use crate::local::octez::Program;
+use crate::local::octez::Survey;
 use crate::local::process::Process;
 use crate::local::{node_toml, runtime, user};
 use crate::operations::check::devices::check_new;
@@ -173,9 +173,10 @@ fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
         port == SignerAddress::RECOMMENDED_PORT
             || SignerAddress::COMMON_SIGNER_PORTS.contains(&port)
     });
-    let from_arguments = Program::all()
+    let from_arguments = Survey::visible()
+        .programs
         .into_iter()
-        .filter_map(|program| program.address()?.parse().ok());
+        .filter_map(|program| program.address?.parse().ok());
 
     by_name
         .chain(by_port)

@@ -21,7 +21,7 @@ use super::baker::Baker;
 use super::secrets::KeySources;
 use crate::activation::{EntryPoint, Hazard, Preflight};
 use crate::local::machine::Machine;
-use crate::local::octez::Program;
+use crate::local::octez::Survey;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::stopping::stop_instruction;
 use crate::operations::key::observation_period::first_level;
@@ -296,7 +296,7 @@ impl<'a> PendingEnrollment<'a> {
     async fn stop_commands(&self) -> Result<String> {
         let _progress = Progress::start("Looking for other signers");
         let keys = self.hashes();
-        let programs = Program::all();
+        let programs = Survey::visible().programs;
         let node = LocalNode::running(
             &self.machine.config()?,
             &self.machine.admin_client()?.keys().await?,

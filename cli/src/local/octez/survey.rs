@@ -1,0 +1,180 @@
+//! Searches this machine's processes and systemd units for bakers and signers.
+//!
+//! **Invariant:** whatever can't be inspected is listed in [`Survey::gaps`], so that finding nothing
+//! is never confused with being unable to look.
+
+use std::collections::BTreeSet;
+
+use super::program::Program;
+use super::units::{self, BAKER_PATTERN, SIGNER_PATTERN, UNIT_PATTERNS};
+use crate::local::process::Process;
+use crate::local::shell_command::{Inspection, NotInspected};
+use crate::local::systemd::Unit;
+use crate::ui::Progress;
+
+/// The result of a search for bakers and signers.
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// The running programs, and the stopped ones that a unit can start.
+    pub(crate) programs: Vec<Program>,
+    pub(crate) unidentified_units: Vec<UnidentifiedUnit>,
+    pub(crate) gaps: Vec<NotInspected>,
+}
+
+/// A stopped unit that might start a baker in a way that we can't read, such as through a script.
+pub(crate) struct UnidentifiedUnit {
+    pub(crate) unit: Unit,
+    pub(crate) starts_at_boot: bool,
+    /// Whether its command line or script visibly runs a baker.
+    pub(crate) starts_baker: bool,
+}
+
+impl Survey {
+    /// Like `run`, but leaves out the programs whose container hides their wallet and ports.
+    pub(crate) fn visible() -> Self {
+        let include_opaque = false;
+        Self::run(include_opaque)
+    }
+
+    /// Programs whose container hides both their wallet and their ports are included only with
+    /// `include_opaque`.
+    pub(crate) fn run(include_opaque: bool) -> Self {
+        let _progress = Progress::start("Looking for bakers and signers on this machine");
+        let mut survey = Self::default();
+        for process in Process::all() {
+            let result = survey.add_process(process);
+            survey.gaps.extend(result.err());
+        }
+        survey
+            .programs
+            .retain(|program| include_opaque || !program.is_opaque());
+
+        for listing in Unit::matching(&UNIT_PATTERNS) {
+            survey.gaps.extend(listing.as_ref().err().cloned());
+            for unit in listing.into_iter().flatten() {
+                let result = survey.add_unit(unit);
+                survey.gaps.extend(result.err());
+            }
+        }
+
+        survey
+            .gaps
+            .extend(record_dependencies(&mut survey.programs).err());
+        survey
+            .gaps
+            .extend(survey.programs.iter().filter_map(unknown_settings));
+        survey
+    }
+
+    fn add_process(&mut self, process: Process) -> Inspection<()> {
+        let Some(mut program) = Program::from_process(process)? else {
+            return Ok(());
+        };
+
+        // The program is running, whether or not we can find its unit.
+        let result = find_unit(&mut program, process);
+        self.programs.push(program);
+        result
+    }
+
+    fn add_unit(&mut self, unit: Unit) -> Inspection<()> {
+        if self
+            .programs
+            .iter()
+            .any(|program| program.belongs_to(&unit))
+        {
+            return Ok(());
+        }
+        if let Some(program) = Program::from_unit(&unit)? {
+            return self.add_stopped(program, unit);
+        }
+        if !unit.exists()? || unit.is_active()? {
+            return Ok(());
+        }
+
+        let starts_at_boot = unit.starts_at_boot()?;
+        let starts_baker = units::starts_baker(&unit)?;
+        if starts_at_boot && !starts_baker && units::starts_signer(&unit)? {
+            return self.add_stopped(Program::signer_behind_script(&unit)?, unit);
+        }
+
+        if units::could_be_baker(&unit) {
+            self.unidentified_units.push(UnidentifiedUnit {
+                unit,
+                starts_at_boot,
+                starts_baker,
+            });
+        }
+        Ok(())
+    }
+
+    /// Adds a program that `unit` would start.
+    pub(crate) fn add_stopped(&mut self, mut program: Program, unit: Unit) -> Inspection<()> {
+        program.set_unit(unit)?;
+        self.unidentified_units
+            .retain(|other| !program.belongs_to(&other.unit));
+        self.programs.push(program);
+        Ok(())
+    }
+}
+
+impl UnidentifiedUnit {
+    /// Returns whether it will probably start a baker at the next boot.
+    pub(crate) fn is_enabled_baker(&self) -> bool {
+        self.starts_at_boot && (self.starts_baker || self.unit.name.contains("bake"))
+    }
+}
+
+/// Records the unit that runs a program, if there is one.
+fn find_unit(program: &mut Program, process: Process) -> Inspection<()> {
+    let group = process.service_group().unwrap_or_default();
+    let Some(unit) = Unit::from_control_group(&group) else {
+        return Ok(());
+    };
+
+    // A container can have its own systemd, with the same unit names as ours.
+    if program.container.is_some() && unit.property("ControlGroup")? != group {
+        return Ok(());
+    }
+
+    // A process from a terminal or a cron job can be in the unit of sshd or cron, which must keep
+    // running.
+    let pattern = if program.is_baker {
+        BAKER_PATTERN
+    } else {
+        SIGNER_PATTERN
+    };
+    if !units::is_dedicated(&unit)? && unit.locate_in_script(pattern)?.is_none() {
+        return Ok(());
+    }
+    program.set_unit(unit)
+}
+
+/// Fills in [`Program::started_by`]. We read the dependencies from the baker's side, because
+/// systemd forgets the reverse direction while a unit is disabled and stopped.
+fn record_dependencies(programs: &mut [Program]) -> Inspection<()> {
+    let baker_units: BTreeSet<Unit> = programs
+        .iter()
+        .filter(|program| program.is_baker)
+        .filter_map(|baker| baker.service.clone())
+        .flat_map(|service| [service.unit, service.control_unit])
+        .collect();
+
+    for baker_unit in baker_units {
+        for dependency in baker_unit.related("Requires,BindsTo,Wants,Upholds")? {
+            for program in programs.iter_mut() {
+                if !program.is_baker && program.belongs_to(&dependency) {
+                    program.started_by.insert(baker_unit.clone());
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Signers and containers often have no wallet that we can read, so they have their own reports.
+fn unknown_settings(program: &Program) -> Option<NotInspected> {
+    let reason = program.settings.as_ref().err()?;
+    let is_relevant = program.is_baker && program.is_in_use() && program.container.is_none();
+    is_relevant.then(|| NotInspected::new(format!("the baker {}", program.name()), reason))
+}
