@@ -134,7 +134,7 @@ mod tests {
         let encoded = codec::encode(&records().stops).unwrap();
         assert_eq!(
             hex::encode(encoded),
-            "01d1a2ff6701150002298c03ed7d454a101eb7022bc95f7e5f41ac780102010401010001047a06a77064000101"
+            "019744d8f201150002298c03ed7d454a101eb7022bc95f7e5f41ac780102010401010001047a06a77064000101"
         );
     }
 
