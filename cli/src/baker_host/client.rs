@@ -325,7 +325,7 @@ impl<'a> WalletClient<'a> {
         names.retain(|name| match self.find_key(name) {
             Some(key) => !self.can_sign_with(key) && settings.remote_signer.is_none(),
             // Octez can also read an address from a file.
-            None => !name.starts_with("file:") && !name.contains('/'),
+            None => !self.wallet.lists(name) && !name.starts_with("file:") && !name.contains('/'),
         });
         names
     }

@@ -52,11 +52,17 @@ impl HostInventory {
         }
     }
 
-    /// Returns whether a unit will start a baker whose wallet we can't determine.
-    pub(crate) fn has_unidentified_baker(&self) -> bool {
+    /// Counts the units that will start a baker whose wallet we can't determine.
+    pub(crate) fn unidentified_baker_count(&self) -> usize {
         self.unidentified_units
             .iter()
-            .any(UnidentifiedUnit::is_enabled_baker)
+            .filter(|unit| unit.is_enabled_baker)
+            .count()
+    }
+
+    /// Returns whether there may be a baker whose wallet we haven't seen.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        !self.gaps.is_empty() || self.unidentified_baker_count() > 0
     }
 
     /// Returns the running or enabled bakers that we can't match with a readable wallet.

@@ -187,6 +187,14 @@ impl Wallet {
         Some(aliases)
     }
 
+    /// Returns whether it has this alias or address, even on a curve that we don't support.
+    pub(crate) fn lists(&self, name: &str) -> bool {
+        let entries: Vec<Named<String>> = self.json("public_key_hashs").unwrap_or_default();
+        entries
+            .iter()
+            .any(|entry| entry.name == name || entry.value == name)
+    }
+
     /// Returns an alias's public key. Older versions of Octez store only an `unencrypted:` URI
     /// instead of an object.
     pub(crate) fn public_key(&self, name: &str) -> Option<PublicKey> {

@@ -16,7 +16,7 @@ async fn baker_with_config_file() -> BakerHost {
         "octez-signer",
         "ExecStart=octez-signer launch http signer",
     );
-    host.paste("systemctl disable --now $BAKER && rm $WALLET/* && systemctl start octez-signer");
+    host.paste("systemctl disable --now $BAKER && mv $WALLET/* /var/tezos/old && systemctl start octez-signer");
     wait_for_port(&host, 6732);
 
     host.paste(&format!(
@@ -51,6 +51,17 @@ async fn the_signer_is_disabled_only_once_every_bakers_wallet_is_known() {
     host.assert_fails(CONNECT, "may be in tezos.service");
     assert_eq!(host.attest(1), "503 quorate");
     host.paste("systemctl is-active octez-signer && ! test -e $WALLET/secret_keys");
+
+    // The same goes for one that is still waiting to start, or whose launcher selects its wallet.
+    host.paste("sed -i '1i sleep infinity' /opt/start && systemctl start tezos");
+    host.assert_fails(CONNECT, "may still depend on it");
+    host.paste("systemctl stop tezos");
+    enable_unit(
+        &host,
+        "tezos",
+        "ExecStart=env TEZOS_CLIENT_DIR=/srv/next octez-baker run remotely",
+    );
+    host.assert_fails(CONNECT, "may be in tezos.service");
 
     host.paste(&format!("systemctl disable tezos && {CONNECT}"));
     host.assert_fails("systemctl is-enabled octez-signer", "disabled");

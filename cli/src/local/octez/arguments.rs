@@ -3,7 +3,7 @@
 //! Position matters, because short options are reused. For example, `-P` is the node's port before
 //! the command and a PID file after it, and a shell in front of the program has its own `-c`.
 
-use super::command_line::file_name;
+use super::command_line::{file_name, sets_wallet_variable};
 
 /// The options of a baker's command that take no value.
 const BAKER_SWITCHES: [&str; 6] = [
@@ -16,6 +16,8 @@ const BAKER_SWITCHES: [&str; 6] = [
 ];
 
 pub(super) struct Arguments<'a> {
+    /// All words before the command, including any launcher such as `sudo`.
+    prefix: Vec<&'a str>,
     /// The words between the program and the command, or all of them if there is no command.
     global: Vec<&'a str>,
     command: Option<Command<'a>>,
@@ -36,8 +38,10 @@ impl<'a> Arguments<'a> {
         for start in 0..words.len() {
             let (before, from_start) = words.split_at(start);
             if let Some((command, rest)) = Command::strip(from_start) {
+                let (_launcher, global) = before.split_at(launcher_len(before));
                 return Self {
-                    global: after_program(before).to_vec(),
+                    prefix: before.to_vec(),
+                    global: global.to_vec(),
                     command: Some(command),
                     rest: rest.to_vec(),
                 };
@@ -45,6 +49,7 @@ impl<'a> Arguments<'a> {
         }
 
         Self {
+            prefix: Vec::new(),
             global: words,
             command: None,
             rest: Vec::new(),
@@ -63,6 +68,27 @@ impl<'a> Arguments<'a> {
     /// Returns the value of an option after the command.
     pub(super) fn command_option(&self, names: [&str; 2]) -> Option<&'a str> {
         find_option(&self.rest, names)
+    }
+
+    /// Returns whether the launcher changes the user, variables or directory that select the wallet.
+    pub(super) fn launcher_selects_wallet(&self) -> bool {
+        let has_word = |names: &[&str]| {
+            self.prefix
+                .iter()
+                .any(|word| names.contains(&file_name(word)))
+        };
+        let changes_environment = has_word(&["su", "sudo", "runuser", "source", "."])
+            || self.prefix.iter().any(|word| sets_wallet_variable(word));
+
+        let path = self
+            .global_option(["--config-file", "-c"])
+            .or_else(|| self.global_option(["--base-dir", "-d"]));
+        match path {
+            // We may have expanded `$HOME` for the unit's user instead of the launcher's.
+            Some(path) if path.starts_with("/root/") => changes_environment,
+            Some(path) => !path.starts_with('/') && (changes_environment || has_word(&["cd"])),
+            None => changes_environment,
+        }
     }
 
     /// Returns the protocol in `launch PROTOCOL signer`.
@@ -113,20 +139,21 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Skips the program, along with whatever launches it in a unit's command line. Nothing is skipped
-/// if the program has been renamed.
-fn after_program<'w, 'a>(words: &'w [&'a str]) -> &'w [&'a str] {
-    let mut remaining = words;
+/// Counts the words that can't be the program's own options.
+fn launcher_len(words: &[&str]) -> usize {
     // A wallet is often named after its program, so the search must end before that option.
-    while let [word, rest @ ..] = remaining
-        && !["--base-dir", "-d"].contains(word)
-    {
-        if is_program(word) {
-            return rest;
-        }
-        remaining = rest;
+    let program = words
+        .iter()
+        .take_while(|word| !["--base-dir", "-d"].contains(word))
+        .position(|word| is_program(word));
+
+    match (program, words) {
+        // An interpreter can run under any name, but its inline script is no path.
+        (_, [_, "-c", script, ..]) if script.contains(' ') && !script.starts_with('/') => 3,
+        (Some(index), _) => index.saturating_add(1),
+        (None, [shell, "-c", ..]) if ["sh", "bash", "dash"].contains(&file_name(shell)) => 2,
+        (None, _) => 0,
     }
-    words
 }
 
 /// TezBake drops the `octez-` prefix. A plain `baker` is a user, though, as in `su baker -c`.

@@ -84,6 +84,10 @@ pub(in crate::local) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
+pub(super) fn sets_wallet_variable(word: &str) -> bool {
+    word.starts_with("HOME=") || word.starts_with("TEZOS_CLIENT_DIR=")
+}
+
 /// Parses `NAME=VALUE` assignments, which may be quoted. Later ones take precedence.
 pub(super) fn parse_environment<'a>(assignments: impl Iterator<Item = &'a str>) -> Environment {
     assignments
@@ -176,7 +180,9 @@ fn split_words(command: &str) -> Vec<String> {
 
         // The program can appear in an assignment, as in `CMD=/usr/bin/octez-baker`.
         match word.split_once("=/") {
-            Some((_, path)) if !word.starts_with('-') => words.push(format!("/{path}")),
+            Some((_, path)) if !word.starts_with('-') && !sets_wallet_variable(&word) => {
+                words.push(format!("/{path}"))
+            }
             Some(_) | None => words.push(word),
         }
     }

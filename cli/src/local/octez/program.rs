@@ -363,7 +363,7 @@ impl Program {
     }
 }
 
-/// Returns the settings of `octez-client --base-dir DIR`, when we run it.
+/// Returns the settings that octez-client has when we run it with `dir` as its `--base-dir`.
 pub(in crate::local) fn client_settings(dir: &Path) -> Result<Settings, String> {
     let invocation = Invocation {
         argv: vec!["--base-dir".to_owned(), dir.display().to_string()],

@@ -94,7 +94,7 @@ pub(super) fn resolve(
         Kind::OtherSigner => return Err("it is not an Octez program".to_owned()),
     };
     // Octez wouldn't start like this, so the file has changed or we have the wrong one.
-    if named_file.is_some() && config.base_dir.is_none() {
+    if kind == Kind::Baker && named_file.is_some() && config.base_dir.is_none() {
         return Err(format!(
             "{} is missing or has no `base_dir`",
             file.display()

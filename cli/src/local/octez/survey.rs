@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::arguments::Arguments;
 use super::program::Program;
 use super::units::{self, BAKER_PATTERN, SIGNER_PATTERN, UNIT_PATTERNS};
 use crate::local::process::Process;
@@ -21,12 +22,15 @@ pub(crate) struct Survey {
     pub(crate) gaps: Vec<NotInspected>,
 }
 
-/// A stopped unit that might start a baker in a way that we can't read, such as through a script.
+/// A unit that runs no baker now, but might start one in a way that we can't read, such as through
+/// a script.
 pub(crate) struct UnidentifiedUnit {
     pub(crate) unit: Unit,
     pub(crate) starts_at_boot: bool,
     /// Whether its command line or script visibly runs a baker.
     pub(crate) starts_baker: bool,
+    /// Whether it will probably start a baker at the next boot.
+    pub(crate) is_enabled_baker: bool,
 }
 
 impl Survey {
@@ -85,27 +89,58 @@ impl Survey {
         {
             return Ok(());
         }
-        if let Some(program) = Program::from_unit(&unit)? {
-            return self.add_stopped(program, unit);
+        let Some(mut program) = Program::from_unit(&unit)? else {
+            return self.add_unidentified(unit);
+        };
+
+        if Arguments::new(&program.argv).launcher_selects_wallet() {
+            if program.is_baker {
+                return self.add_unidentified(unit);
+            }
+            program.wallet = None;
         }
-        if !unit.exists()? || unit.is_active()? {
+        self.add_stopped(program, unit)
+    }
+
+    fn add_unidentified(&mut self, unit: Unit) -> Inspection<()> {
+        if !unit.exists()? {
+            return Ok(());
+        }
+
+        let starts_baker = units::starts_baker(&unit)?;
+        if unit.is_active()? && !(starts_baker && self.may_be_waiting_to_bake(&unit)?) {
             return Ok(());
         }
 
         let starts_at_boot = unit.starts_at_boot()?;
-        let starts_baker = units::starts_baker(&unit)?;
         if starts_at_boot && !starts_baker && units::starts_signer(&unit)? {
             return self.add_stopped(Program::signer_behind_script(&unit)?, unit);
         }
-
-        if units::could_be_baker(&unit) {
-            self.unidentified_units.push(UnidentifiedUnit {
-                unit,
-                starts_at_boot,
-                starts_baker,
-            });
+        if !starts_baker && !units::could_be_baker(&unit) {
+            return Ok(());
         }
+
+        // A job such as `baker-payouts` starts at boot through its timer, but isn't enabled itself.
+        let is_named_baker = unit.name.contains("bake") && unit.is_enabled()?;
+        self.unidentified_units.push(UnidentifiedUnit {
+            unit,
+            starts_at_boot,
+            starts_baker,
+            is_enabled_baker: (starts_at_boot && starts_baker) || is_named_baker,
+        });
         Ok(())
+    }
+
+    /// Judges an active unit whose script has a baker's command, but which runs no baker. It may be
+    /// waiting for its octez-node, unless it merely shares its script with the baker, or watches it.
+    fn may_be_waiting_to_bake(&self, unit: &Unit) -> Inspection<bool> {
+        // If a baker is running outside of any unit, as in a container, this one has probably
+        // started it.
+        let has_detached_baker = self
+            .programs
+            .iter()
+            .any(|program| program.is_baker && program.service.is_none());
+        Ok(!has_detached_baker && units::could_be_baker(unit) && !units::watches_baker(unit)?)
     }
 
     /// Adds a program that `unit` would start.
@@ -115,13 +150,6 @@ impl Survey {
             .retain(|other| !program.belongs_to(&other.unit));
         self.programs.push(program);
         Ok(())
-    }
-}
-
-impl UnidentifiedUnit {
-    /// Returns whether it will probably start a baker at the next boot.
-    pub(crate) fn is_enabled_baker(&self) -> bool {
-        self.starts_at_boot && (self.starts_baker || self.unit.name.contains("bake"))
     }
 }
 

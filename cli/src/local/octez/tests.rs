@@ -4,6 +4,7 @@ use std::path::Path;
 
 use nix::unistd::Uid;
 
+use super::arguments::Arguments;
 use super::command_line::{Invocation, Kind, parse_environment};
 use super::settings::{Settings, resolve, signer_address};
 
@@ -67,6 +68,7 @@ fn the_configuration_file_has_the_last_word_on_the_wallet() {
         ),
         ("/bin/sh -c /usr/bin/octez-baker -c baker.json", "/srv/keys"),
         ("su baker -c octez-baker -d /var/baker", "/var/baker"),
+        ("/bin/sh -c /opt/renamed -d /own", "/own"),
         ("/opt/renamed -d /var/baker", "/var/baker"),
         ("/opt/renamed -c /srv/baker.json", "/srv/keys"),
     ] {
@@ -172,6 +174,27 @@ fn a_signer_has_its_own_defaults_and_no_configuration_file() {
         assert_eq!(
             signer_address(&invocation(line), Some(wallet)).unwrap(),
             address
+        );
+    }
+}
+
+#[test]
+fn a_launcher_can_hide_the_wallet_unless_its_path_is_absolute() {
+    for (start, is_hidden) in [
+        ("env TEZOS_CLIENT_DIR=/own octez-baker", true),
+        ("su baker -c octez-baker", true),
+        ("su baker -c octez-baker -d /root/.tezos-client", true),
+        ("sudo -u tezos renamed", true),
+        ("sh -c cd /var && octez-baker -d own", true),
+        ("sh -c cd /opt && ./octez-baker", false),
+        ("env octez-baker -d own", false),
+        ("sudo -u baker octez-baker -c /etc/baker.json", false),
+    ] {
+        let argv = invocation(&format!("{start} run remotely")).argv;
+        assert_eq!(
+            Arguments::new(&argv).launcher_selects_wallet(),
+            is_hidden,
+            "{start}"
         );
     }
 }

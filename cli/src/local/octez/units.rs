@@ -36,6 +36,13 @@ pub(in crate::local) fn starts_baker(unit: &Unit) -> Inspection<bool> {
     Ok(is_in_command || unit.locate_in_script(BAKER_PATTERN)?.is_some())
 }
 
+/// Returns whether a unit's script searches for a baker's process, as a watchdog does.
+pub(super) fn watches_baker(unit: &Unit) -> Inspection<bool> {
+    Ok(unit
+        .locate_in_script(&format!("grep [^;&|]*({BAKER_PATTERN})"))?
+        .is_some())
+}
+
 /// Returns whether a unit's name or start script shows that it runs a signer.
 pub(super) fn starts_signer(unit: &Unit) -> Inspection<bool> {
     Ok(unit.name.contains("octez-signer") || unit.locate_in_script(SIGNER_PATTERN)?.is_some())

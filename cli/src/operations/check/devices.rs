@@ -11,12 +11,14 @@ use node::config::SignerAddress;
 use node::exit::ExitError;
 use node::keys::device::listeners::diagnose_exposure;
 use status::Severity;
+use status::phrasing::join_with_or;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::octez::{Program, Survey};
+use crate::local::old_signer::stored_keys;
 use crate::local::wallets::{SigningMethod, Wallet};
 
 pub(crate) fn check(report: &mut Report, machine: &Machine) {
@@ -30,13 +32,23 @@ pub(crate) fn check(report: &mut Report, machine: &Machine) {
         signers.iter().filter_map(exposed),
     );
     let survey = Survey::visible();
-    report.record_search(
-        "no baker on this host uses the upstream signer directly",
-        signers
-            .iter()
-            .filter_map(|signer| used_directly(signer, &survey)),
-        &survey.gaps,
-    );
+    let bypasses = signers
+        .iter()
+        .filter_map(|signer| used_directly(signer, &survey));
+    let unknown = bakers_with_unknown_wallets(&survey);
+    if unknown.is_empty() {
+        report.record_search(
+            "no baker on this host uses the upstream signer directly",
+            bypasses,
+            &survey.gaps,
+        );
+    } else {
+        report.extend(bypasses);
+        report.note(format!(
+            "Not checked: whether {} can use the upstream signer directly.",
+            join_with_or(unknown)
+        ));
+    }
 
     // The test needs a user other than the node's, and we run as root if the node is a service.
     if machine.is_service() {
@@ -88,13 +100,28 @@ fn exposed(signer: &SignerAddress) -> Option<Finding> {
     Some(finding.with_fix(exposure.advice))
 }
 
-fn used_directly(signer: &SignerAddress, survey: &Survey) -> Option<Finding> {
-    let baker = survey
+/// Returns the bakers that are in use and can reach this host's loopback addresses.
+fn local_bakers(survey: &Survey) -> impl Iterator<Item = &Program> {
+    survey
         .programs
         .iter()
-        .filter(|program| program.is_baker && !program.has_own_network())
-        .filter(|baker| baker.pid.is_some() || baker.is_enabled)
-        .find(|baker| uses_signer(baker, signer))?;
+        .filter(|program| program.is_baker && program.is_in_use() && !program.has_own_network())
+}
+
+fn bakers_with_unknown_wallets(survey: &Survey) -> Vec<String> {
+    let units = survey
+        .unidentified_units
+        .iter()
+        .filter(|unit| unit.is_enabled_baker);
+    local_bakers(survey)
+        .filter(|baker| stored_keys(baker).is_none())
+        .map(Program::name)
+        .chain(units.map(|unidentified| unidentified.unit.name.clone()))
+        .collect()
+}
+
+fn used_directly(signer: &SignerAddress, survey: &Survey) -> Option<Finding> {
+    let baker = local_bakers(survey).find(|baker| uses_signer(baker, signer))?;
 
     let diagnosis = format!(
         "The baker {} uses the signer at {signer} directly",

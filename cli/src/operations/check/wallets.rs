@@ -64,11 +64,27 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
         if !enrolled.is_empty() {
             report.record_search(
                 "no other signer with your keys was found on this host",
-                detected_signers.iter().filter_map(signers::finding),
+                detected_signers
+                    .iter()
+                    .filter_map(|signer| self.signer_finding(signer)),
                 &self.inventory.gaps,
             );
         }
         detected_signers
+    }
+
+    fn signer_finding(&self, signer: &DetectedSigner<'_>) -> Option<Finding> {
+        let finding = signers::finding(signer)?;
+        if !self.inventory.is_incomplete() {
+            return Some(finding);
+        }
+
+        let fix = format!(
+            "A baker that Quorate could not inspect may still depend on it, so connect or retire \
+             that baker first.\n{}",
+            finding.problem.fix
+        );
+        Some(finding.with_fix(fix))
     }
 
     async fn look_up_keys(&self) -> KeyLookups {
@@ -132,9 +148,8 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
             report.note(format!("Wallets checked: {}.", join_with_and(&dirs)));
         }
 
-        let gaps = &self.inventory.gaps;
-        report.extend(gaps.iter().map(Finding::not_inspected));
-        if dirs.is_empty() || !gaps.is_empty() || self.inventory.has_unidentified_baker() {
+        report.extend(self.inventory.gaps.iter().map(Finding::not_inspected));
+        if dirs.is_empty() || self.inventory.is_incomplete() {
             report.extend(findings);
         } else {
             report.record("none of the checked wallets bypasses Quorate", findings);

@@ -118,8 +118,12 @@ impl Connect {
     /// Catches the mistake of running this command on the node that printed it.
     fn check_is_baker_host(&self, machine: &Machine, inventory: &HostInventory) -> Result<()> {
         let has_wallet = self.named_wallet(inventory)?.is_some() || !inventory.clients().is_empty();
+        let has_baker = inventory
+            .programs
+            .iter()
+            .any(|program| program.is_baker && program.container.is_none());
         let may_be_baker_host =
-            has_wallet || !inventory.connections.is_empty() || self.listen.is_some();
+            has_wallet || has_baker || !inventory.connections.is_empty() || self.listen.is_some();
         if !may_be_baker_host && machine.has_node() {
             return Err(ExitError::failed(
                 "this host runs a node, but no baker was found. Run this command on the baker \
@@ -273,7 +277,7 @@ impl Connect {
         // A wallet that the operator names, and that no known baker uses, must be the hidden one's.
         let is_named = self.base_dir.is_some();
         let names_hidden_baker = is_named && !selected.iter().any(WalletClient::has_baker);
-        if inventory.has_unidentified_baker() && !names_hidden_baker {
+        if inventory.unidentified_baker_count() > usize::from(names_hidden_baker) {
             return true;
         }
 

@@ -31,9 +31,9 @@ pub(crate) fn run(machine: &Machine, inventory: &HostInventory) {
 
     let has_baker = programs.iter().any(|program| program.is_baker);
     for unidentified in &inventory.unidentified_units {
-        if !has_baker || unidentified.is_enabled_baker() {
+        if !has_baker || unidentified.is_enabled_baker {
             output::paragraph(&format!(
-                "{} is stopped, and its command line doesn't show whether it starts a baker.",
+                "{} may start a baker, but its command line doesn't show with which wallet.",
                 unidentified.unit.name
             ));
         }
