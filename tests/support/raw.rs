@@ -91,6 +91,20 @@ pub(crate) async fn exchange(port: u16, bytes: &[u8]) -> Response {
         .expect("the connection closed without a response")
 }
 
+/// Repeats a request until it's signed or refused, as Octez does after a failure.
+pub(crate) async fn exchange_until_decided(port: u16, bytes: &[u8]) -> Response {
+    let attempt = || async {
+        let response = exchange(port, bytes).await;
+        if response.status >= 500 {
+            return Err(response.body);
+        }
+        Ok(response)
+    };
+    test_kit::wait_for("a decision", PATIENCE, attempt)
+        .await
+        .unwrap()
+}
+
 /// Returns an ordinary POST request.
 pub(crate) fn post(path: &str, body: &str) -> Vec<u8> {
     let length = body.len();

@@ -16,7 +16,7 @@ use tezos::{Curve, Kind};
 
 use self::fixture::{DeviceCluster, LONG_ELECTION_TIMEOUTS, LONG_TIMEOUTS};
 use crate::support::raw;
-use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation};
+use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation, quoted};
 
 /// The first byte of an operation. Nodes also send operations to check that a device works.
 const OPERATION_MAGIC_BYTE: u8 = 3;
@@ -95,6 +95,22 @@ async fn signers_of_all_curves_uphold_the_guarantees() {
         &CURVES,
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_device_signs_for_a_baker_with_a_newer_signature_version() {
+    let models = [Model::OctezSigner; 3];
+    let mut fixture = DeviceCluster::start(&models, &[Curve::Bls12_381], LONG_TIMEOUTS).await;
+    let key = fixture.key();
+    let message = attestation(&key, fixture.world.next_level_round(), 0);
+
+    let request = raw::post(
+        &format!("/keys/{}?version=4", key.hash()),
+        &quoted(&message),
+    );
+    let response = raw::exchange_until_decided(fixture.world.port(1), &request).await;
+    assert_eq!(response.status, 200, "{}", response.body);
+    fixture.assert_no_complaints();
 }
 
 #[tokio::test]

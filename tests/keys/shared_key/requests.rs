@@ -1,7 +1,11 @@
 //! Request authentication for threshold keys. Each node decides for itself which authorized keys
 //! it trusts, so that one compromised node can't obtain signatures by editing the key's policy.
 
+use tezos::authentication::authentication_message;
+
 use super::*;
+use crate::support::raw;
+use crate::support::world::quoted;
 
 /// Returns the public key and the secret key, in that order.
 fn generate_authorized_key() -> (String, String) {
@@ -187,4 +191,31 @@ async fn a_second_baker_of_a_threshold_key_still_conflicts() {
 
     assert!(signs_for(&other_secret, &mut world, &split).await);
     wait_for_finding(&world, 2, Code::SharedBakers, split.hash()).await;
+}
+
+#[tokio::test]
+async fn shareholders_accept_a_request_from_a_newer_octez() {
+    let mut world = start(&[]).await;
+    let split = Split::run(&world, "split", &[]).await;
+    split.import(&world, &[1, 2, 3]).await;
+    split.enroll(&world, &[]).await;
+    let full_key = split.full_key(&world);
+    assert_signs_like(&mut world, &full_key).await;
+
+    let hash = full_key.public_key().hash();
+    let mut block = consensus(
+        Curve::Bls12_381,
+        Kind::Block,
+        CHAIN,
+        world.next_level_round(),
+        0,
+    );
+    block.extend(b"a new field");
+    let baker = SecretKey::parse(BAKER_SECRET).unwrap();
+    let authentication = baker.sign(&authentication_message(&hash, &block));
+
+    let path = format!("/keys/{hash}?version=4&new=1&authentication={authentication}");
+    let response =
+        raw::exchange_until_decided(world.port(1), &raw::post(&path, &quoted(&block))).await;
+    assert_eq!(response.signature(), full_key.sign(&block).to_string());
 }
