@@ -358,6 +358,12 @@ impl<'a> WalletClient<'a> {
             .is_some_and(|(wallet_age, baker_age)| wallet_age < baker_age)
     }
 
+    /// Returns whether a running baker may still use a signer that the wallet no longer names.
+    pub(crate) fn has_stale_baker(&self) -> bool {
+        self.running_bakers()
+            .any(|baker| self.has_changed_since_start_of(baker))
+    }
+
     pub(crate) const fn has_baker(&self) -> bool {
         !self.bakers.is_empty()
     }

@@ -187,8 +187,9 @@ impl SignerService {
             version: None,
             authorized_only: self.authorized_only(),
         });
-        self.path
-            .record_malformed(client, &request, error.to_string());
+        let reason =
+            format!("{error}; if your baker sent this, check any proxy, or upgrade Quorate");
+        self.path.record_malformed(client, &request, reason);
     }
 
     async fn prove(

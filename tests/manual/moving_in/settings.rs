@@ -69,6 +69,26 @@ async fn the_signer_is_disabled_only_once_every_bakers_wallet_is_known() {
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
+async fn the_signer_stays_on_until_its_baker_has_restarted() {
+    let host = baker_with_config_file().await;
+    host.paste("mv /etc/baker.json /etc/moved.json");
+    host.assert_fails(
+        &format!("{CONNECT} --base-dir /var/tezos/old"),
+        "could not inspect",
+    );
+    host.paste("mv /etc/moved.json /etc/baker.json");
+
+    host.assert_fails(CONNECT, "restart the baker first");
+    assert_eq!(host.attest(1), "502 old");
+
+    host.paste("systemctl restart bake");
+    assert_eq!(host.attest(1), "503 quorate");
+    host.paste(CONNECT);
+    host.assert_fails("systemctl is-enabled octez-signer", "disabled");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_copied_wallet_leads_to_its_original_even_with_a_short_path() {
     let host = enrolled_baker().await;
     host.paste(

@@ -88,18 +88,12 @@ pub(super) fn resolve(
     let named_file = arguments.global_option(["--config-file", "-c"]);
     let file = named_file.map_or_else(|| base_dir.join("config"), |file| absolute(file.as_ref()));
     let config = match kind {
+        Kind::Baker if named_file.is_some() => parse_named_config(&file, read(&file)?.as_deref())?,
         Kind::Baker => parse_config(&file, read(&file)?.as_deref())?,
         // octez-signer has no configuration file.
         Kind::OctezSigner => ConfigFile::default(),
         Kind::OtherSigner => return Err("it is not an Octez program".to_owned()),
     };
-    // Octez wouldn't start like this, so the file has changed or we have the wrong one.
-    if kind == Kind::Baker && named_file.is_some() && config.base_dir.is_none() {
-        return Err(format!(
-            "{} is missing or has no `base_dir`",
-            file.display()
-        ));
-    }
 
     Ok(Settings {
         // The file overrides even `--base-dir`, so a copied wallet still leads to its original.
@@ -168,6 +162,19 @@ fn initial_base_dir(kind: Kind, arguments: &Arguments<'_>, environment: &Environ
         Some(dir) => dir.into(),
         None => home.join(".tezos-client"),
     }
+}
+
+/// Octez wouldn't start without this file and its `base_dir`, so neither has a default.
+fn parse_named_config(file: &Path, text: Option<&str>) -> Result<ConfigFile, String> {
+    if text.is_none() {
+        return Err(format!("{} does not exist", file.display()));
+    }
+
+    let config = parse_config(file, text)?;
+    if config.base_dir.is_none() {
+        return Err(format!("{} has no `base_dir`", file.display()));
+    }
+    Ok(config)
 }
 
 fn parse_config(file: &Path, text: Option<&str>) -> Result<ConfigFile, String> {

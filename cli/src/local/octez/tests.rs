@@ -79,10 +79,7 @@ fn the_configuration_file_has_the_last_word_on_the_wallet() {
 #[test]
 fn an_unusable_configuration_file_leaves_the_wallet_unknown() {
     for (start, reason) in [
-        (
-            "octez-baker -d /own -c /gone",
-            "/gone is missing or has no `base_dir`",
-        ),
+        ("octez-baker -d /own -c /gone", "/gone does not exist"),
         ("octez-baker -d /private", "permission denied"),
         (
             "octez-baker -d /broken",

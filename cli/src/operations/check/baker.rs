@@ -198,7 +198,14 @@ pub(crate) async fn check(
             instances: &instances,
         },
     };
-    bakers.run(report).await;
+    // "No wallet uses the cluster" would distract from the reason why we found none.
+    let has_failed = inventory
+        .gaps
+        .iter()
+        .any(|gap| Finding::not_inspected(gap).fails_check());
+    if !(clients.is_empty() && has_failed) {
+        bakers.run(report).await;
+    }
     other_bakers::check_duplicates(report, &instances).await;
     other_bakers::check_hidden(report, inventory, bakers.intended_baker());
 }

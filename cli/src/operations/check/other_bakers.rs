@@ -95,7 +95,9 @@ pub(super) fn check_hidden(
     }
 
     for baker in inventory.uninspected_bakers() {
-        if intended == IntendedBaker::Missing && baker.wallet.is_none() {
+        // Outside a container, an unknown wallet is reported as not inspected, with its cause.
+        let is_hidden = baker.wallet.is_none() && baker.container.is_some();
+        if intended == IntendedBaker::Missing && is_hidden {
             severity = Severity::Now;
             suspects.push(baker.name());
         } else {

@@ -75,15 +75,16 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
 
     fn signer_finding(&self, signer: &DetectedSigner<'_>) -> Option<Finding> {
         let finding = signers::finding(signer)?;
-        if !self.inventory.is_incomplete() {
-            return Some(finding);
-        }
-
-        let fix = format!(
+        let caveat = if self.inventory.is_incomplete() {
             "A baker that Quorate could not inspect may still depend on it, so connect or retire \
-             that baker first.\n{}",
-            finding.problem.fix
-        );
+             that baker first."
+        } else if self.clients.iter().any(WalletClient::has_stale_baker) {
+            "Your baker may still depend on it until it restarts, so restart the baker first."
+        } else {
+            return Some(finding);
+        };
+
+        let fix = format!("{caveat}\n{}", finding.problem.fix);
         Some(finding.with_fix(fix))
     }
 

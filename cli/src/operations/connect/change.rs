@@ -80,6 +80,12 @@ impl<'a> Change<'a> {
         !self.replaced.is_empty()
     }
 
+    /// Returns whether a baker will keep running with keys that it read before its wallet last
+    /// changed, and so may still be using its old signer.
+    pub(super) fn leaves_stale_baker(&self) -> bool {
+        self.imports.is_empty() && self.target.client.has_stale_baker()
+    }
+
     pub(super) fn commands(&self) -> Vec<ShellCommand> {
         let client = self.target.client;
         let mut commands = Vec::new();

@@ -83,6 +83,7 @@ impl Connect {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let inventory = collect_inventory(machine);
         self.check_is_baker_host(machine, &inventory)?;
+        self.explain_redirect(&inventory)?;
 
         let unreadable = Connection::all(machine).into_iter().find_map(Result::err);
         let Some(node) = &self.node else {
@@ -338,6 +339,19 @@ impl Connect {
             .transpose()
     }
 
+    fn explain_redirect(&self, inventory: &HostInventory) -> Result<()> {
+        if let Some((dir, client)) = self.base_dir.as_ref().zip(self.named_wallet(inventory)?)
+            && real_path(dir) != client.wallet.dir
+        {
+            output::paragraph(&format!(
+                "Using the wallet {}, as Octez does, because `base_dir` in {} names it.",
+                client.wallet.dir.display(),
+                dir.join("config").display()
+            ));
+        }
+        Ok(())
+    }
+
     fn install_haproxy_if_missing(&self) -> Result<()> {
         if Path::new(services::HAPROXY).exists() {
             return Ok(());
@@ -388,11 +402,7 @@ fn leaves_baker_behind(
 
     let frontend = connection.frontend();
     let may_use_other_signer = |client: &WalletClient<'_>| {
-        // A baker reads its keys only at startup, so it may still use a signer that its wallet no
-        // longer names.
-        let is_stale = client
-            .running_bakers()
-            .any(|baker| client.has_changed_since_start_of(baker));
+        let is_stale = client.has_stale_baker();
         client.aliases.iter().any(|alias| {
             connection.record.keys.contains(&alias.key)
                 && matches!(alias.signing_method, SigningMethod::Remote(_))

@@ -85,7 +85,9 @@ impl Plan {
             return plan;
         }
 
-        plan.disable_signers(signers, migrated_keys);
+        if !automatic.iter().any(Change::leaves_stale_baker) {
+            plan.disable_signers(signers, migrated_keys);
+        }
         for change in &automatic {
             plan.add(change, signers);
         }
