@@ -177,7 +177,8 @@ async fn apply_enables_only_a_key_that_it_disabled_itself_r49() {
     playbook.succeeds(3, APPLY).await;
     assert!(playbook.0.policy().await.enabled);
 
-    // A repeated import is no handover, so it doesn't wait for the cluster's own attestation to age.
+    // A repeated import is no handover, so it doesn't wait for the cluster's own attestation to
+    // age.
     playbook.declare("enabled = false");
     playbook.succeeds(1, APPLY).await;
     playbook.attest_elsewhere(100, 0);

@@ -8,7 +8,8 @@ use super::Hazard;
 /// The kind of command that is about to activate a key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum EntryPoint {
-    /// `key enroll`, `key enable`, `key edit` and `key apply`, where the operator plans the handover.
+    /// `key enroll`, `key enable`, `key edit` and `key apply`, where the operator plans the
+    /// handover.
     KeyCommand,
     /// `cluster recover`.
     ManualRecovery,

@@ -135,8 +135,8 @@ impl Process {
         ids.is_some_and(|ids| ids.split_whitespace().count() > 1)
     }
 
-    /// Looks a path up as this process would, even in a container. The file isn't opened for reading,
-    /// because it could be a device or a pipe.
+    /// Looks a path up as this process would, even in a container. The file isn't opened for
+    /// reading, because it could be a device or a pipe.
     pub(super) fn locate(self, inside: &Path) -> io::Result<File> {
         let root = File::open(self.path("root"))?;
         let flags = OFlags::PATH | OFlags::CLOEXEC;

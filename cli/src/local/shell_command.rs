@@ -71,7 +71,8 @@ impl ShellCommand {
             .ok_or_else(|| NotInspected::new(subject, format!("`{}` failed", self.text())))
     }
 
-    /// Like `query`, for a command such as `grep`, which fails without a message if it finds nothing.
+    /// Like `query`, for a command such as `grep`, which fails without a message if it finds
+    /// nothing.
     pub(super) fn search(&self, subject: &str) -> Inspection<Option<String>> {
         match self.run_with_timeout(QUERY_TIMEOUT) {
             Ok(output) => Ok(Some(output)),
@@ -101,7 +102,8 @@ fn switch_user_prefix(user: Uid) -> Vec<String> {
         return Vec::new();
     }
     if let Some(account) = account(user) {
-        // The operator may paste this command into a shell whose `PATH` lacks the system directories.
+        // The operator may paste this command into a shell whose `PATH` lacks the system
+        // directories.
         let runuser = if is_in_path("runuser") {
             "runuser"
         } else {

@@ -54,8 +54,8 @@ impl Unit {
         })
     }
 
-    /// Lists the services whose names match one of the patterns, separately for the system's service
-    /// manager and each user's.
+    /// Lists the services whose names match one of the patterns, separately for the system's
+    /// service manager and each user's.
     pub(super) fn matching(patterns: &[&str]) -> Vec<Inspection<BTreeSet<Self>>> {
         if !has_systemd() {
             return Vec::new();

@@ -158,8 +158,8 @@ fn is_covered(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
         return true;
     }
 
-    // Blocks don't show preattestations, but a signer that attests has been preattesting too. It can
-    // have skipped the last one, so correct watermarks may leave that level itself open.
+    // Blocks don't show preattestations, but a signer that attests has been preattesting too. It
+    // can have skipped the last one, so correct watermarks may leave that level itself open.
     let reopens_preattestations = first_open_position(&effect.after, chain, Kind::Preattestation)
         .is_some_and(|open| open.level < sighting.position.level);
     effect.after.watermark(chain, sighting.kind) >= Some(sighting.position)

@@ -249,8 +249,8 @@ impl OperatorCommand {
         }
     }
 
-    /// Returns whether the command must pass the rules in [`change`](crate::change). Disabling a key
-    /// is exempt, because it opens and closes nothing, and must never be delayed.
+    /// Returns whether the command must pass the rules in [`change`](crate::change). Disabling a
+    /// key is exempt, because it opens and closes nothing, and must never be delayed.
     #[must_use]
     pub fn needs_review(&self) -> bool {
         !matches!(self, Self::Disable { .. }) && !self.affected_keys().is_empty()

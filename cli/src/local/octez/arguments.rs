@@ -1,4 +1,5 @@
-//! Splits an Octez command line into its parts: `PROGRAM [GLOBAL OPTIONS] COMMAND [OPTIONS] [KEYS]`.
+//! Splits an Octez command line into its parts:
+//! `PROGRAM [GLOBAL OPTIONS] COMMAND [OPTIONS] [KEYS]`.
 //!
 //! Position matters, because short options are reused. For example, `-P` is the node's port before
 //! the command and a PID file after it, and a shell in front of the program has its own `-c`.
@@ -70,7 +71,8 @@ impl<'a> Arguments<'a> {
         find_option(&self.rest, names)
     }
 
-    /// Returns whether the launcher changes the user, variables or directory that select the wallet.
+    /// Returns whether the launcher changes the user, variables or directory that select the
+    /// wallet.
     pub(super) fn launcher_selects_wallet(&self) -> bool {
         let has_word = |names: &[&str]| {
             self.prefix

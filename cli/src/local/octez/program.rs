@@ -127,8 +127,8 @@ impl Program {
             Self::from_invocation(kind, &invocation, read_file)
         };
         program.pid = Some(process.pid);
-        // A missing wallet would read as empty, and so make a signer look harmless. With `None`, its
-        // keys count as unreadable.
+        // A missing wallet would read as empty, and so make a signer look harmless. With `None`,
+        // its keys count as unreadable.
         program
             .wallet
             .take_if(|dir| !program.is_baker && !dir.exists());

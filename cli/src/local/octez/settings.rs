@@ -72,8 +72,8 @@ const HTTPS: Transport = Transport {
     default_port: "443",
 };
 
-/// Returns a program's settings, or why they can't be determined. `read` returns the text of a file,
-/// or `None` if it doesn't exist.
+/// Returns a program's settings, or why they can't be determined. `read` returns the text of a
+/// file, or `None` if it doesn't exist.
 pub(super) fn resolve(
     kind: Kind,
     invocation: &Invocation,

@@ -1,7 +1,7 @@
 //! Searches this machine's processes and systemd units for bakers and signers.
 //!
-//! **Invariant:** whatever can't be inspected is listed in [`Survey::gaps`], so that finding nothing
-//! is never confused with being unable to look.
+//! **Invariant:** whatever can't be inspected is listed in [`Survey::gaps`], so that finding
+//! nothing is never confused with being unable to look.
 
 use std::collections::BTreeSet;
 
@@ -132,7 +132,8 @@ impl Survey {
     }
 
     /// Judges an active unit whose script has a baker's command, but which runs no baker. It may be
-    /// waiting for its octez-node, unless it merely shares its script with the baker, or watches it.
+    /// waiting for its octez-node, unless it merely shares its script with the baker, or watches
+    /// it.
     fn may_be_waiting_to_bake(&self, unit: &Unit) -> Inspection<bool> {
         // If a baker is running outside of any unit, as in a container, this one has probably
         // started it.

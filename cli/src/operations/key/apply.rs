@@ -85,8 +85,8 @@ pub(crate) async fn apply(
     Ok(())
 }
 
-/// Rejects `deterministic` mode for a key in an HSM, whose signatures can vary. The node would do so
-/// too, but only partway through the plan.
+/// Rejects `deterministic` mode for a key in an HSM, whose signatures can vary. The node would do
+/// so too, but only partway through the plan.
 pub(super) async fn check_signature_modes(node: &AdminClient, steps: &[Step]) -> Result<()> {
     let deterministic: Vec<_> = steps
         .iter()

@@ -77,7 +77,8 @@ pub(crate) async fn from_survivor(
     let mut preflight = prepare(machine, &old, &octez_node, options.prompt)
         .await?
         .with_intent(Intent {
-            // The old cluster may have signed its distant levels, so the new one must close them too.
+            // The old cluster may have signed its distant levels, so the new one must close them
+            // too.
             allows_far_ahead: true,
             ..Intent::default()
         });
