@@ -121,8 +121,8 @@ impl RollbackGuard {
     /// Raises the guard to what is durable now. Returns whether anything has changed.
     pub(crate) fn update(&mut self, durable: &DurableExtent) -> bool {
         let before = (self.vote, self.committed, self.synced_sequence);
-        // The vote passed `check` at startup and only moves forward. The commit position is synced
-        // lazily, so after a restart the database's can be lower than the guard's.
+        // The vote passed `check` at startup and only moves forward. The commit position can
+        // restart below the guard's if that entry has been purged.
         self.vote = durable.vote;
         self.committed = durable.committed.max(self.committed);
         self.synced_sequence = durable.sequence.max(self.synced_sequence);

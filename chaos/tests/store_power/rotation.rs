@@ -7,7 +7,7 @@ use std::path::Path;
 use lossyfs::{Options, Survival};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use raft_store::audit::Auditor;
-use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::data_dir::DataDir;
 use test_kit::wait_for_blocking;
 
 use crate::entries::{entry, indexes, large_entry, vote};
@@ -68,14 +68,6 @@ fn extend_log(directory: &Path) {
     log.sync_all().unwrap();
 }
 
-/// Recognizes a known limitation: if only part of an unsynced manifest record reaches the disk,
-/// RocksDB treats the manifest as corrupt. The node then refuses to start, which is safe.
-/// This also happens without preallocation, which never touches the manifest.
-fn is_torn_manifest(error: &DataDirError) -> bool {
-    let text = error.to_string();
-    text.contains("/MANIFEST-") && text.contains("Corruption: checksum mismatch")
-}
-
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
@@ -106,14 +98,9 @@ async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
 
             let opened =
                 DataDir::open(&path, None).unwrap_or_else(|error| panic!("{case}: {error}"));
-            let mut log = match opened.open_store(&Auditor::default()) {
-                Ok(log) => log,
-                Err(error) if survival != Survival::Drop && is_torn_manifest(&error) => {
-                    println!("{case}: refused to start: {error}");
-                    continue;
-                }
-                Err(error) => panic!("{case}: {error}"),
-            };
+            let mut log = opened
+                .open_store(&Auditor::default())
+                .unwrap_or_else(|error| panic!("{case}: {error}"));
             assert!(
                 indexes(&mut log).await.pop() >= acknowledged.entry,
                 "{case}"

@@ -16,7 +16,8 @@ use crate::disk;
 use crate::rollback_guard::RollbackGuard;
 use crate::types::vote_is_at_least;
 
-/// Fails if the newly opened `log` lacks anything that `guard` records.
+/// Fails if the newly opened `log` lacks anything that `guard` records. Otherwise, tells the log
+/// how many of its entries the guard knows to be committed.
 pub(super) fn check_guard(log: &Log, guard: &RollbackGuard) -> Result<(), DataDirError> {
     let stored_committed = match guard.committed {
         Some(committed) => log.id_at(committed.index)?,
@@ -28,7 +29,12 @@ pub(super) fn check_guard(log: &Log, guard: &RollbackGuard) -> Result<(), DataDi
         .map_err(|error| DataDirError::RolledBack {
             path: log.path().to_owned(),
             error,
-        })
+        })?;
+
+    if let Some(committed) = stored_committed {
+        log.restore_committed(committed);
+    }
+    Ok(())
 }
 
 /// Decodes the guard in `bytes`, which were read from `path`, and merges it with its mirror.

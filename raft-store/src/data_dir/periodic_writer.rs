@@ -57,12 +57,8 @@ impl PeriodicWriter {
     }
 
     /// Raises the guard to what is durable now, and returns whether it has changed.
-    fn update_guard(&mut self) -> io::Result<bool> {
-        // The log normally saves its commit position with the next append. Save it here too, so
-        // that an idle node replays all committed entries at its next start. A crash can safely
-        // lose this unsynced write, because the guard only requires the entries themselves.
-        self.log.write_committed()?;
-        Ok(self.guard.update(&self.log.durable()))
+    fn update_guard(&mut self) -> bool {
+        self.guard.update(&self.log.durable())
     }
 
     fn write_mirror(&mut self) -> io::Result<()> {
@@ -81,7 +77,7 @@ impl PeriodicTask for PeriodicWriter {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let guard_changed = self.update_guard()?;
+        let guard_changed = self.update_guard();
         let peers = self.peers.all();
         if guard_changed || peers != self.written_peers {
             self.primary.write(&self.guard, &peers)?;
@@ -98,7 +94,7 @@ impl PeriodicTask for PeriodicWriter {
     /// **Invariant:** the `peers` file is stale while a node runs, so it is brought up to date
     /// before the guard returns to the format that relies on it.
     fn close(mut self: Box<Self>) -> io::Result<()> {
-        self.update_guard()?;
+        self.update_guard();
         self.files.encode(PEERS, &self.peers.all())?;
 
         self.primary.close(&self.guard)?;

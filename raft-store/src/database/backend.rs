@@ -31,10 +31,11 @@ pub(crate) trait Database: Debug + Send + Sync {
     fn rows(&self, family: ColumnFamilyId, first: &[u8]) -> Result<Rows<'_>, StoreError>;
 
     /// Queues a batch, and runs `completion` once the batch has been written and synced.
-    ///
-    /// Without a completion, the batch is written immediately, possibly ahead of queued batches,
-    /// and becomes durable with the next sync.
-    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()>;
+    fn write(&self, batch: Batch, completion: Completion) -> io::Result<()>;
+
+    /// Writes and syncs a batch on the calling thread, and returns its last sequence number. This
+    /// bypasses the queue, so it must precede the first call to [`Self::write`].
+    fn write_at_startup(&self, batch: Batch) -> io::Result<u64>;
 
     /// Syncs everything written so far, and returns the last sequence number known to be durable.
     fn sync(&self) -> io::Result<u64>;

@@ -10,7 +10,7 @@
 //! A *mutant* is a deliberate bug that the simulator must detect. None is active in production.
 //!
 //! The commit position reaches the extent as soon as openraft reports it, and the `COMMITTED` row
-//! only with a later write, so that it costs no fsync of its own. *Truncating* removes uncommitted
+//! only with the next append, so that it costs no fsync of its own. *Truncating* removes uncommitted
 //! entries from the end of the log, whereas *purging* removes entries that a snapshot covers from
 //! its start.
 //!
@@ -139,33 +139,24 @@ impl Log {
         self.database.snapshot()
     }
 
-    /// Writes the commit position unless an append has already done so, so that even an idle node
-    /// replays all committed entries at its next start.
-    pub(crate) fn write_committed(&self) -> io::Result<()> {
-        let DurableExtent {
-            committed, last, ..
-        } = *self.database.progress().lock_extent();
+    /// Adopts the rollback guard's commit position, which is usually ahead of the database's. The
+    /// log must contain the entry, and Raft must not have started yet.
+    pub(crate) fn restore_committed(&self, committed: LogId) {
+        let mut extent = self.database.progress().lock_extent();
+        extent.committed = extent.committed.max(Some(committed));
+    }
 
-        // This write bypasses the queue. If it named an entry that is still queued, a crash could
-        // leave a commit position beyond the end of the log, which looks like corruption.
-        let mut batch = Batch::default();
-        if committed <= last {
-            self.bounds.lock().put_committed(&mut batch, committed)?;
-        }
-
-        if batch.writes.is_empty() {
-            return Ok(());
-        }
-        self.database.write(batch, None)
+    /// Writes and syncs a batch before Raft has started.
+    pub(crate) fn write_at_startup(&self, batch: Batch) -> io::Result<()> {
+        let sequence = self.database.write_at_startup(batch)?;
+        self.database.progress().record_sync(sequence);
+        Ok(())
     }
 
     /// Syncs everything that has been written, and returns the last synced sequence number.
     pub(crate) fn sync(&self) -> io::Result<u64> {
-        self.write_committed()?;
         let sequence = self.database.sync()?;
-
-        let mut extent = self.database.progress().lock_extent();
-        extent.sequence = extent.sequence.max(Some(sequence));
+        self.database.progress().record_sync(sequence);
         Ok(sequence)
     }
 
@@ -282,7 +273,7 @@ impl Log {
             .database
             .progress()
             .begin_write(effect, Waiter::Call(sender));
-        self.database.write(batch, Some(completion))?;
+        self.database.write(batch, completion)?;
 
         synced
             .await
@@ -323,9 +314,7 @@ impl Log {
             batch.delete(ColumnFamilyId::Log, &rows::log_key(0), &rows::log_key(end));
         }
 
-        self.database.write(batch, None)?;
-        self.sync()?;
-        Ok(())
+        self.write_at_startup(batch)
     }
 }
 
@@ -412,8 +401,8 @@ impl RaftLogStorage<Types> for Log {
         let extent = *progress.lock_extent();
         let end = {
             let mut bounds = self.bounds.lock();
-            // Unlike in `write_committed`, the committed entry can still be queued, because this
-            // batch follows it through the same queue.
+            // The committed entry can still be queued, but this batch follows it through the same
+            // queue, so a crash can't leave a commit position beyond the end of the log.
             bounds.put_committed(&mut batch, extent.committed)?;
             bounds.last_queued = bounds.last_queued.max(last);
             for (entry, bytes) in to_cache {
@@ -426,7 +415,7 @@ impl RaftLogStorage<Types> for Log {
 
         let effect = Effect::Appended { audited, last: end };
         let completion = progress.begin_write(effect, Waiter::Append(callback));
-        self.database.write(batch, Some(completion))
+        self.database.write(batch, completion)
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

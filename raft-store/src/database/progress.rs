@@ -88,6 +88,12 @@ impl Progress {
         }
     }
 
+    /// Records that every write up to `sequence` is durable.
+    pub(crate) fn record_sync(&self, sequence: u64) {
+        let mut extent = self.lock_extent();
+        extent.sequence = extent.sequence.max(Some(sequence));
+    }
+
     /// Reports all future completions to `auditor`. Only the first call has an effect.
     pub(crate) fn set_auditor(&self, auditor: Auditor) {
         self.auditor.set(auditor).ok();

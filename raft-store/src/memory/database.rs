@@ -60,6 +60,22 @@ pub(super) struct MemoryDatabase {
     pub(super) progress: Arc<Progress>,
 }
 
+impl MemoryDatabase {
+    /// Returns the batch's sequence number.
+    fn write_unsynced(&self, batch: Batch) -> io::Result<u64> {
+        let mut state = self.disk.lock_for(self.epoch)?;
+        if state.full {
+            return Err(fail(state, "write", ENOSPC));
+        }
+
+        state.live.apply(&batch);
+        state.sequence = state.sequence.saturating_add(1);
+        let sequence = state.sequence;
+        state.pending.push((sequence, batch));
+        Ok(sequence)
+    }
+}
+
 impl Database for MemoryDatabase {
     fn path(&self) -> &Path {
         Path::new("db")
@@ -85,27 +101,16 @@ impl Database for MemoryDatabase {
         Ok(Box::new(rows.collect::<Vec<_>>().into_iter()))
     }
 
-    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()> {
-        let mut state = self.disk.lock_for(self.epoch)?;
-        if state.full {
-            return Err(fail(state, "write", ENOSPC));
-        }
+    fn write(&self, batch: Batch, completion: Completion) -> io::Result<()> {
+        let sequence = self.write_unsynced(batch)?;
 
-        state.live.apply(&batch);
-        state.sequence = state.sequence.saturating_add(1);
-        let sequence = state.sequence;
-        state.pending.push((sequence, batch));
-
-        let Some(completion) = completion else {
-            return Ok(());
-        };
         // This is true only for a deliberate bug that the simulator must detect.
         if completion.skips_sync() {
-            drop(state);
             self.progress.complete([completion]);
             return Ok(());
         }
 
+        let mut state = self.disk.lock_for(self.epoch)?;
         state.completions.push((sequence, completion));
         let syncs_held = state.syncs_held;
         let driver = state.driver.clone();
@@ -117,6 +122,11 @@ impl Database for MemoryDatabase {
             None => self.disk.sync(),
         }
         Ok(())
+    }
+
+    fn write_at_startup(&self, batch: Batch) -> io::Result<u64> {
+        self.write_unsynced(batch)?;
+        self.sync()
     }
 
     /// Leaves the waiters of queued writes alone. As in production, they're notified when their own

@@ -49,7 +49,8 @@ struct Connection {
 /// Opens an existing database and its snapshot file, and starts the sync thread. The inventory
 /// describes what they contain, and is checked for consistency but not against the rollback guard.
 pub(super) fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inventory), StoreError> {
-    let db = DB::open_cf_descriptors(&options(), path, families())
+    let db = database_options()
+        .and_then(|options| DB::open_cf_descriptors(&options, path, families()))
         .map_err(|error| StoreError::from_rocksdb(path, &error))?;
     let connection = Arc::new(Connection {
         db,
@@ -134,11 +135,8 @@ impl Connection {
 
             let started = Instant::now();
             let sequence = preallocator.sync_and_extend(&self.path, || self.sync());
-            {
-                let mut extent = self.progress.lock_extent();
-                extent.fsync_time = started.elapsed();
-                extent.sequence = extent.sequence.max(Some(sequence));
-            }
+            self.progress.lock_extent().fsync_time = started.elapsed();
+            self.progress.record_sync(sequence);
 
             self.progress.complete(completions);
         }
@@ -172,13 +170,13 @@ impl Database for RocksDatabase {
         })))
     }
 
-    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()> {
-        match completion {
-            Some(completion) => self.sync_thread.queue((batch, completion)),
-            // Nobody is waiting for this batch to be durable, so it skips the queue and is covered
-            // by the next sync.
-            None => Ok(self.connection.write(batch)?),
-        }
+    fn write(&self, batch: Batch, completion: Completion) -> io::Result<()> {
+        self.sync_thread.queue((batch, completion))
+    }
+
+    fn write_at_startup(&self, batch: Batch) -> io::Result<u64> {
+        self.connection.write(batch)?;
+        self.sync()
     }
 
     fn sync(&self) -> io::Result<u64> {
@@ -199,8 +197,17 @@ pub(super) fn families() -> [ColumnFamilyDescriptor; 3] {
     ColumnFamilyId::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), options()))
 }
 
-/// Returns the database options. `tests/store/wal_matrix.rs` tests those that affect recovery.
-pub(super) fn options() -> Options {
+/// Returns the options for the database as a whole.
+///
+/// **Invariant:** RocksDB never appends to the live manifest, where a torn record would look like
+/// corruption. With both limits at zero, it syncs a complete new manifest for every change and then
+/// renames `CURRENT`. Ours is about 1 KB, and changes a few times a day.
+pub(super) fn database_options() -> Result<Options, rocksdb::Error> {
+    options().get_options_from_string("max_manifest_file_size=0;max_manifest_space_amp_pct=0")
+}
+
+/// Returns the common options. `tests/store/wal_matrix.rs` tests those that affect recovery.
+fn options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(false);
 
@@ -221,12 +228,11 @@ pub(super) fn options() -> Options {
     // tables.
     options.set_max_file_opening_threads(1);
 
-    // Limit the size of the directory: logs, manifests and RocksDB's own text log.
+    // Limit the size of the directory: logs, tables and RocksDB's own text log.
     options.set_max_total_wal_size(WAL_LIMIT);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_target_file_size_base(4 << 20);
     options.set_max_bytes_for_level_base(16 << 20);
-    options.set_max_manifest_file_size(1 << 20);
     options.set_keep_log_file_num(3);
     options.set_max_log_file_size(1 << 20);
     options.set_compression_type(DBCompressionType::None);

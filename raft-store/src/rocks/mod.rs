@@ -4,6 +4,9 @@
 //! A dedicated thread writes the queued batches, syncs them together and only then notifies their
 //! waiters. If a write or a sync fails, the process exits with code 74.
 //!
+//! **Invariant:** every write is synced before the next one begins. RocksDB can start a new WAL file
+//! at any write, and a power cut could otherwise leave a gap at the end of the previous one.
+//!
 //! **Invariant:** [`open`] never creates a database, so lost data can't be mistaken for a node that
 //! has never signed.
 
@@ -17,9 +20,8 @@ use std::path::Path;
 use rocksdb::DB;
 
 pub use self::backend::OPEN_TABLES_MAX;
-use self::backend::{families, load, options};
+use self::backend::{database_options, families, load};
 use self::torn::LogEnd;
-use crate::database::backend::Database as _;
 use crate::database::rows::Batch;
 use crate::database::{Log, StoreError};
 use crate::disk;
@@ -29,7 +31,7 @@ use crate::rollback_guard::RollbackGuard;
 pub fn create(path: &Path) -> Result<(), StoreError> {
     disk::create_dir(path)?;
 
-    let mut options = options();
+    let mut options = database_options().map_err(|error| StoreError::from_rocksdb(path, &error))?;
     options.set_error_if_exists(true);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -73,8 +75,7 @@ pub fn open(
 
     // Start the new WAL file with a synced, empty record that carries the current sequence number.
     // Without it, we couldn't tell how many writes were lost if the first real record is torn.
-    database.write(Batch::default(), None)?;
     let log = Log::new(database, inventory);
-    log.sync()?;
+    log.write_at_startup(Batch::default())?;
     Ok(log)
 }

@@ -96,8 +96,8 @@ fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks that no writes are missing between two logs. RocksDB starts a new log before it syncs the
-/// old one, so a power cut may lose the end of the old one. RocksDB does not notice that.
+/// Checks that no writes are missing between two logs. RocksDB doesn't always notice that an older
+/// log has lost its end.
 ///
 /// Intact logs have no such gap, because each start deletes the old logs before it writes a new
 /// one.

@@ -56,7 +56,7 @@ impl StateMachine {
 
         // Stop at the stored commit position, because a leader can still replace later entries and
         // applying can't be undone. The range is empty if the snapshot is ahead of that position.
-        let unapplied = applied.last.next_index()..log.initial_extent().committed.next_index();
+        let unapplied = applied.last.next_index()..log.durable().committed.next_index();
         let entries = log.read(unapplied.clone(), usize::MAX)?;
         if !unapplied.eq(entries.iter().map(|entry| entry.log_id.index)) {
             return Err(rows::damaged("entries after the snapshot are missing"));
