@@ -184,11 +184,23 @@ pub fn main() -> ExitCode {
     // it.
     prompt::finish();
 
-    if let Err(error) = result {
-        print_error(&error, is_guided);
-        return ExitCode::from(error.exit.code());
+    conclude(result, is_guided)
+}
+
+/// Prints the command's error and any loss of output. The first of them decides the exit code.
+fn conclude(result: Result<(), ExitError>, is_guided: bool) -> ExitCode {
+    let errors: Vec<_> = [result, output::finish()]
+        .into_iter()
+        .filter_map(Result::err)
+        .collect();
+    for error in &errors {
+        print_error(error, is_guided);
     }
-    ExitCode::SUCCESS
+
+    match errors.first() {
+        Some(error) => ExitCode::from(error.exit.code()),
+        None => ExitCode::SUCCESS,
+    }
 }
 
 fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
@@ -200,8 +212,9 @@ fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
 /// Prints a usage error, or the help or version, which clap also reports as errors.
 fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     if !error.use_stderr() {
-        error.print().ok();
-        return ExitCode::SUCCESS;
+        output::print_with(|| error.print());
+        let is_guided = false;
+        return conclude(Ok(()), is_guided);
     }
 
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {

@@ -7,7 +7,7 @@ use node::exit::ExitError;
 use serde::Serialize;
 
 use super::progress::suspend;
-use super::stream::Stream;
+use super::stream::{self, Stream};
 use super::table::Table;
 use super::text::{Style, Text};
 use crate::Result;
@@ -40,8 +40,30 @@ pub fn json(value: &impl Serialize) -> Result<()> {
             escaped.push(character);
         }
     }
-    suspend(|| writeln!(io::stdout(), "{escaped}").ok());
+    suspend(|| stream::record(writeln!(io::stdout(), "{escaped}")));
     Ok(())
+}
+
+/// Runs a library's function that prints to standard output by itself.
+pub(crate) fn print_with(print: impl FnOnce() -> io::Result<()>) {
+    stream::record(print());
+}
+
+/// Returns whether everything so far has been written to standard output.
+pub(crate) fn is_complete() -> bool {
+    stream::flush().is_ok()
+}
+
+/// Fails if any part of the result couldn't be written. A closed pipe is not an error, because a
+/// reader such as `head` closes it on purpose.
+pub(crate) fn finish() -> Result<()> {
+    match stream::flush() {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(ExitError::io(format!(
+            "cannot write to standard output: {error}; the output is incomplete, but any changes \
+             that the command made remain in effect"
+        ))),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Prints to standard error without styling or wrapping.

@@ -1,9 +1,14 @@
 //! The two output streams, and what each of them can display.
 
 use std::io::{self, Write as _};
+use std::sync::OnceLock;
 
 use anstream::{AutoStream, ColorChoice};
 use rustix::termios::tcgetwinsize;
+
+/// The first error on standard output. A command runs to its end regardless, because stopping at an
+/// arbitrary line of output could leave its work half done.
+static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 #[derive(Clone, Copy)]
 pub(super) enum Stream {
@@ -24,17 +29,30 @@ impl Stream {
         Some(usize::from(size.ok()?.ws_col)).filter(|width| *width > 0)
     }
 
-    /// Writes text that has already been escaped. A closed pipe is not an error.
+    /// Writes text that has already been escaped.
     pub(super) fn write(self, rendered: &str) {
         let color = match self.width() {
             Some(_) => ColorChoice::Auto,
             None => ColorChoice::Never,
         };
         let bytes = rendered.as_bytes();
-        let written = match self {
-            Self::Stdout => AutoStream::new(io::stdout(), color).write_all(bytes),
-            Self::Stderr => AutoStream::new(io::stderr(), color).write_all(bytes),
-        };
-        written.ok();
+        match self {
+            Self::Stdout => record(AutoStream::new(io::stdout(), color).write_all(bytes)),
+            // There is nowhere to report this error.
+            Self::Stderr => drop(AutoStream::new(io::stderr(), color).write_all(bytes)),
+        }
     }
+}
+
+/// Records the result of a write to standard output.
+pub(super) fn record(written: io::Result<()>) {
+    if let Err(error) = written {
+        STDOUT_ERROR.set(error).ok();
+    }
+}
+
+/// Flushes standard output, and returns the first error that it has had.
+pub(super) fn flush() -> Result<(), &'static io::Error> {
+    record(io::stdout().flush());
+    STDOUT_ERROR.get().map_or(Ok(()), Err)
 }

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use node::exit::ExitError;
 use rules::NodeId;
 use tezos::sanitize::shell_quote;
 
@@ -98,6 +99,13 @@ impl SplitArgs {
                     "A tz4 baker also needs a companion key. `--companion` creates both.\n",
                 );
             }
+        }
+
+        if !output::is_complete() {
+            return Err(ExitError::io(
+                "the generated passwords were lost, so the files that they protect cannot be \
+                 opened; do not register or distribute this split, and repeat it with new paths",
+            ));
         }
 
         // Only a key that wasn't saved with `--whole-key` gets the flat layout. Its password wasn't
