@@ -108,6 +108,7 @@ labels! {
         BadAuthentication = "bad_authentication",
         BallotNotAllowed = "ballot_not_allowed",
         BelowFirstLevel = "below_first_level",
+        BelowHead = "below_head",
         BelowWatermark = "below_watermark",
         ChainNotAllowed = "chain_not_allowed",
         Closed = "closed",

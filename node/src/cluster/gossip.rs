@@ -208,6 +208,7 @@ impl Gossip {
             keystore: last_signature.map(|sample| sample.duration),
             ..self.context.view.borrow().own_latency()
         });
+        extensions.knows_below_head = true;
         extensions.is_voting_only = capabilities.is_voting_only;
         extensions.stuck =
             self.context.view.borrow().stuck.get(&own_id) == Some(&StuckReason::Disk);

@@ -55,6 +55,7 @@ pub(crate) enum Tag {
     TrialKeys = 11,
     DeterministicKeys = 12,
     AcceptsDeltas = 13,
+    KnowsBelowHead = 14,
 }
 
 impl From<Tag> for u8 {
@@ -93,6 +94,8 @@ pub(crate) struct Extensions {
     pub(crate) trial_keys: BTreeSet<PublicKeyHash>,
     /// The keys in `auto` signature mode that the sender holds in a deterministic keystore.
     pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
+    /// Whether the sender can decode `Refusal::BelowHead`. Versions up to 0.8.0 can't.
+    pub(crate) knows_below_head: bool,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -150,6 +153,9 @@ impl Extensions {
                 codec::encode(&self.deterministic_keys).ok(),
             );
         }
+        if self.knows_below_head {
+            put(Tag::KnowsBelowHead, Some(Vec::new()));
+        }
 
         encoded
     }
@@ -182,6 +188,7 @@ impl Extensions {
             deterministic_keys: reader
                 .read(Tag::DeterministicKeys, codec::decode)
                 .unwrap_or_default(),
+            knows_below_head: reader.contains(Tag::KnowsBelowHead),
         };
         (extensions, reader.errors)
     }

@@ -63,6 +63,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
             12,
             "01b8bacab10115000000000000000000000000000000000000000000",
         ),
+        (14, ""),
     ];
 
     let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, witness.into())]);
@@ -160,6 +161,7 @@ fn golden_values() -> Extensions {
             rtts: [(NodeId(3), Duration::from_secs(4))].into(),
         }),
         trial_keys: [key].into(),
+        knows_below_head: true,
         deterministic_keys: [key].into(),
     }
 }

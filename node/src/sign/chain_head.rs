@@ -1,7 +1,8 @@
-//! Refuses messages far above the chain's head, if the node is configured with an octez-node.
+//! Refuses messages far from the chain's head, if the node is configured with an octez-node.
 //!
-//! A watermark is never lowered, so signing one such message would block the key until the chain
-//! caught up.
+//! A watermark is never lowered, so signing a message far above the head would block the key until
+//! the chain caught up. A message far below the head is useless, and a cluster that was restored
+//! from snapshots may have forgotten that it already signed that level.
 //!
 //! **Invariant:** the head can cause a refusal, but never authorizes a signature. While the head is
 //! unknown, the node signs as if no octez-node were configured.
@@ -12,6 +13,7 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::Gauge;
 use rules::change::LEVELS_ABOVE_HEAD_MAX;
 use rules::command::Refusal;
+use rules::policy::PolicyDecision;
 use rules::state::EnrolledKey;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound};
@@ -25,6 +27,10 @@ use crate::octez_node::OctezNode;
 /// How far the chain should advance between polls. Our copy of the head can lag by this much on top
 /// of octez-node's 90 levels, and the total must not exceed [`LEVELS_ABOVE_HEAD_MAX`].
 const LEVELS_PER_POLL: u32 = 10;
+
+/// How far below the head a new message can be. A block is final once it has two successors, so the
+/// chain has no use for anything older.
+const LEVELS_BELOW_HEAD_MAX: u32 = 2;
 
 /// The last known head of the chain. Clones share the same value, which is initially unknown.
 #[derive(Clone, Debug, Default)]
@@ -65,35 +71,72 @@ impl ChainHead {
         self.0.borrow().map(|(_, level)| level)
     }
 
-    /// Returns a refusal if `message` is implausibly far above the head.
-    #[must_use]
-    pub fn refusal_for(
+    /// Turns a decision to sign into a refusal if the message is too far above or below the head.
+    pub(super) fn restrict(
+        &self,
+        decision: PolicyDecision,
+        key: Option<&EnrolledKey>,
+    ) -> PolicyDecision {
+        if let PolicyDecision::Consensus(allowed) = &decision
+            && let Some(refusal) = self.refusal_for(allowed.consensus(), key)
+        {
+            return PolicyDecision::Refused(refusal);
+        }
+        decision
+    }
+
+    fn refusal_for(
         &self,
         message: &ConsensusMessage,
         key: Option<&EnrolledKey>,
     ) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
-        let level_max = head.get().saturating_add(LEVELS_ABOVE_HEAD_MAX);
-        let is_too_high = |level_round: LevelRound| level_round.level.get() > level_max;
+        if message.chain() != chain {
+            return None;
+        }
 
         let requested = message.level_round();
-        if message.chain() != chain || !is_too_high(requested) {
-            return None;
+        if is_too_high(message, key, head) {
+            return Some(Refusal::AboveHead { requested, head });
         }
-
-        // If the key has already signed that far ahead, assume that it's the head that is wrong.
-        // `granted().0` is the granted message's digest, which a merely closed level lacks.
-        let has_signed_ahead = Kind::ALL
-            .iter()
-            .filter_map(|kind| key?.watermarks.get(&(chain, *kind)))
-            .filter(|watermark| watermark.granted().0.is_some())
-            .any(|watermark| is_too_high(watermark.level_round));
-        if has_signed_ahead {
-            return None;
+        if is_too_low(message, key?, head) {
+            return Some(Refusal::BelowHead { requested, head });
         }
-
-        Some(Refusal::AboveHead { requested, head })
+        None
     }
+}
+
+fn is_too_high(message: &ConsensusMessage, key: Option<&EnrolledKey>, head: Level) -> bool {
+    let level_max = head.get().saturating_add(LEVELS_ABOVE_HEAD_MAX);
+    let is_far_ahead = |level_round: LevelRound| level_round.level.get() > level_max;
+    if !is_far_ahead(message.level_round()) {
+        return false;
+    }
+
+    // If the key has already signed that far ahead, assume that it's the head that is wrong.
+    // `granted().0` is the granted message's digest, which a merely closed level lacks.
+    let has_signed_ahead = Kind::ALL
+        .iter()
+        .filter_map(|kind| key?.watermarks.get(&(message.chain(), *kind)))
+        .filter(|watermark| watermark.granted().0.is_some())
+        .any(|watermark| is_far_ahead(watermark.level_round));
+    !has_signed_ahead
+}
+
+/// Only a message that would raise the watermark can be too low. The signing rules decide the
+/// others, so a retry still succeeds (P3) and a conflict is still reported as one.
+fn is_too_low(message: &ConsensusMessage, key: &EnrolledKey, head: Level) -> bool {
+    let chain = message.chain();
+    let requested = message.level_round();
+    if requested.level.get() >= head.get().saturating_sub(LEVELS_BELOW_HEAD_MAX) {
+        return false;
+    }
+
+    let first_level = key.policy.chains.first_level(chain);
+    let watermark = key.watermarks.get(&(chain, message.kind()));
+    key.enabled
+        && first_level.is_some_and(|first_level| requested.level >= first_level)
+        && watermark.is_none_or(|watermark| requested > watermark.level_round)
 }
 
 /// Adapts the polling interval to the chain's speed, aiming for [`LEVELS_PER_POLL`]. On Mainnet, it

@@ -324,8 +324,12 @@ impl SignPath {
                     Err(refusal) => return Ok(context.refuse(refusal)),
                 };
                 context.set_message(&request.message);
-                self.check_policy(|state| policy::allow(state, &request), deadline)
-                    .await?
+                let key = context.request.key();
+                let evaluate = |state: &State| {
+                    self.head
+                        .restrict(policy::allow(state, &request), state.keys.get(&key))
+                };
+                self.check_policy(evaluate, deadline).await?
             }
             SignerRequest::Prove(request) => {
                 self.check_policy(|state| policy::allow_possession(state, request), deadline)
@@ -371,8 +375,8 @@ impl SignPath {
     /// Signs a block, preattestation or attestation, after committing its high watermark.
     ///
     /// The commit reserves the level and round for good, so the checks that the replicated rules
-    /// can't make come first: the chain's head, competing clusters, a threshold key's
-    /// authentication and the keystore.
+    /// can't make come first: competing clusters, a threshold key's authentication and the
+    /// keystore.
     async fn sign_consensus(
         &self,
         allowed: AllowedConsensus,
@@ -380,14 +384,6 @@ impl SignPath {
     ) -> Result<Reply, Failed> {
         let message = allowed.consensus();
         let key = context.request.key();
-
-        // A watermark can never be lowered, so look for reasons not to sign before raising it.
-        let refusal = self
-            .head
-            .refusal_for(message, self.replica.state().keys.get(&key));
-        if let Some(refusal) = refusal {
-            return Ok(context.refuse(refusal));
-        }
 
         // This must precede the keystore check. A leader that lacks the key steps down at once only
         // if it knows that the key is in use.

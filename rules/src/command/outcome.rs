@@ -230,6 +230,9 @@ pub enum Refusal {
         level_round: LevelRound,
         baker: PublicKeyHash,
     },
+    /// The chain has long passed this level. Versions up to 0.8.0 can't decode this refusal.
+    #[error("{requested} is too far below the head of the chain, {head}")]
+    BelowHead { requested: LevelRound, head: Level },
 }
 
 /// The limit that a [`Refusal::TooMany`] refers to.

@@ -51,6 +51,9 @@ pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Probl
     if is_resolved(facts, requests) {
         return None;
     }
+    if last.reason == Reason::BelowHead && is_serious(requests) {
+        return Some(disputed_head(requests));
+    }
 
     if let Some(kind) = requests.kind
         && is_serious(requests)
@@ -99,6 +102,13 @@ fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
         return false;
     };
 
+    // If the key has signed anything at that level or above, one of its bakers is keeping up, and
+    // these requests came from a lagging one.
+    if requests.last.reason == Reason::BelowHead {
+        let signed_levels = key.monitored_signatures().values().map(|(level, _)| level);
+        return signed_levels.max() >= requests.levels.last();
+    }
+
     // If the request might be from someone else, any signature shows that the baker is unaffected.
     let signature_age_s = if may_be_foreign(requests) {
         key.last_signature_age_s()
@@ -116,6 +126,25 @@ fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
         return signature_age_s.saturating_add(ROUNDING_S) < last.age_s;
     }
     signature_age_s <= last.age_s.saturating_add(ROUNDING_S)
+}
+
+/// Quorate can't tell which side is wrong, because its octez-node is its only view of the chain.
+fn disputed_head(requests: &RejectionStats) -> Problem {
+    let key = requests.requested_key;
+    let diagnosis = format!(
+        "Quorate is not signing for {key}, because its octez-node reports a head above your \
+         baker's levels"
+    );
+    let fix = format!(
+        "The last reply was: {}.\n\
+         Compare both levels with a block explorer. If your baker is behind, repair its \
+         octez-node. If Quorate's octez-node is wrong, stop it, which turns this check off, or \
+         switch to another one by running this on each node in turn",
+        requests.last.text
+    );
+    Problem::new(Code::Refused, Severity::Now, diagnosis)
+        .with_key(key)
+        .with_command(fix, "quorate setup --octez-node ADDRESS")
 }
 
 /// Returns whether undecodable requests look like a changed message format rather than a one-off.

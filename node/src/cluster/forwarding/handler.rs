@@ -42,7 +42,14 @@ impl ForwardHandler {
         let response = match request.action {
             ForwardedAction::Sign(request) => {
                 let forwarded = Some(ForwardContext { from, remaining });
-                codec::encode(&self.key_holder()?.sign(request, forwarded).await)
+                let mut reply = self.key_holder()?.sign(request, forwarded).await;
+                if !context
+                    .peers
+                    .read(from, |peer| peer.extensions.knows_below_head)
+                {
+                    reply = reply.without_below_head();
+                }
+                codec::encode(&reply)
             }
             ForwardedAction::KeyStatus(keys) => {
                 codec::encode(&self.key_holder()?.key_status(&keys))

@@ -17,9 +17,10 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
+use rules::command::Refusal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tezos::Signature;
+use tezos::{LevelRound, Signature};
 
 pub(crate) use self::description::ErrorDescription;
 pub use self::description::RefusalContext;
@@ -65,6 +66,19 @@ impl Reply {
                 .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
+    }
+
+    /// Returns the closest reply that a follower can decode if it runs 0.8.0 or earlier.
+    pub(crate) fn without_below_head(mut self) -> Self {
+        if let Self::Refused(refused) = &mut self
+            && let Refusal::BelowHead { requested, head } = refused.refusal
+        {
+            refused.refusal = Refusal::BelowWatermark {
+                requested,
+                watermark: LevelRound::new(head, requested.round),
+            };
+        }
+        self
     }
 
     /// Returns the outcome as a label for logs and metrics.

@@ -60,6 +60,7 @@ impl Refused {
             Refusal::Closed { .. } => (StatusCode::CONFLICT, Reason::Closed),
             Refusal::TooFarAhead { .. } => (StatusCode::CONFLICT, Reason::TooFarAhead),
             Refusal::AboveHead { .. } => (StatusCode::CONFLICT, Reason::AboveHead),
+            Refusal::BelowHead { .. } => (StatusCode::CONFLICT, Reason::BelowHead),
             Refusal::NeverGranted { .. } => (StatusCode::CONFLICT, Reason::NeverGranted),
             // Only operator commands are refused for these reasons.
             Refusal::Generation { .. }
@@ -268,6 +269,12 @@ impl Refused {
             Refusal::AboveHead { requested, head } => format!(
                 "{kind} level {} is far above the head of {chain} (level {head}), so key {key} \
                  will not sign it; check your baker and the `octez_node` setting in node.toml",
+                requested.level
+            ),
+            Refusal::BelowHead { requested, head } => format!(
+                "{kind} level {} is too far below the head of {chain} (level {head}), so key {key} \
+                 will not sign it; either this baker is behind, or the `octez_node` in node.toml \
+                 reports a wrong head",
                 requested.level
             ),
             _ => format!("key {key}: {}", self.refusal),

@@ -301,6 +301,17 @@ fn by_watermark() -> Vec<Row> {
              `octez_node` setting in node.toml",
         ),
         (
+            refused(Refusal::BelowHead {
+                requested: at(497, 0),
+                head: Level::new(500).unwrap(),
+            }),
+            409,
+            "below_head",
+            "attestation level 497 is too far below the head of NetXdQprcVkpaWU (level 500), so \
+             key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb will not sign it; either this baker is \
+             behind, or the `octez_node` in node.toml reports a wrong head",
+        ),
+        (
             refused(Refusal::NeverGranted {
                 level_round: at(10, 0),
             }),
