@@ -92,16 +92,7 @@ pub(crate) fn decode(file: &[u8]) -> io::Result<(SnapshotMeta, Vec<u8>)> {
 fn parse(file: &[u8]) -> Result<(SnapshotMeta, Vec<u8>), CodecError> {
     let short = || CodecError::Short(file.len());
 
-    let (&[format], rest) = file.split_first_chunk().ok_or_else(short)?;
-    if format != FORMAT {
-        return Err(CodecError::unexpected_format(format));
-    }
-
-    let (sum, rest) = rest.split_first_chunk().ok_or_else(short)?;
-    if codec::checksum_of([&[FORMAT], rest]).to_le_bytes() != *sum {
-        return Err(CodecError::Checksum);
-    }
-
+    let rest = codec::verify_any_size(file)?;
     let (length, rest) = rest.split_first_chunk().ok_or_else(short)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
     let (meta, bytes) = rest.split_at_checked(length).ok_or_else(short)?;

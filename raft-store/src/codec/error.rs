@@ -15,7 +15,7 @@ pub enum CodecError {
     /// The frame is shorter than its header.
     #[error("the frame is truncated after {0} bytes")]
     Short(usize),
-    /// The frame is either from a newer version, or its first byte is corrupt.
+    /// The frame is from a newer version, or was overwritten with data that starts like one.
     #[error("format {0} is unknown; this version reads up to format {FORMAT}")]
     Format(u8),
     /// The first byte is not one that any version writes.
@@ -37,7 +37,7 @@ pub enum CodecError {
 ///
 /// A newer format can change the layout, so no checksum tells it from corruption. Formats count up
 /// from 1 and rarely change, though, which rules out zeros, letters and most random data.
-pub(crate) const fn is_format_byte(byte: u8) -> bool {
+const fn is_format_byte(byte: u8) -> bool {
     matches!(byte, 1..=15)
 }
 
@@ -63,8 +63,7 @@ impl CodecError {
 /// Stored data that was written by a newer version of Quorate.
 ///
 /// This is kept distinct from corruption because the data is most likely intact, so the operator
-/// must not be told to replace the node. The runbook and the CLI rely on the words "this version
-/// reads".
+/// must not be told to replace the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the data is in format {found}, but this version reads up to format {supported}; reinstall \

@@ -20,7 +20,6 @@ pub mod rpc;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub(crate) use self::error::is_format_byte;
 use self::forms::Form;
 pub use self::{
     error::{CodecError, NewerFormat},
@@ -88,14 +87,21 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
         return Err(CodecError::TooLarge(frame.len()));
     }
 
-    let (header, body) = frame
-        .split_at_checked(HEADER_LEN)
+    verify_any_size(frame)
+}
+
+/// Like [`verify`], but without the size limit.
+pub(crate) fn verify_any_size(frame: &[u8]) -> Result<&[u8], CodecError> {
+    let (&[format, sum @ ..], body) = frame
+        .split_first_chunk::<HEADER_LEN>()
         .ok_or(CodecError::Short(frame.len()))?;
-    match header {
-        [FORMAT, sum @ ..] if *sum == checksum(body) => Ok(body),
-        [FORMAT, ..] => Err(CodecError::Checksum),
-        [other, ..] => Err(CodecError::unexpected_format(*other)),
-        [] => Err(CodecError::Short(frame.len())),
+
+    let has_our_checksum = sum == checksum(body);
+    match (format == FORMAT, has_our_checksum) {
+        (true, true) => Ok(body),
+        // The checksum covers the format, so if it matches ours, only the first byte has changed.
+        (true, false) | (false, true) => Err(CodecError::Checksum),
+        (false, false) => Err(CodecError::unexpected_format(format)),
     }
 }
 

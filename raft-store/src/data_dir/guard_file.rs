@@ -23,7 +23,7 @@ use super::DataDirError;
 use super::files::Files;
 use super::layout::GUARD;
 use super::slots::{self, Slots, Update};
-use crate::codec::{self, NewerFormat};
+use crate::codec::{self, CodecError, NewerFormat};
 use crate::disk;
 use crate::hello::PeerRecord;
 use crate::rollback_guard::RollbackGuard;
@@ -55,13 +55,11 @@ pub(super) struct GuardFile {
 impl StoredGuard {
     /// Decodes either format. `path` is only used in messages.
     pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Self, DataDirError> {
-        if let Some(&format) = bytes.first()
-            && codec::is_format_byte(format)
-        {
-            NewerFormat::check(format.into(), slots::FORMAT.into())
-                .map_err(|error| DataDirError::newer_version(path, error))?;
-        }
-        if bytes.first() != Some(&slots::FORMAT) {
+        if bytes.first() != Some(&slots::FORMAT) && !slots::has_intact_slot(bytes) {
+            if let Err(CodecError::Format(format)) = codec::verify(bytes) {
+                NewerFormat::check(format.into(), slots::FORMAT.into())
+                    .map_err(|error| DataDirError::newer_version(path, error))?;
+            }
             let guard = codec::decode(bytes).map_err(|error| DataDirError::damaged(path, error))?;
             return Ok(Self { guard, peers: None });
         }

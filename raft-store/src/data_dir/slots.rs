@@ -124,6 +124,13 @@ pub(super) fn read(file: &[u8]) -> Result<Newest<'_>, SlotsError> {
     })
 }
 
+/// Returns whether a file has this layout, whatever its first byte says. A newer format must
+/// therefore change the slots' checksum.
+pub(super) fn has_intact_slot(file: &[u8]) -> bool {
+    file.split_first()
+        .is_some_and(|(_format, rest)| read(&[&[FORMAT], rest].concat()).is_ok())
+}
+
 fn header(slot_size: usize) -> Option<Vec<u8>> {
     let mut header = vec![FORMAT];
     header.extend(u32::try_from(slot_size).ok()?.to_le_bytes());

@@ -109,8 +109,7 @@ async fn a_corrupt_entry_fails_its_checksum() {
 
 #[tokio::test]
 async fn an_entry_of_an_unknown_format_is_refused_r36() {
-    let mut frame = codec::encode_form(&entry(1, 4)).unwrap();
-    frame[0] = 9;
+    let frame = b"\x09an unknown layout".to_vec();
 
     // A valid frame with log ID 1/4, the payload variant for a proposal, and a future log format.
     let proposal = codec::encode(&((1_u64, 4_u64), 1_u32, 99_u16, "unknown layout")).unwrap();
