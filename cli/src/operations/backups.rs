@@ -1,6 +1,6 @@
 //! Writes and reads backups, which contain the signing policies and high watermarks but no secrets.
 
-use std::fs::{self, ReadDir};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use node::admin::{EXPORT_FORMAT, WatermarkExport};
@@ -87,33 +87,26 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<OldCluster> {
 pub(crate) fn read_each(paths: &[PathBuf]) -> Result<Vec<WatermarkExport>> {
     let mut files = Vec::new();
     for path in paths {
-        let Ok(dir) = fs::read_dir(path) else {
+        if !path.is_dir() {
             files.push(path.clone());
             continue;
-        };
+        }
 
-        let mut backups = json_files(dir);
+        let mut backups = list_dir(path).map_err(ExitError::failed)?;
+        backups.retain(|file| {
+            file.extension()
+                .is_some_and(|extension| extension == "json")
+        });
         if backups.is_empty() {
             return Err(ExitError::failed(format!(
                 "no backups found in {}; pass the directory that contains the .json files",
                 path.display()
             )));
         }
-        backups.sort();
         files.extend(backups);
     }
 
     files.iter().map(|file| read_file(file)).collect()
-}
-
-fn json_files(dir: ReadDir) -> Vec<PathBuf> {
-    dir.flatten()
-        .map(|entry| entry.path())
-        .filter(|path| {
-            path.extension()
-                .is_some_and(|extension| extension == "json")
-        })
-        .collect()
 }
 
 fn read_file(path: &Path) -> Result<WatermarkExport> {

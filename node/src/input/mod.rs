@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 pub use errors::{suspicious_character_hint, with_advice};
 pub use json::{extract_json, parse_untrusted_json};
-pub use paths::{expand_path, expand_path_argument};
+pub use paths::{expand_path, expand_path_argument, is_hidden};
 pub use secrets::{check_not_secret, starts_secret_key, without_secrets};
 
 /// The maximum size of a configuration file, a certificate and other files that people write.

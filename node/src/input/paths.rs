@@ -70,3 +70,10 @@ fn find_shell_variable(text: &str) -> Option<String> {
         Some(format!("${name}"))
     }
 }
+
+/// Returns whether a directory entry is hidden, and so isn't one of the files that the operator
+/// meant. For example, macOS adds `._NAME` beside every file that it copies to a USB stick.
+pub fn is_hidden(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}

@@ -253,7 +253,7 @@ pub(crate) fn exists(path: &Path) -> bool {
     }
 }
 
-/// Returns the sorted paths in a directory.
+/// Returns the sorted paths in a directory, without the hidden ones.
 pub(crate) fn list_dir(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let cannot_list = |error: io::Error| {
         format!(
@@ -267,6 +267,7 @@ pub(crate) fn list_dir(directory: &Path) -> Result<Vec<PathBuf>, String> {
     for entry in fs::read_dir(directory).map_err(cannot_list)? {
         paths.push(entry.map_err(cannot_list)?.path());
     }
+    paths.retain(|path| !input::is_hidden(path));
     paths.sort();
     Ok(paths)
 }

@@ -2,7 +2,7 @@
 //! never come from arguments, which other users can see.
 
 use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,7 @@ use super::passwords::{Passwords, SecretKind};
 use super::secret_text::{self, Secret};
 use super::shares::FULL_KEY_FILE;
 use crate::Result;
+use crate::local::signer_files::list_dir;
 use crate::local::user::open;
 use crate::ui::terminal::SECRET_BYTES_MAX;
 use crate::ui::{output, prompt};
@@ -228,20 +229,14 @@ impl SecretInput {
 
 /// Returns the share files in a directory. If there are none, assumes that it is an Octez wallet.
 fn secret_files_in(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten();
-    let mut shares: Vec<_> = entries
-        .filter_map(io::Result::ok)
-        .map(|entry| entry.path())
-        .filter(|path| {
-            path.extension()
-                .is_some_and(|extension| extension == share_file::EXTENSION)
-        })
-        .collect();
+    let mut shares = list_dir(dir).unwrap_or_default();
+    shares.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == share_file::EXTENSION)
+    });
     if shares.is_empty() {
         return vec![dir.join("secret_keys")];
     }
-
-    shares.sort();
     shares
 }
 
