@@ -70,7 +70,8 @@ pub(crate) fn header(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&[FORMAT][..], &sum, &length, &meta].concat())
 }
 
-fn read(path: &Path) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
+/// Reads and checks the file at `path`, if it exists.
+pub(crate) fn read(path: &Path) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
     match fs::read(path) {
         Ok(file) => decode(&file).map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use rules::health::DiskHealth;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::DataDirError;
 use crate::codec;
@@ -60,15 +59,6 @@ pub(crate) trait PeriodicTask: Debug + Send {
 }
 
 impl dyn Files + '_ {
-    /// Reads a file and decodes it with `codec`.
-    pub(super) fn decode<T: DeserializeOwned>(
-        &self,
-        name: &'static str,
-    ) -> Result<T, DataDirError> {
-        codec::decode(&self.read(name)?)
-            .map_err(|error| DataDirError::undecodable(&self.path().join(name), &error))
-    }
-
     /// Encodes a value and replaces a file with it.
     pub(super) fn encode(&self, name: &'static str, value: &impl Serialize) -> io::Result<()> {
         self.write(name, &codec::encode(value)?)

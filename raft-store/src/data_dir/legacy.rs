@@ -17,7 +17,7 @@ use rules::member::Fingerprint;
 use zeroize::Zeroizing;
 
 use super::DataDirError;
-use super::directory::{Directory, read};
+use super::directory::{Directory, read, read_unsynced};
 use super::files::Files;
 use super::guard_check::{check_guard, read_guards};
 use super::layout::{CONVERTING, DATABASE, GUARD, IDENTITY, LEGACY_GUARD, PEERS, SNAPSHOT};
@@ -41,6 +41,11 @@ type OldPeer = (
     Option<Form<Vote>>,
     Option<Form<LogId>>,
 );
+
+/// Returns whether [`convert`] has work to do.
+pub(super) fn needs_conversion(path: &Path) -> bool {
+    path.join(CONVERTING).exists() || read_old_identity(path).is_ok_and(|old| old.is_some())
+}
 
 /// Converts the locked directory at `path` if a pre-release build wrote it.
 pub(super) fn convert(path: &Path, mirror: Option<&Path>) -> Result<(), DataDirError> {
@@ -71,7 +76,7 @@ pub(super) fn convert(path: &Path, mirror: Option<&Path>) -> Result<(), DataDirE
 /// Reads the identity, or returns `None` if it isn't in the old format.
 fn read_old_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
     let file = path.join(IDENTITY);
-    let frame = Zeroizing::new(read(&file)?);
+    let frame = Zeroizing::new(read_unsynced(&file)?);
     if Identity::decode(&frame).is_ok() {
         return Ok(None);
     }

@@ -39,12 +39,14 @@ mod error;
 pub(crate) mod files;
 mod guard_check;
 mod guard_file;
+mod inspect;
 pub(crate) mod layout;
 mod legacy;
 mod peers;
 mod periodic_writer;
 mod reserve;
 mod slots;
+mod stored_node;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -59,12 +61,12 @@ use zeroize::Zeroizing;
 use self::directory::Directory;
 pub use self::error::{DataDirError, RECREATE_ADVICE};
 use self::files::Files;
-use self::guard_check::{check_guard, read_guards};
-use self::guard_file::StoredGuard;
-use self::layout::{BOOT, GUARD, IDENTITY, LAST_SIGNED, PEERS, RESERVE};
+use self::guard_check::check_guard;
+use self::layout::{BOOT, IDENTITY, LAST_SIGNED, RESERVE};
 pub use self::layout::{FileId, file_id};
 pub use self::peers::PeerRecords;
 use self::periodic_writer::PeriodicWriter;
+use self::stored_node::{StoredNode, check_not_retired};
 use crate::audit::{AuditEvent, Auditor};
 use crate::database::{Log, StoreError};
 use crate::disk;
@@ -140,20 +142,21 @@ impl DataDir {
         mirror: Option<&Path>,
         nonce: [u8; 16],
     ) -> Result<Self, DataDirError> {
-        let identity = Identity::decode(&Zeroizing::new(files.read(IDENTITY)?))
-            .map_err(|error| DataDirError::undecodable(&files.path().join(IDENTITY), &error))?;
-        check_not_retired(files.path(), &identity.cluster)?;
+        let StoredNode {
+            identity,
+            guard,
+            peers,
+            next_boot,
+        } = StoredNode::read(files.path(), mirror, |name| files.read(name))?;
 
-        let path = files.path().join(GUARD);
-        let StoredGuard { guard, peers } =
-            read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
+        // The new counter must be durable before any peer sees it, because a node that reused one
+        // after a crash would be mistaken for a clone.
+        let boot = Boot {
+            counter: next_boot,
+            nonce,
+        };
+        files.encode(BOOT, &boot)?;
 
-        // Read the `peers` file even if the guard supersedes it, because a missing or corrupt file
-        // is evidence of data loss.
-        let peers_at_last_shutdown = files.decode(PEERS)?;
-        let peers = PeerRecords::new(peers.unwrap_or(peers_at_last_shutdown));
-
-        let boot = record_boot(&*files, &guard, nonce)?;
         Ok(Self {
             periodic_writer: Mutex::new(None),
             preopened_log: Mutex::new(None),
@@ -161,7 +164,7 @@ impl DataDir {
             boot,
             guard,
             mirror: mirror.map(Path::to_owned),
-            peers,
+            peers: PeerRecords::new(peers),
             files,
         })
     }
@@ -314,42 +317,4 @@ impl DataDir {
     pub fn close(&self) {
         drop(self.periodic_writer.lock().take());
     }
-}
-
-fn check_not_retired(dir: &Path, cluster: &ClusterState) -> Result<(), DataDirError> {
-    match cluster {
-        ClusterState::Removed => Err(DataDirError::RemovedFromCluster(dir.to_owned())),
-        ClusterState::Outdated => Err(DataDirError::Outdated(dir.to_owned())),
-        ClusterState::None | ClusterState::Joining(_) | ClusterState::Bound(_) => Ok(()),
-    }
-}
-
-/// Increments the boot counter. The new value must be durable before any peer sees it, because a
-/// node that reused a counter after a crash would be mistaken for a clone.
-fn record_boot(
-    files: &dyn Files,
-    guard: &RollbackGuard,
-    nonce: [u8; 16],
-) -> Result<Boot, DataDirError> {
-    let path = files.path().join(BOOT);
-    let last: Boot = files.decode(BOOT)?;
-
-    // The guard or its mirror can only be ahead if this file was restored from a copy.
-    if last.counter < guard.boot {
-        let reason = format!(
-            "the boot counter is {}, but the rollback guard recorded {}",
-            last.counter, guard.boot
-        );
-        return Err(DataDirError::damaged(&path, reason));
-    }
-    let Some(counter) = last.counter.checked_add(1) else {
-        return Err(DataDirError::damaged(
-            &path,
-            "the boot counter has overflowed",
-        ));
-    };
-
-    let boot = Boot { counter, nonce };
-    files.encode(BOOT, &boot)?;
-    Ok(boot)
 }

@@ -12,6 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::fs::{Advice, fadvise};
 use rustix::process::geteuid;
 use tezos::sanitize::shell_quote;
 
@@ -142,6 +143,25 @@ pub fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
         fs::copy(entry.path(), &copy).map_err(|error| with_path_context(&copy, error))?;
     }
     Ok(())
+}
+
+/// Drops a file, or the files in a directory, from the page cache, so that the next read tests the
+/// disk. Any error is left for that read to report.
+pub fn evict_from_cache(path: &Path) {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    for path in entries.map(|entry| entry.path()).chain([path.to_owned()]) {
+        if has_content(&path)
+            && let Ok(file) = File::open(&path)
+        {
+            fadvise(file, 0, None, Advice::DontNeed).ok();
+        }
+    }
+}
+
+/// Returns whether `path` is a regular file that isn't empty. Check this before opening an
+/// arbitrary file in the database, because closing RocksDB's empty `LOCK` would release its lock.
+pub(crate) fn has_content(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() > 0)
 }
 
 /// Returns the first of `<prefix>1`, `<prefix>2` and so on that doesn't exist.

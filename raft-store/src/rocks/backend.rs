@@ -40,10 +40,10 @@ pub(super) struct RocksDatabase {
 
 /// The part of the database that is shared with the sync thread.
 #[derive(Debug)]
-struct Connection {
-    db: DB,
-    path: PathBuf,
-    progress: Progress,
+pub(super) struct Connection {
+    pub(super) db: DB,
+    pub(super) path: PathBuf,
+    pub(super) progress: Progress,
 }
 
 /// Opens an existing database and its snapshot file, and starts the sync thread. The inventory
@@ -76,13 +76,38 @@ pub(super) fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inven
 }
 
 impl Connection {
-    fn family(&self, family: ColumnFamilyId) -> Result<&ColumnFamily, StoreError> {
+    pub(super) fn family(&self, family: ColumnFamilyId) -> Result<&ColumnFamily, StoreError> {
         self.db.cf_handle(family.name()).ok_or_else(|| {
             StoreError::damaged(
                 &self.path,
                 format!("column family {} is missing", family.name()),
             )
         })
+    }
+
+    pub(super) fn value(
+        &self,
+        family: ColumnFamilyId,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let family = self.family(family)?;
+        self.db
+            .get_cf(family, key)
+            .map_err(|error| StoreError::from_rocksdb(&self.path, &error))
+    }
+
+    pub(super) fn rows(
+        &self,
+        family: ColumnFamilyId,
+        first: &[u8],
+    ) -> Result<Rows<'_>, StoreError> {
+        let family = self.family(family)?;
+        let mode = IteratorMode::From(first, Direction::Forward);
+        let rows = self.db.iterator_cf(family, mode);
+        Ok(Box::new(rows.map(|row| match row {
+            Ok((key, value)) => Ok((key.into_vec(), value.into_vec())),
+            Err(error) => Err(StoreError::from_rocksdb(&self.path, &error)),
+        })))
     }
 
     /// Writes a batch without syncing it, so it survives a process crash but not a power cut.
@@ -153,21 +178,11 @@ impl Database for RocksDatabase {
     }
 
     fn value(&self, family: ColumnFamilyId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let family = self.connection.family(family)?;
-        self.connection
-            .db
-            .get_cf(family, key)
-            .map_err(|error| StoreError::from_rocksdb(self.path(), &error))
+        self.connection.value(family, key)
     }
 
     fn rows(&self, family: ColumnFamilyId, first: &[u8]) -> Result<Rows<'_>, StoreError> {
-        let family = self.connection.family(family)?;
-        let mode = IteratorMode::From(first, Direction::Forward);
-        let rows = self.connection.db.iterator_cf(family, mode);
-        Ok(Box::new(rows.map(|row| match row {
-            Ok((key, value)) => Ok((key.into_vec(), value.into_vec())),
-            Err(error) => Err(StoreError::from_rocksdb(self.path(), &error)),
-        })))
+        self.connection.rows(family, first)
     }
 
     fn write(&self, batch: Batch, completion: Completion) -> io::Result<()> {

@@ -12,6 +12,7 @@
 
 mod backend;
 mod preallocate;
+mod read_only;
 mod torn;
 mod wal;
 
@@ -21,7 +22,9 @@ use rocksdb::DB;
 
 pub use self::backend::OPEN_TABLES_MAX;
 use self::backend::{database_options, families, load};
+use self::read_only::ReadOnlyDatabase;
 use self::torn::LogEnd;
+use crate::database::check::Inventory;
 use crate::database::rows::Batch;
 use crate::database::{Log, StoreError};
 use crate::disk;
@@ -59,9 +62,7 @@ pub fn open(
     snapshot: &Path,
     guard: Option<&RollbackGuard>,
 ) -> Result<Log, StoreError> {
-    if !path.join("CURRENT").exists() {
-        return Err(StoreError::damaged(path, "the database is missing"));
-    }
+    check_exists(path)?;
 
     let wal_end = match guard {
         Some(guard) => torn::truncate_torn_tail(path, snapshot, guard)?,
@@ -78,4 +79,28 @@ pub fn open(
     let log = Log::new(database, inventory);
     log.write_at_startup(Batch::default())?;
     Ok(log)
+}
+
+/// Opens and checks a database like [`open`], but writes nothing, so a node can be using it. If
+/// that node replaces a file meanwhile, the result can be a false error.
+pub(crate) fn open_read_only(
+    path: &Path,
+    snapshot: &Path,
+    guard: &RollbackGuard,
+) -> Result<Log, StoreError> {
+    check_exists(path)?;
+
+    let logs = torn::predict(path, guard)?;
+    let database = ReadOnlyDatabase::open(path, snapshot, &logs)?;
+    let mut inventory = Inventory::read(&database)?;
+    inventory.check(&database)?;
+    inventory.sequence = logs.sequence.or_else(|| Some(database.last_sequence()));
+    Ok(Log::new(database, inventory))
+}
+
+fn check_exists(path: &Path) -> Result<(), StoreError> {
+    if !disk::exists(&path.join("CURRENT"))? {
+        return Err(StoreError::damaged(path, "the database is missing"));
+    }
+    Ok(())
 }

@@ -83,6 +83,29 @@ pub(super) fn truncate_torn_tail(
     Ok(end)
 }
 
+/// What a starting node would make of the logs.
+pub(super) struct Prediction {
+    /// The sequence number of the last write that it would keep, if the logs reveal it.
+    pub(super) sequence: Option<u64>,
+    /// Whether it would leave unreadable records in place for RocksDB to judge.
+    pub(super) keeps_damage: bool,
+}
+
+/// Judges the logs as [`truncate_torn_tail`] does, but without changing them.
+pub(super) fn predict(dir: &Path, guard: &RollbackGuard) -> Result<Prediction, StoreError> {
+    let logs = wal::read_all(dir)?;
+    check_gaps(&logs)?;
+
+    let end = inspect_end(&logs, guard.synced_sequence.unwrap_or_default())?;
+    // Trimming the zeros at the end of an unreadable first record turns it into an incomplete one,
+    // which RocksDB tolerates.
+    let is_tolerated = |log: &Wal| log.ends_cleanly() || log.len_without_zeros < FIRST_RECORD_LEN;
+    Ok(Prediction {
+        keeps_damage: end.torn.is_none() && !logs.iter().all(is_tolerated),
+        sequence: end.torn.map(|torn| torn.sequence).or(end.sequence),
+    })
+}
+
 /// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the
 /// database.
 fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {

@@ -318,7 +318,6 @@ async fn opening_syncs_what_it_reads_r5() {
     for name in [
         "data/identity",
         "data/rollback-guard",
-        "data/peers",
         "data/boot.new",
         ".sst",
         "data",
