@@ -11,7 +11,6 @@
 //! while its chain monitor looks for signatures from an old cluster that is still running.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 
 use node::admin::{ExportedKey, KeyReports, WatermarkExport};
 use node::exit::{Exit, ExitError};
@@ -463,10 +462,13 @@ pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport> {
         )));
     };
 
-    let damaged = |error: io::Error| ExitError::new(Exit::Damaged, error);
     let log = data_dir.open_store(&Auditor::default())?;
-    let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
-    let (state, applied) = reader.state_including_uncommitted(&log).map_err(damaged)?;
+    let reader = StateMachine::open(log.clone())
+        .map_err(ExitError::from_storage)?
+        .reader();
+    let (state, applied) = reader
+        .state_including_uncommitted(&log)
+        .map_err(ExitError::from_storage)?;
 
     let origin = (binding.cluster_id, binding.me);
     Ok(WatermarkExport {

@@ -1,9 +1,11 @@
 //! Fatal errors and the exit codes that they map to.
 
 use std::fmt::Display;
+use std::io;
 
 use hsm::{HsmError, HsmErrorKind};
-use raft_store::data_dir::DataDirError;
+pub use raft_store::cause::Cause;
+use raft_store::data_dir::{DataDirError, REPLACE_ADVICE};
 
 /// An exit code, following `sysexits.h`. The systemd unit doesn't restart the node after 64, 65, 66
 /// or 77, because it would only fail the same way again.
@@ -41,6 +43,7 @@ impl Exit {
 #[error("{message}")]
 pub struct ExitError {
     pub exit: Exit,
+    pub cause: Cause,
     /// What went wrong and how to fix it, possibly on several lines.
     pub message: String,
 }
@@ -49,8 +52,38 @@ impl ExitError {
     pub fn new(exit: Exit, message: impl Display) -> Self {
         Self {
             exit,
+            cause: Cause::Other,
             message: message.to_string(),
         }
+    }
+
+    #[must_use]
+    pub fn with_cause(self, cause: Cause) -> Self {
+        Self { cause, ..self }
+    }
+
+    /// Creates the error for a failure of the log or the state machine.
+    pub fn from_storage(error: io::Error) -> Self {
+        Self::storage(Cause::of_storage(&error), error)
+    }
+
+    /// Creates the error for a node whose data is unusable, and adds the advice for `cause`.
+    pub(crate) fn storage(cause: Cause, evidence: impl Display) -> Self {
+        let message = match cause {
+            Cause::Other => return Self::io(evidence),
+            Cause::DataDamaged | Cause::Distrusted => format!(
+                "{evidence}; starting this node could lead to double signing. Never restore its \
+                 data directory or copy one from another node. If the data is lost, leave this node \
+                 stopped, and {REPLACE_ADVICE}"
+            ),
+            Cause::HistoryLost => format!(
+                "the other nodes have lost committed log entries, so they may have double signed \
+                 and undone operator commands ({evidence}). Keep this node's data, which is \
+                 intact, and follow \"Lost history\" in runbook.md"
+            ),
+            Cause::NewerFormat | Cause::Removed => evidence.to_string(),
+        };
+        Self::new(Exit::Damaged, message).with_cause(cause)
     }
 
     /// Creates an error with [`Exit::Failed`].
@@ -86,6 +119,9 @@ impl From<DataDirError> for ExitError {
             66 => Exit::Identity,
             _ => Exit::Io,
         };
-        Self::new(exit, error)
+        Self {
+            exit,
+            ..Self::storage(error.cause(), error)
+        }
     }
 }

@@ -10,11 +10,13 @@
 //! Labels such as R5 refer to the safety requirements in `docs/dev/requirements.md`.
 
 pub mod audit;
+pub mod cause;
 pub mod codec;
 pub mod data_dir;
 pub mod database;
 pub mod disk;
 pub mod hello;
+pub mod history;
 pub mod identity;
 #[cfg(feature = "memory")]
 pub mod memory;

@@ -7,8 +7,7 @@ use node::exit::ExitError;
 use node::run;
 
 use crate::Result;
-use crate::local::machine::EXIT_CODE_PREFIX;
-use crate::local::user;
+use crate::local::{exit_log, user};
 
 pub(super) fn run(config_file: &Path) -> Result<()> {
     // If the configuration is invalid, the node reports that itself. A wrong owner can mean that
@@ -17,11 +16,5 @@ pub(super) fn run(config_file: &Path) -> Result<()> {
         user::become_owner(&config).map_err(|error| ExitError::io(error.message))?;
     }
 
-    // Log the exit code, so that `quorate check` can find it on a machine without systemd.
-    run::node(config_file).map_err(|error| {
-        ExitError::new(
-            error.exit,
-            format!("{error}\n{EXIT_CODE_PREFIX}{}", error.exit.code()),
-        )
-    })
+    run::node(config_file).map_err(exit_log::with_trailer)
 }

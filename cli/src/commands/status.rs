@@ -13,7 +13,7 @@ use crate::baker_host::health::{Health, View, unreachable_headline};
 use crate::local::machine::Machine;
 use crate::local::{runtime, with_node};
 use crate::operations::check::host::Host;
-use crate::operations::check::local_node::outage_headline;
+use crate::operations::check::outage;
 use crate::operations::status::{
     ClusterStatus, HostStatus, Mode, NodeStatus, wait_for_settled_status,
 };
@@ -90,7 +90,7 @@ impl StatusArgs {
         match &status.node {
             Some(NodeStatus::Running(overview)) => screen.overview(overview, self.verbose),
             Some(NodeStatus::Down(problem)) => {
-                screen.headline(&outage_headline(), None);
+                screen.headline(&outage::headline(), None);
                 screen.problems([problem]);
                 screen.blank_line();
                 screen.text(&Text::plain("For a full diagnosis, run `quorate check`."));

@@ -10,7 +10,7 @@ use std::{env, io};
 
 use node::admin::WatermarkExport;
 use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
-use node::exit::{Exit, ExitError};
+use node::exit::ExitError;
 use node::run::harden;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
@@ -22,7 +22,7 @@ use status::Status;
 use tokio::time::{Instant, sleep};
 
 use super::worker::{Task, exit_from_code, quorate_command};
-use super::{AdminClient, runtime, user};
+use super::{AdminClient, exit_log, runtime, user};
 use crate::Result;
 use crate::ui::{Progress, output};
 
@@ -35,14 +35,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a new node listens for an existing cluster that expects a member at its address. Such a
 /// cluster tries to connect once a second.
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(2);
-
-/// The exit codes of a node that can't be restarted, because it was removed or its data is corrupt
-/// or missing. The exception is a node that was downgraded, which only its error message reveals.
-pub(crate) const PERMANENT_EXIT_CODES: [Exit; 2] = [Exit::Damaged, Exit::Identity];
-
-/// Precedes the exit code on the last line of a failed node's log. Without systemd, there is no
-/// other record of it.
-pub(crate) const EXIT_CODE_PREFIX: &str = "exit_code=";
 
 /// The local machine, identified by its node's configuration file, which doesn't have to exist yet.
 pub(crate) struct Machine {
@@ -218,8 +210,10 @@ impl Machine {
         let mut child = self.spawn_node()?;
         while node.status().await.is_err() {
             if let Some(status) = child.try_wait().map_err(ExitError::io)? {
-                let reason = self.last_exit_error().message;
-                return Err(ExitError::new(exit_from_code(status.code()), reason));
+                return Err(ExitError {
+                    exit: exit_from_code(status.code()),
+                    ..self.last_exit_error()
+                });
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -299,54 +293,22 @@ impl Machine {
         self.start().await
     }
 
-    /// Returns the error that a stopped node last logged, and its exit code.
+    /// Returns the error that a stopped node last logged.
     pub(crate) fn last_exit_error(&self) -> ExitError {
         if !self.is_service() {
             let log = fs::read_to_string(self.path_in_config_dir("node.log")).unwrap_or_default();
-            let logged = final_error(&log);
-            return ExitError::new(exit_from_code(logged.exit_code), logged.message);
+            return exit_log::final_error(&log);
         }
 
         let options = ["--identifier=quorate", "--output=cat", "--lines=10"];
         let log = run(Command::new("journalctl").args(options)).unwrap_or_default();
-        let logged = final_error(&log);
         let code = systemctl("show --value -p ExecMainStatus quorate")
             .ok()
             .and_then(|code| code.parse().ok());
-        ExitError::new(exit_from_code(code), logged.message)
-    }
-}
-
-struct LoggedError {
-    message: String,
-    exit_code: Option<i32>,
-}
-
-/// Extracts the error message and exit code from the end of a node's log.
-fn final_error(log: &str) -> LoggedError {
-    let error_lines = log
-        .lines()
-        .rev()
-        .map_while(|line| line.strip_prefix("quorate: "));
-
-    let mut lines = Vec::new();
-    let mut code = None;
-    for line in error_lines {
-        match line.strip_prefix(EXIT_CODE_PREFIX) {
-            Some(number) if lines.is_empty() => code = number.parse().ok(),
-            // This exit code belongs to the previous run.
-            Some(_) => break,
-            None => lines.insert(0, line),
+        ExitError {
+            exit: exit_from_code(code),
+            ..exit_log::final_error(&log)
         }
-    }
-
-    lines.dedup();
-    if lines.is_empty() {
-        lines.push("it was stopped, or its error is not in the usual log");
-    }
-    LoggedError {
-        message: lines.join("\n"),
-        exit_code: code,
     }
 }
 
@@ -363,6 +325,13 @@ fn has_exited(pid: Pid) -> bool {
 /// Runs `systemctl` with space-separated arguments.
 pub(crate) fn systemctl(words: &str) -> Result<String> {
     run(Command::new("systemctl").args(words.split(' ')))
+}
+
+/// Returns a property of the node's service, if it is set.
+pub(crate) fn service_property(name: &str) -> Option<String> {
+    systemctl(&format!("show --value -p {name} quorate"))
+        .ok()
+        .filter(|value| !value.is_empty())
 }
 
 /// Runs a program and returns its standard output, or its standard error if it fails.

@@ -2,6 +2,7 @@
 //! run here.
 
 mod admin_client;
+pub(crate) mod exit_log;
 pub(crate) mod http;
 pub(crate) mod machine;
 pub(crate) mod network;

@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use node::exit::{Exit, ExitError};
+use node::exit::{Cause, Exit, ExitError};
 use node::input::without_secrets;
 use rules::member::Member;
 use serde::de::DeserializeOwned;
@@ -29,11 +29,14 @@ pub(crate) enum Task {
     ExportDisk,
     /// Stores the secret key in the task's input in the first keystore.
     ImportKey,
+    /// Fails if the data directory would keep the node from starting.
+    InspectData,
 }
 
 #[derive(Deserialize, Serialize)]
 struct Failure {
     exit_code: u8,
+    cause: Cause,
     message: String,
 }
 
@@ -82,6 +85,7 @@ impl Task {
                 exit_from_code(Some(failure.exit_code.into())),
                 failure.message,
             )
+            .with_cause(failure.cause)
         })
     }
 
@@ -91,6 +95,7 @@ impl Task {
             Self::CreateNode(_) => "Creating the node",
             Self::ExportDisk => "Reading the high watermarks from disk",
             Self::ImportKey => "Storing the key",
+            Self::InspectData => "Checking the data directory",
         }
     }
 
@@ -106,6 +111,7 @@ impl Task {
 pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
     output::json(&result.map_err(|error| Failure {
         exit_code: error.exit.code(),
+        cause: error.cause,
         // `quorate check` repeats the message on standard output, which isn't redacted.
         message: without_secrets(error.message.trim()),
     }))

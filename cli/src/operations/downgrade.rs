@@ -1,5 +1,5 @@
 //! Tells the operator, before they confirm, that a guided enrollment or a recovery will rule out a
-//! downgrade, and recognizes a node that was downgraded anyway.
+//! downgrade.
 //!
 //! The first key with `auto` signatures activates a log format that version 0.7.0 can't read. The
 //! `key` commands detect this from the commands that they are about to commit. Here we have to
@@ -12,20 +12,8 @@ use crate::Result;
 use crate::local::AdminClient;
 use crate::ui::output;
 
-/// A corrupt format number looks like a newer one, hence the second sentence.
-pub(super) const REINSTALL_ADVICE: &str = "Reinstall the newer version of Quorate that this node last ran, and keep its data. Only if it \
-     never ran a newer version is the data corrupt. In that case, replace the node by running \
-     `quorate invite` on a working node, or use `quorate recover --backup FILE` if the whole \
-     cluster is permanently lost.";
-
-/// Returns whether a node's exit error says that its data is from a newer version.
-///
-/// The exit code is the same as for corrupt data, so this has to match the text. That includes the
-/// wording of 0.7.0, whose error stays in the log after the newer version is reinstalled.
-pub(super) fn is_data_too_new(error: &str) -> bool {
-    // No version writes format 0, but 0.7.0 reports it for a zeroed file.
-    error.contains("this version reads") && !error.contains("format 0")
-}
+pub(super) const REINSTALL_ADVICE: &str =
+    "Reinstall the newer version of Quorate that this node last ran, and keep its data.";
 
 /// Returns the node's key reports as they will be once it is in a cluster.
 pub(super) async fn expected_reports(node: &AdminClient) -> Result<KeyReports> {

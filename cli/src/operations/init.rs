@@ -88,9 +88,14 @@ fn create(config: &Config, cluster: ClusterState) -> Result<Fingerprint> {
 
     match DataDir::create_with(&config.data_dir, cluster) {
         Ok(fingerprint) => Ok(fingerprint),
-        Err(error @ (DataDirError::Exists(_) | DataDirError::NotADataDir { .. })) => Err(
-            ExitError::new(Exit::Identity, format!("{error}\n{AGAIN_HINT}")),
-        ),
+        Err(
+            error @ (DataDirError::Exists(_)
+            | DataDirError::IdentityMissing(_)
+            | DataDirError::NotADataDir { .. }),
+        ) => Err(ExitError::new(
+            Exit::Identity,
+            format!("{error}\n{AGAIN_HINT}"),
+        )),
         Err(error) => Err(error.into()),
     }
 }

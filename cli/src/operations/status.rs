@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::check::finding::{Finding, LocalCode};
 use super::check::host::Host;
 use super::check::load_balancer::{self, ManagedBy};
-use super::check::local_node::{self, NodeSetup};
+use super::check::outage;
 use crate::Result;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::health::Health;
@@ -171,9 +171,7 @@ async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<N
         Some(Ok(overview)) => Ok(NodeStatus::Running(Box::new(overview))),
         // Without access to the socket, we can't tell whether the node is down.
         Some(Err(error)) if is_access_denied(config) => Err(error),
-        Some(Err(_)) | None => Ok(NodeStatus::Down(
-            local_node::diagnose_outage(machine, config, NodeSetup::Unverified).problem,
-        )),
+        Some(Err(_)) | None => Ok(NodeStatus::Down(outage::diagnose(machine, config).problem)),
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::raft_node::RaftNode;
 use super::{Capabilities, Ticker, View};
 use crate::config::Times;
-use crate::exit::{Exit, ExitError};
+use crate::exit::{Cause, Exit, ExitError};
 use crate::keys::KeystoreTiming;
 use crate::log_limiter::LogLimiter;
 use crate::peers::link::Clients;
@@ -65,6 +65,7 @@ impl Context {
             "this node was removed from its cluster; leave it stopped, and run `quorate erase` to \
              delete its keys",
         )
+        .with_cause(Cause::Removed)
     }
 
     /// Records in the data directory that this node must never start again.

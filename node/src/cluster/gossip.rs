@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::data_dir::RECREATE_ADVICE;
+use raft_store::data_dir::REPLACE_ADVICE;
 use raft_store::hello::Hello;
 use raft_store::identity::ClusterState;
 use raft_store::runtime::in_simulated_process;
@@ -32,7 +32,7 @@ use super::hello_channel::{HelloChannel, HelloReply};
 use super::raft_node::RaftNode;
 use super::{Capabilities, Context, Rivals};
 use crate::config::plus_round_trips;
-use crate::exit::{Exit, ExitError};
+use crate::exit::{Cause, Exit, ExitError};
 use crate::hello::{Extensions, Latency};
 use crate::peers::peer_table::{NumberedHello, ReceivedHello};
 use crate::peers::transport::{CallError, Peer, RequestKind};
@@ -283,10 +283,11 @@ impl Gossip {
                 self.context.retire(ClusterState::Outdated);
                 let message = format!(
                     "node {peer} reports that this node's data directory {} was rolled back: \
-                     {reason}; leave this node stopped, or {RECREATE_ADVICE}",
+                     {reason}; leave this node stopped, or {REPLACE_ADVICE}",
                     self.context.data_dir.path().display()
                 );
-                self.context.stop(ExitError::new(Exit::Damaged, message));
+                self.context
+                    .stop(ExitError::new(Exit::Damaged, message).with_cause(Cause::Distrusted));
             }
             PeerTrust::Removed => self.context.stop(self.context.leave()),
             // `Duplicate` can be temporary, so `stop_if_duplicate` acts only if it persists.
@@ -400,7 +401,8 @@ impl Gossip {
                      processes, and never start a node from {} while a copy of it is running",
                     self.context.data_dir.path().display()
                 );
-                self.context.stop(ExitError::new(Exit::Identity, message));
+                self.context
+                    .stop(ExitError::new(Exit::Identity, message).with_cause(Cause::Distrusted));
             }
         }
     }

@@ -32,7 +32,7 @@ use super::{
     peer_watch, progress, raft_config, raft_error, rivals, view_loop,
 };
 use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
-use crate::exit::{Exit, ExitError};
+use crate::exit::{Cause, Exit, ExitError};
 use crate::http_client::describe;
 use crate::log_limiter::LogLimiter;
 use crate::peers::candidate_filter::CandidateFilter;
@@ -183,8 +183,7 @@ impl Cluster {
         let auditor = Auditor::new(binding.me, self.0.audit.clone());
         let (log, machine) = run_blocking(|| {
             let log = context.data_dir.open_store(&auditor)?;
-            let machine = StateMachine::open(log.clone())
-                .map_err(|error| raft_error::storage_error(error.to_string()))?;
+            let machine = StateMachine::open(log.clone()).map_err(ExitError::from_storage)?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
@@ -192,7 +191,7 @@ impl Cluster {
         // applied state alone could miss an enabled key or a level that was already signed.
         let (startup_state, startup_index) = reader
             .state_including_uncommitted(&log)
-            .map_err(|error| raft_error::storage_error(error.to_string()))?;
+            .map_err(ExitError::from_storage)?;
 
         let network = LinkFactory {
             clients: context.clients.clone(),
@@ -201,7 +200,7 @@ impl Cluster {
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|error| match error {
-                RaftError::Fatal(fatal) => raft_error::exit_error(&fatal),
+                RaftError::Fatal(fatal) => raft_error::exit_error(&fatal, &log),
                 RaftError::APIError(invalid) => {
                     ExitError::failed(format!("Raft did not start: {invalid}"))
                 }
@@ -279,7 +278,7 @@ impl Cluster {
                 member.fingerprint,
                 data_dir.path().display()
             );
-            return Err(ExitError::new(Exit::Identity, message));
+            return Err(ExitError::new(Exit::Identity, message).with_cause(Cause::Distrusted));
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::async_runtime::watch::RecvError;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
-use raft_store::data_dir::RECREATE_ADVICE;
+use raft_store::data_dir::REPLACE_ADVICE;
 use raft_store::types::Types;
 use rules::NodeId;
 use tokio::time::{Instant, sleep};
@@ -21,7 +21,7 @@ use super::raft_node::RaftNode;
 use super::rivals::Rivals;
 use super::state_check::StateReport;
 use super::{Context, StateCheck, View, raft_error, state_check};
-use crate::exit::{Exit, ExitError};
+use crate::exit::{Cause, Exit, ExitError};
 use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::pins::PinSet;
 
@@ -48,9 +48,10 @@ pub(super) async fn run(
         if let StateCheck::Diverged { nodes, entry } = &view.state_check {
             let message = format!(
                 "this node's state has diverged from nodes {nodes:?} at log entry {entry}; leave \
-                 this node stopped, or {RECREATE_ADVICE}"
+                 this node stopped, or {REPLACE_ADVICE}. If those nodes were restored or lost \
+                 power together, first read \"Lost history\" in runbook.md"
             );
-            context.stop(ExitError::new(Exit::Damaged, message));
+            context.stop(ExitError::new(Exit::Damaged, message).with_cause(Cause::Distrusted));
         }
 
         // Openraft updates the server metrics, which wake this loop, just before the full metrics
@@ -69,7 +70,7 @@ pub(super) async fn run(
         if let Some(fatal) = fatal {
             // A fenced node shuts Raft down itself, and must stay up to report its watermarks.
             if !rivals.is_fenced() {
-                context.stop(raft_error::exit_error(&fatal));
+                context.stop(raft_error::exit_error(&fatal, &raft_node.log));
             }
             return;
         }

@@ -3,7 +3,7 @@
 use std::env;
 use std::path::Path;
 
-use raft_store::data_dir::{DataDir, DataDirError, RECREATE_ADVICE};
+use raft_store::data_dir::{DataDir, DataDirError, REPLACE_ADVICE};
 use raft_store::disk::durability;
 
 use super::Config;
@@ -43,7 +43,7 @@ impl Config {
         if risk.has_old_files && DataDir::owner(path).is_some() {
             advice
                 .push_str(". The disk holds only stale copies of this node's files, so afterward ");
-            advice.push_str(RECREATE_ADVICE);
+            advice.push_str(REPLACE_ADVICE);
         }
         if !risk.is_certain {
             advice.push_str(

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tezos::PublicKeyHash;
 
-use crate::exit::{Exit, ExitError};
+use crate::exit::{Cause, Exit, ExitError};
 
 /// A keystore's failure to produce an authorized signature. The high watermark stays raised.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -36,20 +36,47 @@ impl SignError {
 /// Combines `errors` into one with a line for each, or returns `Ok` if there are none.
 pub(super) fn join(errors: &[ExitError]) -> Result<(), ExitError> {
     // A wrong password takes precedence, because its exit code keeps systemd from restarting us.
-    let exits = errors.iter().map(|error| error.exit);
-    let Some(exit) = exits.max_by_key(|exit| *exit == Exit::Password) else {
+    let Some(decisive) = errors
+        .iter()
+        .max_by_key(|error| error.exit == Exit::Password)
+    else {
         return Ok(());
     };
 
     let lines: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
-    Err(ExitError::new(exit, lines.join("\n")))
+    Err(ExitError::new(decisive.exit, lines.join("\n")).with_cause(decisive.cause))
 }
 
 /// Returns the error for a file with invalid contents, which `reason` must not quote.
 pub(super) fn damaged(path: &Path, reason: &str) -> ExitError {
-    let path = path.display();
-    let message = format!("{path} is damaged: {reason}; restore it from a backup");
+    let message = format!(
+        "{} is damaged: {reason}; {}",
+        path.display(),
+        repair_advice(path)
+    );
     ExitError::new(Exit::Damaged, message)
+}
+
+/// Returns the error for a JSON file with an unknown format number. These files have no checksum,
+/// so the number could also be corrupt.
+pub(super) fn newer_format(path: &Path) -> ExitError {
+    let message = format!(
+        "{} has a newer format than this version reads; reinstall the newer version of Quorate, \
+         and keep the file. If no newer version wrote it, it is damaged: {}",
+        path.display(),
+        repair_advice(path)
+    );
+    ExitError::new(Exit::Damaged, message).with_cause(Cause::NewerFormat)
+}
+
+/// Says how to replace a file that holds a secret. Quorate's own backups contain none.
+fn repair_advice(path: &Path) -> &'static str {
+    match path.extension().and_then(|extension| extension.to_str()) {
+        Some("key") => "store the key again with `quorate key import`",
+        Some("sealed") => "move it out of the keystore, and run `quorate key seal` again",
+        Some("share") => "move it out of the keystore, and import this node's share again",
+        _ => "restore it from your own copy",
+    }
 }
 
 /// Checks that a file is named after the key in it.

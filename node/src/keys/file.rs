@@ -76,8 +76,8 @@ pub(super) fn decrypt(
                 None => String::new(),
             };
             let message = format!(
-                "the password does not decrypt {} ({curve} key); correct the password, or restore \
-                 the file from a backup{hint}",
+                "the password does not decrypt {} ({curve} key); correct the password, or store \
+                 the key again with `quorate key import`{hint}",
                 path.display()
             );
             ExitError::new(Exit::Password, message)

@@ -14,9 +14,10 @@ use raft_store::disk;
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash, SecretKey};
 
-use super::error::{check_file_name, damaged};
+use super::error::{check_file_name, damaged, newer_format};
 use super::private_file::{self, GROUP_OR_OTHER_ACCESS};
 use crate::exit::ExitError;
+use crate::input;
 
 /// A generous limit, since a sealed file is 500 to 1,000 bytes long.
 const FILE_BYTES_MAX: usize = 4_096;
@@ -108,6 +109,9 @@ impl Sealed {
     /// Reads a sealed file without decrypting the key.
     pub fn read(path: &Path) -> Result<Self, ExitError> {
         let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
+        if input::has_newer_format(&bytes, FORMAT_WITH_MECHANISM) {
+            return Err(newer_format(path));
+        }
         let sealed: Self =
             serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
 

@@ -16,7 +16,7 @@ use tezos::{
     SplitNumber,
 };
 
-use super::error::damaged;
+use super::error::{damaged, newer_format};
 use super::file;
 use super::password::Password;
 use super::private_file::{self, GROUP_OR_OTHER_ACCESS};
@@ -301,26 +301,12 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
 }
 
 fn read(path: &Path) -> Result<ShareFile, ExitError> {
-    let invalid = |reason: String| {
-        let message = format!(
-            "{} is damaged: {reason}; move it out of the keystore, and import this node's share \
-             again",
-            path.display()
-        );
-        ExitError::new(Exit::Damaged, message)
-    };
+    let invalid = |reason: String| damaged(path, &reason);
 
     let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
     let text = input::decode_text(&bytes).map_err(|reason| invalid(format!("it {reason}")))?;
     if input::has_newer_format(text.as_bytes(), FORMAT) {
-        // `quorate check` recognizes a downgrade by the words "this version reads".
-        let message = format!(
-            "{} has a newer format than this version reads; reinstall the newer version of \
-             Quorate, and keep the file. If no newer version wrote it, it is damaged: move it out \
-             of the keystore, and import this node's share again",
-            path.display()
-        );
-        return Err(ExitError::new(Exit::Damaged, message));
+        return Err(newer_format(path));
     }
     let file = ShareFile::parse(&text).map_err(invalid)?;
 

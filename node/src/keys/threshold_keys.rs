@@ -305,7 +305,6 @@ fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
         "is damaged"
     };
 
-    // Not `Exit::Damaged`, which would advise the operator to replace the whole node.
     let message = format!(
         "{} {problem}: move it aside, then run `quorate key trust` for each threshold key",
         path.display()

@@ -7,6 +7,7 @@ use rules::NodeId;
 use rules::member::Fingerprint;
 
 use super::layout;
+use crate::cause::Cause;
 use crate::codec::{CodecError, NewerFormat};
 use crate::database::StoreError;
 use crate::disk::EXIT_IO;
@@ -17,13 +18,8 @@ const EXIT_DAMAGED: u8 = 65;
 /// The data directory is missing or cannot be used here (`EX_NOINPUT`).
 const EXIT_IDENTITY: u8 = 66;
 
-/// The advice for a host whose node can never sign again.
-pub const RECREATE_ADVICE: &str =
-    "create a new node here with `quorate init --again --join ADDRESS#FINGERPRINT`";
-
-const MUST_NOT_SIGN: &str = "starting this node could lead to double signing. Never restore its \
-                             data directory or copy one from another node. If the data is lost, \
-                             leave this node stopped";
+/// The advice for a node that can never sign again.
+pub const REPLACE_ADVICE: &str = "replace it by running `quorate invite` on a working node";
 
 /// The reason why a data directory can't be created, opened or bound to a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +36,9 @@ pub enum DataDirError {
          check the `data_dir` setting"
     )]
     NotADataDir { path: PathBuf, found: String },
+    /// The directory contains a node's other files.
+    #[error("{0}: the node's `identity` file is missing")]
+    IdentityMissing(PathBuf),
     #[error("{0}: `quorate init` was interrupted; run it again")]
     InitIncomplete(PathBuf),
     #[error("{0}: already contains a node; start it with `quorate node`")]
@@ -49,13 +48,13 @@ pub enum DataDirError {
     UnsuitableFilesystem { path: PathBuf, reason: String },
     #[error(
         "{0}: this node was removed from its cluster and cannot rejoin it; delete it with \
-         `quorate erase`, or {RECREATE_ADVICE}"
+         `quorate erase`"
     )]
     RemovedFromCluster(PathBuf),
     /// The node's peers have detected that its data was rolled back.
     #[error(
         "{0}: other nodes have seen newer data from this node, so its directory was restored from \
-         a copy or its disk lost writes; leave the node stopped, or {RECREATE_ADVICE}"
+         a copy or its disk lost writes"
     )]
     Outdated(PathBuf),
     /// The node belongs to another cluster, or to one with other members.
@@ -80,31 +79,55 @@ pub enum DataDirError {
     #[error("{0}: in use by another process; stop that process first")]
     Locked(PathBuf),
     /// A file is missing or damaged.
-    #[error("{path}: {reason}; {MUST_NOT_SIGN}, or {RECREATE_ADVICE}")]
+    #[error("{path}: {reason}")]
     Damaged { path: PathBuf, reason: String },
     /// A newer version wrote the file, so the node has probably been downgraded.
-    #[error("{path}: {error}")]
+    #[error(
+        "{path}: {error}. If this node never ran a newer version, the node is damaged, so \
+         {REPLACE_ADVICE}"
+    )]
     NewerVersion { path: PathBuf, error: NewerFormat },
     /// The rollback guard's mirror is missing, possibly because its volume isn't mounted.
     #[error(
         "{0}: the second copy of the rollback guard (`rollback_guard_file`) is missing; mount its \
-         volume. If the file is lost, {RECREATE_ADVICE}"
+         volume. If the file is lost, the node cannot start, so {REPLACE_ADVICE}"
     )]
     MirrorMissing(PathBuf),
     /// The database is missing or damaged.
-    #[error("{0}; {MUST_NOT_SIGN}, or {RECREATE_ADVICE}")]
+    #[error("{0}")]
     Store(StoreError),
     /// The database has lost writes that the rollback guard recorded.
-    #[error(
-        "{path}: the database is older than its rollback guard: {error}; {MUST_NOT_SIGN}, or \
-         {RECREATE_ADVICE}"
-    )]
+    #[error("{path}: the database is older than its rollback guard: {error}")]
     RolledBack { path: PathBuf, error: RollbackError },
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl DataDirError {
+    /// Classifies the error. The message for damaged data contains no advice, because that depends
+    /// on whether the node is still running.
+    pub const fn cause(&self) -> Cause {
+        match self {
+            Self::Damaged { .. }
+            | Self::Store(_)
+            | Self::RolledBack { .. }
+            | Self::Outdated(_)
+            | Self::IdentityMissing(_) => Cause::DataDamaged,
+            Self::RemovedFromCluster(_) => Cause::Removed,
+            Self::NewerVersion { .. } => Cause::NewerFormat,
+            Self::Empty(_)
+            | Self::NotADataDir { .. }
+            | Self::InitIncomplete(_)
+            | Self::Exists(_)
+            | Self::UnsuitableFilesystem { .. }
+            | Self::OtherCluster { .. }
+            | Self::NotAMember { .. }
+            | Self::MirrorMissing(_)
+            | Self::Locked(_)
+            | Self::Io(_) => Cause::Other,
+        }
+    }
+
     /// Returns the process's exit code: 65 for unusable data, 66 for a missing or wrong data
     /// directory, and 74 for an I/O error or a lock conflict.
     pub fn exit_code(&self) -> u8 {
@@ -122,7 +145,8 @@ impl DataDirError {
             | Self::UnsuitableFilesystem { .. }
             | Self::RemovedFromCluster(_)
             | Self::OtherCluster { .. }
-            | Self::NotAMember { .. } => EXIT_IDENTITY,
+            | Self::NotAMember { .. }
+            | Self::IdentityMissing(_) => EXIT_IDENTITY,
             Self::Locked(_) | Self::Io(_) => EXIT_IO,
         }
     }
@@ -145,6 +169,7 @@ impl DataDirError {
             | Self::RemovedFromCluster(_)
             | Self::Outdated(_)
             | Self::OtherCluster { .. }
+            | Self::IdentityMissing(_)
             | Self::NotAMember { .. }
             | Self::Damaged { .. }
             | Self::Store(_)

@@ -40,8 +40,15 @@ pub fn file_id(path: &Path) -> Option<FileId> {
     fs::metadata(path).ok().map(FileId::from)
 }
 
-/// Returns the ID of the user who owns the node in `dir`, if there is a node.
+/// Returns the ID of the user who owns the node in `dir`, if there is a node. One that has lost its
+/// identity still counts, because mistaking it for a new host could lead to a second cluster.
 pub(super) fn owner(dir: &Path) -> Option<u32> {
-    let identity = fs::metadata(dir.join(IDENTITY)).ok()?;
-    Some(identity.uid())
+    if dir.join(CREATING).exists() {
+        return None;
+    }
+
+    [IDENTITY, GUARD, DATABASE]
+        .into_iter()
+        .find_map(|name| fs::metadata(dir.join(name)).ok())
+        .map(|file| file.uid())
 }

@@ -59,7 +59,7 @@ use rules::member::Fingerprint;
 use zeroize::Zeroizing;
 
 use self::directory::Directory;
-pub use self::error::{DataDirError, RECREATE_ADVICE};
+pub use self::error::{DataDirError, REPLACE_ADVICE};
 use self::files::Files;
 use self::guard_check::check_guard;
 use self::layout::{BOOT, IDENTITY, LAST_SIGNED, RESERVE};

@@ -8,6 +8,7 @@ use std::{
 
 use rocksdb::ErrorKind;
 
+use crate::cause::Cause;
 use crate::codec::{CodecError, NewerFormat};
 use crate::disk;
 
@@ -89,7 +90,7 @@ impl StoreError {
             return Self::newer_version(path, *newer);
         }
 
-        if error.kind() == io::ErrorKind::InvalidData {
+        if Cause::of_storage(&error) == Cause::DataDamaged {
             Self::damaged(path, error.to_string())
         } else {
             Self::Io(disk::with_path_context(path, error))
@@ -101,9 +102,8 @@ impl From<StoreError> for io::Error {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Io(error) => error,
-            StoreError::Damaged { .. } | StoreError::NewerVersion { .. } => {
-                Self::new(io::ErrorKind::InvalidData, error.to_string())
-            }
+            StoreError::Damaged { .. } => Cause::DataDamaged.io_error(error),
+            StoreError::NewerVersion { .. } => Cause::NewerFormat.io_error(error),
         }
     }
 }

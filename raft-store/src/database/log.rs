@@ -20,7 +20,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -39,7 +39,9 @@ use super::rows::{
 };
 use super::{DurableExtent, StoreError, TornTail};
 use crate::audit::{AuditedEntry, Auditor};
+use crate::cause::Cause;
 use crate::codec::MAX_FRAME;
+use crate::history::LostHistory;
 use crate::runtime::run_blocking;
 use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote, display_or_none, log_contains};
 
@@ -59,6 +61,7 @@ pub struct Log {
     inventory: Arc<Inventory>,
     /// Announces the end of the log after each append, without waiting for the sync.
     appended: watch::Sender<Option<LogId>>,
+    failure: Arc<OnceLock<Cause>>,
 }
 
 /// The extent of the log as openraft sees it, including writes that are still queued.
@@ -102,6 +105,7 @@ impl Log {
             bounds: Arc::new(Mutex::new(bounds)),
             inventory: Arc::new(inventory),
             appended: watch::Sender::default(),
+            failure: Arc::default(),
         }
     }
 
@@ -119,6 +123,19 @@ impl Log {
     pub async fn wait_for_append_after(&self, last: Option<LogId>) {
         let mut appended = self.appended.subscribe();
         appended.wait_for(|appended| *appended > last).await.ok();
+    }
+
+    /// Returns the cause of the first error that the log or the state machine gave to openraft,
+    /// which keeps only its text.
+    pub fn failure(&self) -> Option<Cause> {
+        self.failure.get().copied()
+    }
+
+    /// Passes a result on to openraft, and remembers the cause of an error.
+    pub(crate) fn track<T>(&self, result: Result<T, impl Into<io::Error>>) -> io::Result<T> {
+        result.map_err(Into::into).inspect_err(|error| {
+            self.failure.set(Cause::of_storage(error)).ok();
+        })
     }
 
     /// Describes the tail of the write-ahead log that was discarded at startup, if any.
@@ -273,11 +290,10 @@ impl Log {
             .database
             .progress()
             .begin_write(effect, Waiter::Call(sender));
-        self.database.write(batch, completion)?;
+        self.track(self.database.write(batch, completion))?;
 
-        synced
-            .await
-            .map_err(|_dropped| io::Error::other("the database closed before a write was synced"))
+        let closed = |_dropped| io::Error::other("the database closed before a write was synced");
+        self.track(synced.await.map_err(closed))
     }
 
     /// Reads the applied state that versions up to 0.4.0 kept in the database, sorted by row name.
@@ -323,15 +339,15 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        Ok(self.read(range, usize::MAX)?)
+        self.track(self.read(range, usize::MAX))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        Ok(self.read(start..end, READ_LIMIT)?)
+        self.track(self.read(start..end, READ_LIMIT))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.database.decode_row(ColumnFamilyId::Meta, VOTE)?)
+        self.track(self.database.decode_row(ColumnFamilyId::Meta, VOTE))
     }
 }
 
@@ -415,11 +431,12 @@ impl RaftLogStorage<Types> for Log {
 
         let effect = Effect::Appended { audited, last: end };
         let completion = progress.begin_write(effect, Waiter::Append(callback));
-        self.database.write(batch, completion)
+        self.track(self.database.write(batch, completion))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        check_truncation(self.database.progress().lock_extent().committed, last)?;
+        let committed = self.database.progress().lock_extent().committed;
+        self.track(check_truncation(committed, last))?;
 
         let mut batch = Batch::default();
         let end = {
@@ -471,11 +488,11 @@ impl RaftLogStorage<Types> for Log {
 
 /// Refuses to truncate a committed entry, which may have authorized a signature. Raft asks for that
 /// only if other nodes have lost data.
-fn check_truncation(committed: Option<LogId>, last: Option<LogId>) -> io::Result<()> {
+fn check_truncation(committed: Option<LogId>, last: Option<LogId>) -> Result<(), LostHistory> {
     if let Some(committed) = committed
         && !log_contains(last, committed)
     {
-        return Err(io::Error::other(format!(
+        return Err(LostHistory(format!(
             "refusing to truncate the log to {}, because entry {committed} is committed",
             display_or_none(last)
         )));

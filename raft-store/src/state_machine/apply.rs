@@ -19,6 +19,7 @@ use rules::state::State;
 use super::applied::{self, Applied};
 use super::rows;
 use crate::audit::{AuditEvent, AuditedWatermark, Auditor};
+use crate::cause::Cause;
 use crate::database::backend::Row;
 use crate::types::{Entry, EntryPayload, LogId, Membership, StoredMembership};
 
@@ -131,7 +132,7 @@ fn check_format(proposal: &Proposal, log_id: LogId) -> io::Result<()> {
     if let Action::Command(OperatorCommand::Format { format }) = proposal.action
         && format > FORMAT
     {
-        return Err(io::Error::other(format!(
+        return Err(Cause::NewerFormat.io_error(format!(
             "log entry {log_id} activates format {format}, but this version reads up to {FORMAT}; \
              reinstall the newer version of Quorate that the other nodes run"
         )));

@@ -91,6 +91,29 @@ impl StateMachine {
             shared: Arc::clone(&self.shared),
         }
     }
+
+    fn install(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
+        let current = self.reader().state().clone();
+        let (incoming, hash) = snapshot_format::read(meta, bytes)?;
+        // Check before publishing, so that a snapshot that would lower a watermark can't overwrite
+        // our own.
+        snapshot_check::check_no_regression(&current, &incoming)?;
+
+        // The snapshot must be durable before we return, because it replaces entries that this
+        // node's log doesn't contain.
+        run_blocking(|| self.log.publish_snapshot(meta, bytes))?;
+
+        if self.auditor.is_enabled()
+            && let Some(last) = meta.last_log_id
+        {
+            let rows_before = rows::encode_all(&current)?;
+            let rows_after = rows::encode_all(&incoming)?;
+            emit_changes(&self.auditor, last, &rows_before, &rows_after);
+        }
+
+        *lock_for_writing(&self.shared)? = Applied::from_snapshot(meta, incoming, hash);
+        Ok(())
+    }
 }
 
 /// Loads the published snapshot, or the empty state if the node has never taken one.
@@ -124,7 +147,9 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let outcome = apply_entry(&self.shared, &self.auditor, &entry)?;
+            let outcome = self
+                .log
+                .track(apply_entry(&self.shared, &self.auditor, &entry))?;
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
@@ -143,30 +168,11 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
-        let current = self.reader().state().clone();
-        let (incoming, hash) = snapshot_format::read(meta, &bytes)?;
-        // Check before publishing, so that a snapshot that would lower a watermark can't overwrite
-        // our own.
-        snapshot_check::check_no_regression(&current, &incoming)?;
-
-        // The snapshot must be durable before we return, because it replaces entries that this
-        // node's log doesn't contain.
-        run_blocking(|| self.log.publish_snapshot(meta, &bytes))?;
-
-        if self.auditor.is_enabled()
-            && let Some(last) = meta.last_log_id
-        {
-            let rows_before = rows::encode_all(&current)?;
-            let rows_after = rows::encode_all(&incoming)?;
-            emit_changes(&self.auditor, last, &rows_before, &rows_after);
-        }
-
-        *lock_for_writing(&self.shared)? = Applied::from_snapshot(meta, incoming, hash);
-        Ok(())
+        self.log.track(self.install(meta, &bytes))
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Vec<u8>>>> {
-        let published = run_blocking(|| self.log.snapshot())?;
+        let published = self.log.track(run_blocking(|| self.log.snapshot()))?;
         Ok(published.map(|(meta, snapshot)| SnapshotOf::<Types, Vec<u8>> { meta, snapshot }))
     }
 }
@@ -184,11 +190,12 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Vec<u8>>> {
         let meta = self.meta.clone();
-        let snapshot = run_blocking(|| {
+        let published = run_blocking(|| {
             let bytes = write_snapshot(meta.last_log_id, &self.state)?;
             self.log.publish_snapshot(&meta, &bytes)?;
             Ok::<_, io::Error>(bytes)
-        })?;
+        });
+        let snapshot = self.log.track(published)?;
         Ok(SnapshotOf::<Types, Vec<u8>> { meta, snapshot })
     }
 }

@@ -7,19 +7,17 @@
 //! A key's *generation* increases when an operator's command changes the key. At its own level and
 //! round, a *granted* watermark allows one message, and a *closed* one allows none.
 
-use std::io;
-
 use rules::log_format::INITIAL_FORMAT;
 use rules::state::{EnrolledKey, HighWatermark, State, WatermarkState};
 use tezos::PublicKeyHash;
 
-use super::rows::damaged;
+use crate::history::LostHistory;
 
 /// Fails if `incoming` lacks or lowers anything that can only grow in `current`.
-pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Result<()> {
+pub(super) fn check_no_regression(current: &State, incoming: &State) -> Result<(), LostHistory> {
     for (hash, old) in &current.keys {
         let Some(new) = incoming.keys.get(hash) else {
-            return Err(damaged(format_args!(
+            return Err(LostHistory(format!(
                 "the leader's snapshot lacks key {hash}"
             )));
         };
@@ -31,7 +29,7 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
 
     // A state converted from the oldest pre-release build has format 0, which counts as format 1.
     if incoming.format.max(INITIAL_FORMAT) < current.format {
-        return Err(damaged(format_args!(
+        return Err(LostHistory(format!(
             "the leader's snapshot moves the cluster from format {} back to {}",
             current.format, incoming.format
         )));
@@ -39,7 +37,7 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
     Ok(())
 }
 
-fn check_nodes(current: &State, incoming: &State) -> io::Result<()> {
+fn check_nodes(current: &State, incoming: &State) -> Result<(), LostHistory> {
     for (id, old) in &current.nodes {
         // A node keeps its key, and its status only moves forward through the variants.
         let new = incoming.nodes.get(id);
@@ -47,7 +45,7 @@ fn check_nodes(current: &State, incoming: &State) -> io::Result<()> {
             new.member.fingerprint == old.member.fingerprint && new.status >= old.status
         });
         if !is_preserved {
-            return Err(damaged(format_args!(
+            return Err(LostHistory(format!(
                 "the leader's snapshot has a conflicting record of node {id}: {new:?} instead of \
                  {old:?}"
             )));
@@ -56,14 +54,14 @@ fn check_nodes(current: &State, incoming: &State) -> io::Result<()> {
     Ok(())
 }
 
-fn check_lost_clusters(current: &State, incoming: &State) -> io::Result<()> {
+fn check_lost_clusters(current: &State, incoming: &State) -> Result<(), LostHistory> {
     for (id, old) in &current.lost_clusters {
         // The new record includes the old one if merging the two adds nothing.
         let new = incoming.lost_clusters.get(id);
         let mut merged = new.cloned().unwrap_or_default();
         merged.merge(old);
         if new != Some(&merged) {
-            return Err(damaged(format_args!(
+            return Err(LostHistory(format!(
                 "the leader's snapshot lacks information about the lost cluster {id}"
             )));
         }
@@ -75,9 +73,9 @@ fn check_key(
     hash: &PublicKeyHash,
     current: &EnrolledKey,
     incoming: &EnrolledKey,
-) -> io::Result<()> {
+) -> Result<(), LostHistory> {
     if incoming.generation < current.generation {
-        return Err(damaged(format_args!(
+        return Err(LostHistory(format!(
             "the leader's snapshot moves key {hash} from generation {} back to {}",
             current.generation, incoming.generation
         )));
@@ -94,7 +92,7 @@ fn check_key(
             Some(new) => new.level_round.to_string(),
             None => "nothing".to_owned(),
         };
-        return Err(damaged(format_args!(
+        return Err(LostHistory(format!(
             "the leader's snapshot lowers or changes the watermark of key {hash} on chain {chain} \
              for {kind} from {} to {regressed_to}; the leader has lost log entries, so do not \
              delete this node's data",
@@ -109,13 +107,13 @@ fn check_bakers(
     hash: &PublicKeyHash,
     current: &EnrolledKey,
     incoming: &EnrolledKey,
-) -> io::Result<()> {
+) -> Result<(), LostHistory> {
     for (&(chain, baker), old_record) in &current.bakers {
         let new_record = incoming.bakers.get(&(chain, baker));
         for (kind, old) in &old_record.received {
             let new = new_record.and_then(|record| record.received.get(kind));
             if new < Some(old) {
-                return Err(damaged(format_args!(
+                return Err(LostHistory(format!(
                     "the leader's snapshot lacks signatures that baker {baker} received from key \
                      {hash}"
                 )));

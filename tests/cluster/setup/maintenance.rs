@@ -17,8 +17,8 @@ fn invite_and_join_replace_a_node() {
     site.kill(3);
     site.wait_for_problem(1, "cluster status", "node_silent", "n3");
     let invite = site.run(1, "invite").play(
-        "n3 (10.0.0.3) is unreachable. To replace it, install Quorate on a new machine, or on
-        the same one with a new disk, and run:
+        "n3 (10.0.0.3) is unreachable. To replace it, run this on the same machine, or on a new
+        one with Quorate installed:
             quorate join 10.0.0.1 *
         You can press Ctrl-C and resume later with `quorate invite`.",
     );

@@ -21,6 +21,7 @@ pub(crate) enum LocalCode {
     // The local node
     BackupTimerDisabled,
     ConfigInvalid,
+    HistoryLost,
     NoNode,
     NodeDamaged,
     NodeDisabled,

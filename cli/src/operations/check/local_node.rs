@@ -1,24 +1,17 @@
-//! Checks the local node's configuration, secrets and service, and diagnoses an outage.
-
-use std::io::ErrorKind;
-use std::net::UdpSocket;
-use std::os::unix::net::UnixStream;
+//! Checks the local node's configuration, files, secrets and service.
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::keys::{Keyring, credential};
-use status::{Code, Headline, Outlook, Severity, Status};
+use status::{Severity, Status};
 
 use super::finding::{Finding, LocalCode};
+use super::outage;
 use super::report::Report;
 use crate::Result;
-use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};
+use crate::local::machine::{Machine, service_property, systemctl};
 use crate::local::user;
 use crate::local::worker::Task;
-use crate::operations::downgrade::{REINSTALL_ADVICE, is_data_too_new};
 use crate::ui::Progress;
-
-const FREE_BYTES_MIN: u64 = 256 << 20;
-const FREE_INODES_MIN: u64 = 32;
 
 /// The lowest safe value for each of the service's resource limits.
 const SERVICE_LIMITS: [(&str, u64); 3] = [
@@ -33,17 +26,17 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     // doesn't happen here: only a child process and the thread for `open_secrets` switch users.
     let _progress = Progress::start("Checking this node");
 
-    let is_config_valid = check_config(report, machine);
+    check_config(report, machine);
 
     // The check above has already reported a configuration that can't be loaded.
     let config = machine.config().ok()?;
     let status = machine.status().await.ok();
     if status.is_none() {
-        report.set_headline(outage_headline());
+        report.set_headline(outage::headline());
     }
     if status.is_none() && machine.was_removed() {
         // Any other advice would be about keeping this node running.
-        report.add(removed());
+        report.add(outage::removed());
         return None;
     }
 
@@ -62,12 +55,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     if status.is_some() {
         report.record("this node is running", None);
     } else {
-        let setup = if is_config_valid && secrets.is_ok() {
-            NodeSetup::Verified
-        } else {
-            NodeSetup::Unverified
-        };
-        report.add(diagnose_outage(machine, &config, setup));
+        report.add(outage::diagnose(machine, &config));
     }
 
     let unreadable = secrets.err().map(|error| {
@@ -86,9 +74,9 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     status
 }
 
-/// Returns whether the configuration is valid, which includes that the data directory and the
+/// Checks that the configuration is valid, which includes that the data directory and the
 /// rollback guard are on disks that would survive a power failure.
-fn check_config(report: &mut Report, machine: &Machine) -> bool {
+fn check_config(report: &mut Report, machine: &Machine) {
     let invalid_config = Task::CheckConfig
         .run::<()>(&machine.config_file)
         .err()
@@ -97,146 +85,10 @@ fn check_config(report: &mut Report, machine: &Machine) -> bool {
             Finding::new(LocalCode::ConfigInvalid, Severity::Later, diagnosis)
                 .with_fix(error.to_string())
         });
-    let is_config_valid = invalid_config.is_none();
     report.record(
         "the configuration is valid, and the disk is durable",
         invalid_config,
     );
-    is_config_valid
-}
-
-/// Whether the node's configuration, passwords and PINs are known to work.
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum NodeSetup {
-    Verified,
-    Unverified,
-}
-
-/// Explains why the node isn't responding.
-///
-/// A wrong setting or password can look like damaged data, so this advises replacing the node only
-/// if the caller has verified its setup.
-///
-/// The causes that we can observe right now come first, because each has its own fix. The last exit
-/// error is the fallback, since it says nothing about a node that is hung or was never created.
-pub(crate) fn diagnose_outage(machine: &Machine, config: &Config, setup: NodeSetup) -> Finding {
-    if machine.was_removed() {
-        return removed();
-    }
-    if UnixStream::connect(config.admin_socket()).is_ok() {
-        return unresponsive(machine);
-    }
-    if !machine.has_node() {
-        return Finding::new(
-            LocalCode::NoNode,
-            Severity::Now,
-            "No node is set up on this host",
-        )
-        .with_command(
-            "To join an existing cluster, run `quorate invite` on a working node. To create a \
-             cluster, run",
-            "quorate setup",
-        );
-    }
-
-    let ip = config.peers_listen.ip();
-    if UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
-        let diagnosis = format!("This host no longer has the node's address, {ip}");
-        return Finding::cluster(Code::NewAddress, Severity::Now, diagnosis).with_command(
-            "If the network is up and the address has changed, run",
-            "quorate setup",
-        );
-    }
-
-    let error = machine.last_exit_error();
-    let reason = error.message;
-    if is_data_too_new(&reason) {
-        return downgraded(machine, &reason);
-    }
-    if !PERMANENT_EXIT_CODES.contains(&error.exit) || setup == NodeSetup::Unverified {
-        return stopped(machine, config, &reason);
-    }
-    let diagnosis = format!("This node cannot start: {reason}");
-    Finding::new(LocalCode::NodeDamaged, Severity::Now, diagnosis).with_command(
-        "If no node can start, shut down all the others permanently, then run `quorate recover \
-         --backup FILE` on one host only.\n\
-         Otherwise, replace this node, on the same host or a new one. On a working node, run",
-        "quorate invite",
-    )
-}
-
-pub(crate) fn outage_headline() -> Headline {
-    Headline::new(
-        Outlook::Bad,
-        "this node is down",
-        "the other nodes may still be signing. Run `quorate status` on one of them, or on the \
-         baker host",
-    )
-}
-
-fn removed() -> Finding {
-    let diagnosis = "This node was removed from its cluster and cannot rejoin it";
-    Finding::cluster(Code::Removed, Severity::Now, diagnosis).with_command(
-        "To delete the node and its secret keys from this host, run",
-        "quorate erase",
-    )
-}
-
-fn unresponsive(machine: &Machine) -> Finding {
-    let fix = "Its disk may have stalled, or it may need a restart after an upgrade. If this \
-               persists, check `dmesg` and restart the node";
-    let finding = Finding::new(
-        LocalCode::NodeUnresponsive,
-        Severity::Now,
-        "This node is running but not responding",
-    );
-    if machine.is_service() {
-        finding.with_command(fix, "systemctl restart quorate")
-    } else {
-        finding.with_fix(format!("{fix}."))
-    }
-}
-
-fn downgraded(machine: &Machine, reason: &str) -> Finding {
-    let diagnosis = format!("This node stopped at data from a newer version: {reason}");
-    Finding::new(LocalCode::NodeDowngraded, Severity::Now, diagnosis).with_command(
-        format!("{REINSTALL_ADVICE}\nAfter reinstalling, run"),
-        start_command(machine),
-    )
-}
-
-fn start_command(machine: &Machine) -> &'static str {
-    if machine.is_service() {
-        "systemctl reset-failed quorate; systemctl start quorate"
-    } else {
-        "quorate node"
-    }
-}
-
-fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
-    let mut diagnosis = "This node is not running".to_owned();
-    if machine.is_service()
-        && let Some(time) = service_property("ExecMainExitTimestamp")
-    {
-        diagnosis.push_str(&format!(" (since {time})"));
-    }
-
-    let fix = match rustix::fs::statvfs(&config.data_dir) {
-        Ok(disk) if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN => {
-            "Its disk is full. Free up some space, then run"
-        }
-        Ok(disk) if disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN => {
-            "Its disk has no inodes left; see `df -i`. Delete files that don't belong to \
-             Quorate, then run"
-        }
-        Ok(_) | Err(_) => "To start it, run",
-    };
-    Finding::new(
-        LocalCode::NodeStopped,
-        Severity::Now,
-        format!("{diagnosis}: {reason}"),
-    )
-    .with_command(fix, start_command(machine))
 }
 
 /// Reads the secrets as the node would at startup. This drops the calling thread's privileges.
@@ -311,10 +163,4 @@ fn low_limit(limit: &str, minimum: u64) -> Option<Finding> {
             "systemctl edit quorate; systemctl restart quorate",
         ),
     )
-}
-
-fn service_property(name: &str) -> Option<String> {
-    systemctl(&format!("show --value -p {name} quorate"))
-        .ok()
-        .filter(|value| !value.is_empty())
 }

@@ -271,8 +271,8 @@ fn introduction(replaced: &[&NodeReport]) -> String {
                both machines, and run this on each:"
             .to_owned(),
         [node] if !node.is_responsive() => format!(
-            "{names} is unreachable. To replace it, install Quorate on a new machine, or on the \
-             same one with a new disk, and run:"
+            "{names} is unreachable. To replace it, run this on the same machine, or on a new one \
+             with Quorate installed:"
         ),
         _ => format!("To replace {names}, install Quorate on each new machine, and run:"),
     }

@@ -12,7 +12,7 @@
 
 use std::path::Path;
 
-use node::exit::ExitError;
+use node::exit::{Cause, ExitError};
 use node::peers::invitation::JoinResponse;
 use node::peers::probe::fetch_fingerprint;
 use raft_store::data_dir::DataDir;
@@ -21,8 +21,7 @@ use rules::member::Member;
 use status::Status;
 
 use crate::Result;
-use crate::local::machine::{Machine, PERMANENT_EXIT_CODES};
-use crate::operations::downgrade::is_data_too_new;
+use crate::local::machine::Machine;
 use crate::operations::key::enrolled;
 use crate::operations::with_progress;
 use crate::ui::Prompt;
@@ -186,13 +185,10 @@ async fn who_needs_node(machine: &Machine, response: &JoinResponse) -> Result<Ne
 
 /// Decides for a stopped node whose disk export failed with `error`.
 fn who_needs_unreadable_node(error: &ExitError, data_dir: &Path) -> NeededBy {
-    // This comes first, because newer data has the same exit code as damaged data.
-    if is_data_too_new(&error.message) {
+    if error.cause == Cause::NewerFormat {
         return NeededBy::Unknown;
     }
-
-    // A node that was removed or is damaged can never vote again.
-    if PERMANENT_EXIT_CODES.contains(&error.exit) {
+    if error.cause.needs_replacement() {
         return NeededBy::Nobody;
     }
 
@@ -215,15 +211,14 @@ mod tests {
 
     #[test]
     fn a_downgraded_node_is_not_retired_without_asking() {
-        let is_unneeded = |message: &str| {
-            let error = ExitError::new(Exit::Damaged, message);
+        let is_unneeded = |cause| {
+            let error = ExitError::new(Exit::Damaged, "cannot start").with_cause(cause);
             let needed_by = who_needs_unreadable_node(&error, Path::new("/nonexistent"));
             matches!(needed_by, NeededBy::Nobody)
         };
 
-        assert!(is_unneeded("the checksum is wrong"));
-        assert!(!is_unneeded(
-            "the data is in format 9, but this version reads up to format 4"
-        ));
+        assert!(is_unneeded(Cause::DataDamaged));
+        assert!(!is_unneeded(Cause::NewerFormat));
+        assert!(!is_unneeded(Cause::Other));
     }
 }

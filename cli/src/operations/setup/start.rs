@@ -1,13 +1,13 @@
 //! Starts this machine's existing node, or creates a new one.
 
-use node::exit::{Exit, ExitError};
+use node::exit::{Cause, Exit, ExitError};
 use status::Status;
 
 use super::options::{Goal, Setup};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
-use crate::local::machine::{Machine, PERMANENT_EXIT_CODES, systemctl};
-use crate::operations::downgrade::{REINSTALL_ADVICE, is_data_too_new};
+use crate::local::machine::{Machine, systemctl};
+use crate::operations::downgrade::REINSTALL_ADVICE;
 use crate::operations::next_steps;
 use crate::ui::{Prompt, output, prompt};
 
@@ -83,12 +83,16 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
             reason: "This machine has run `quorate join`, and is waiting to be added.".to_owned(),
         }),
         Ok(_) => Ok(ExistingNode::Running),
-        Err(error) if is_data_too_new(&error.message) => Err(ExitError::failed(format!(
-            "the existing node cannot start: {error}\n{REINSTALL_ADVICE}"
-        ))),
-        Err(error) if PERMANENT_EXIT_CODES.contains(&error.exit) => Ok(ExistingNode::Unusable {
+        Err(error) if error.cause.needs_replacement() => Ok(ExistingNode::Unusable {
             reason: format!("The existing node cannot start: {error}"),
         }),
+        Err(error) if error.cause == Cause::NewerFormat => Err(ExitError::failed(format!(
+            "the existing node cannot start: {error}\n{REINSTALL_ADVICE}"
+        ))),
+        // Scripts may rely on `setup` exiting with 1 for these.
+        Err(error) if matches!(error.exit, Exit::Damaged | Exit::Identity) => Err(
+            ExitError::failed(format!("the existing node cannot start: {error}")),
+        ),
         Err(error) => Err(error),
     }
 }

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use raft_store::data_dir::RECREATE_ADVICE;
 use raft_store::identity::ClusterState;
 use rules::lost_cluster::FencingSignatures;
 use rules::member::Fingerprint;
@@ -17,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::Rivals;
 use crate::cluster::Cluster;
 use crate::cluster::raft_node::RaftNode;
-use crate::exit::{Exit, ExitError};
+use crate::exit::{Cause, Exit, ExitError};
 use crate::hello::announcement::{Announcement, Claim, DISCOVERY_TIME};
 
 impl Cluster {
@@ -81,11 +80,10 @@ impl Rivals {
             sleep(DISCOVERY_TIME)
         ));
 
-        let message = format!(
-            "another cluster has recovered this cluster's keys and is signing with them; leave \
-             this node stopped, or {RECREATE_ADVICE}"
-        );
-        self.context.stop(ExitError::new(Exit::Identity, message));
+        let message = "another cluster has recovered this cluster's keys and is signing with them; leave \
+             this node stopped, and run `quorate erase` to delete its keys";
+        self.context
+            .stop(ExitError::new(Exit::Identity, message).with_cause(Cause::Removed));
     }
 
     /// Returns an announcement with the order and the highest levels in this node's log.

@@ -1,5 +1,7 @@
 //! Tests which changes the rollback guard detects, and which it allows.
 
+use raft_store::cause::Cause;
+
 use super::*;
 
 #[tokio::test]
@@ -25,10 +27,7 @@ async fn a_database_older_than_its_guard_is_refused_r11() {
             panic!("{error}")
         };
         assert_eq!(error.exit_code(), 65);
-        assert!(
-            error.to_string().contains("leave this node stopped"),
-            "{error}"
-        );
+        assert_eq!(error.cause(), Cause::DataDamaged);
     }
 }
 

@@ -170,7 +170,7 @@ fn a_directory_with_other_files_is_refused_r9() {
 fn a_directory_without_its_identity_is_refused_r9() {
     let test_dir = TestDir::initialized();
     fs::remove_file(test_dir.file("identity")).unwrap();
-    assert_refused(test_dir.open(), 66, &["contains boot"]);
+    assert_refused(test_dir.open(), 66, &["`identity` file is missing"]);
     DataDir::create(&test_dir.path).unwrap_err();
     assert!(test_dir.file("db").exists());
 }
@@ -272,7 +272,7 @@ fn a_retired_node_does_not_start() {
 
     let test_dir = TestDir::initialized();
     retire(&test_dir, ClusterState::Outdated);
-    assert_refused(test_dir.open(), 65, &["seen newer data", "init --again"]);
+    assert_refused(test_dir.open(), 65, &["seen newer data"]);
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn data_from_a_newer_version_is_refused_with_advice_to_reinstall_it_r34() {
     for name in FILES_WITH_A_FORMAT {
         let text = refusal_after_overwriting(name, b"\x09an unknown layout");
         assert!(text.contains("reinstall the newer version"), "{text}");
-        assert!(!text.contains("init --again"), "{text}");
+        assert!(text.contains("keep the data directory"), "{text}");
     }
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use openraft::RaftLogReader as _;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use raft_store::audit::Auditor;
+use raft_store::cause::Cause;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::database::Log;
 use raft_store::rollback_guard::RollbackGuard;
@@ -132,8 +133,9 @@ fn assert_refused_and_unchanged(killed: &KilledNode, texts: &[&str]) {
     for _attempt in 0..3 {
         let error = open(&killed.path).map(drop).unwrap_err();
         assert_eq!(error.exit_code(), 65, "{error}");
+        assert_eq!(error.cause(), Cause::DataDamaged);
         let text = error.to_string();
-        for part in texts.iter().chain([&name, &"leave this node stopped"]) {
+        for part in texts.iter().chain([&name]) {
             assert!(text.contains(part), "{part:?} is not in {text:?}");
         }
         errors.push(text);
