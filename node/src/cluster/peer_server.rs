@@ -16,7 +16,8 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use raft_store::audit::AuditEvent;
 use raft_store::codec::{self, AppendResponse, Request, Response};
 use raft_store::hello::Boot;
-use raft_store::types::{LeaderId, Types};
+use raft_store::history::check_same_history;
+use raft_store::types::{LeaderId, LogId, Types, Vote};
 use rules::NodeId;
 use rules::member::Fingerprint;
 
@@ -24,6 +25,7 @@ use super::forwarding::ForwardedRequest;
 use super::leader_watch::ElectionCause;
 use super::raft_node::RaftNode;
 use super::{Inner, join};
+use crate::exit::{Cause, ExitError};
 use crate::peers::link::split_snapshot;
 use crate::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
@@ -162,6 +164,9 @@ impl Inner {
             // if they overlap.
             Request::Append(request) => {
                 let _permit = self.leader_monitor.acquire_append_permit().await?;
+                let entries = request.entries.iter().map(|entry| entry.log_id);
+                self.check_history(raft_node, request.vote, entries.chain(request.prev_log_id))?;
+
                 let appended = raft
                     .append_entries(request)
                     .await
@@ -194,6 +199,36 @@ impl Inner {
         };
 
         codec::encode_form(&response).map_err(CallError::not_handled)
+    }
+
+    /// Stops this node if a leader's entries show that it has lost committed ones. Openraft assumes
+    /// that this can't happen, and would panic or silently keep both histories.
+    fn check_history(
+        &self,
+        raft_node: &RaftNode,
+        leader: Vote,
+        entries: impl IntoIterator<Item = LogId>,
+    ) -> Result<(), CallError> {
+        let own = raft_node.log.durable();
+        let Some(committed) = own.committed else {
+            return Ok(());
+        };
+        // A deposed leader can have entries that were never committed, and Raft will reject it.
+        if own
+            .vote
+            .is_some_and(|vote| vote.leader_id.term > leader.leader_id.term)
+        {
+            return Ok(());
+        }
+
+        for entry in entries {
+            if let Err(evidence) = check_same_history(entry, committed) {
+                self.context
+                    .stop(ExitError::storage(Cause::HistoryLost, &evidence));
+                return Err(CallError::not_handled(evidence));
+            }
+        }
+        Ok(())
     }
 
     async fn handle_vote(
@@ -248,6 +283,7 @@ impl Inner {
             ));
         };
         let _permit = self.leader_monitor.acquire_append_permit().await?;
+        self.check_history(raft_node, vote, meta.last_log_id)?;
 
         let snapshot = SnapshotOf::<Types, _> {
             meta,
