@@ -211,8 +211,19 @@ groups:
         labels: { severity: ticket }
         annotations: *certificate
 
+      - alert: QuorateCannotRestart
+        expr: max by (job) (quorate_problem{code="cannot_restart"}) == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: A node has damaged files, and won't work after its next restart
+          description: >-
+            Run `quorate status` for the node and the fix, and do not restart any node until then.
+
       - alert: QuorateNoNodeMayFail
-        expr: max by (job) (quorate_nodes_may_fail) == 0 and max by (job) (quorate_raft_voters) > 1
+        expr: |
+          max by (job) (quorate_nodes_may_fail) == 0 and max by (job) (quorate_raft_voters) > 1
+          unless on (job) (ALERTS{alertname="QuorateCannotRestart"} unless on (job) quorate_raft_silent_peers > 0)
         for: 3m
         labels: { severity: ticket }
         annotations:

@@ -70,6 +70,7 @@ const fn topic(code: Code) -> Code {
     if matches!(
         code,
         Code::Balancer
+            | Code::CannotRestart
             | Code::CompanionUnregistered
             | Code::KeyNeeded
             | Code::NewProtocol

@@ -62,6 +62,7 @@ labels! {
         DiskHangs = "disk_hangs",
         LinkCut = "link_cut",
         NodeBehind = "node_behind",
+        CannotRestart = "cannot_restart",
         NoLeader = "no_leader",
         KeyDisabled = "key_disabled",
         NoKey = "no_key",

@@ -85,6 +85,11 @@ pub enum Fault {
     Certificate { path: String, hours: u64 },
     /// The host no longer has the address that the node listens on.
     AddressGone,
+    /// The data directory has lost something that the next start needs.
+    DamagedData { error: String },
+    /// A file that the next start needs is unusable, but can be repaired. The error includes the
+    /// fix.
+    UnreadableFiles { error: String },
     /// A fault that only a newer version knows.
     #[serde(other)]
     Other,
@@ -133,6 +138,14 @@ pub struct RejectedRequest {
     pub age_s: u64,
 }
 
+impl NodeDiagnostics {
+    pub fn has_damaged_data(&self) -> bool {
+        self.faults
+            .iter()
+            .any(|fault| matches!(fault, Fault::DamagedData { .. }))
+    }
+}
+
 impl SigningLatency {
     /// Combines two sets of measurements.
     #[must_use]
@@ -168,6 +181,14 @@ impl fmt::Display for Fault {
                     duration(hours.saturating_mul(3600))
                 )
             }
+            Self::DamagedData { error } => write!(
+                out,
+                "the data is damaged, so the node won't start again: {error}"
+            ),
+            Self::UnreadableFiles { error } => write!(
+                out,
+                "the node won't be able to sign after a restart: {error}"
+            ),
             Self::AddressGone => out.write_str("the machine has a new address"),
             Self::Other => out
                 .write_str("a newer version reports an unknown problem; run `quorate check` there"),

@@ -183,6 +183,16 @@ impl AdminClient {
         self.post("/keys/reload", &retry_pins).await
     }
 
+    /// Makes the node check its files and update its status. Returns whether they are intact, or
+    /// `None` for versions up to 0.8.0, which can't check them.
+    pub(crate) async fn check_files(&self) -> Result<Option<bool>> {
+        let (status, body) = self.exchange(self.http.post(url("/files/check"))).await?;
+        if status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        parse_response(status, &body)
+    }
+
     /// Returns whether the node was started with these keystores and can still open their files.
     pub async fn can_open_key_files(&self, keystores: &[KeystoreConfig]) -> Result<bool> {
         // The node only compares this text with the `Debug` output of its own keystores. If another

@@ -67,6 +67,7 @@ pub(crate) async fn serve(
         .route("/overview", get(overview))
         .route("/nodes", get(nodes))
         .route("/drill", post(record_drill))
+        .route("/files/check", post(check_files))
         .route("/cluster/bootstrap", post(bootstrap))
         .route("/cluster/address", post(set_address))
         .route("/keys", get(keys))
@@ -120,6 +121,10 @@ async fn record_drill(
         .record_drill(has_failed)
         .map_err(|error| ApiError::conflict(format!("cannot save the drill result: {error}")))?;
     Ok(Json(()))
+}
+
+async fn check_files(State(admin): State<Arc<Admin>>) -> Json<bool> {
+    Json(admin.observer.check_files().await)
 }
 
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {

@@ -172,10 +172,19 @@ impl Cluster {
         }
     }
 
+    /// Records whether this node has found damage to its data directory.
+    pub(crate) fn set_damaged(&self, is_damaged: bool) {
+        self.0
+            .context
+            .capabilities
+            .send_modify(|current| current.is_damaged = is_damaged);
+    }
+
     /// Updates the capabilities that this node reports to its peers. On the leader, a change can
-    /// trigger a leadership transfer.
-    pub fn set_capabilities(&self, capabilities: Capabilities) {
+    /// trigger a leadership transfer. `is_damaged` is ignored, because the file check owns it.
+    pub fn set_capabilities(&self, mut capabilities: Capabilities) {
         self.0.context.capabilities.send_if_modified(|current| {
+            capabilities.is_damaged = current.is_damaged;
             let changed = *current != capabilities;
             *current = capabilities;
             changed

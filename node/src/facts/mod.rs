@@ -6,6 +6,7 @@
 
 mod clocks;
 mod diagnostics;
+mod file_check;
 mod files;
 mod host_report;
 mod keys;
@@ -56,6 +57,7 @@ pub(crate) struct Observer {
     pub(crate) witness: Witness,
     pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
     record_files: Mutex<RecordFiles>,
+    file_check_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Observer {
@@ -84,6 +86,7 @@ impl Observer {
             faults: Faults::default(),
             witness,
             record_files: Mutex::new(record_files),
+            file_check_lock: Arc::default(),
             diagnostics: Mutex::new(diagnostics),
         })
     }
@@ -283,6 +286,7 @@ impl Observer {
             drill_age_s: facts.diagnostics.drill.passed_at_s.map(seconds_since),
             drill_failed: facts.diagnostics.drill.failed,
             draining: capabilities.draining,
+            damaged: capabilities.is_damaged,
             power: capabilities.power,
             formats: if is_self {
                 (1..=rules::command::FORMAT).collect()

@@ -11,6 +11,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use super::error::SignError;
 use super::share::Share;
 use super::timing::KeystoreTiming;
+use crate::exit::ExitError;
 
 /// A handle to one secret key.
 pub trait Signer: Send + Sync {
@@ -59,6 +60,11 @@ pub trait Keystore: Send + Sync {
         let (done, receiver) = mpsc::channel();
         done.send(()).ok();
         receiver
+    }
+
+    /// Checks that the files from which the keystore loaded its secrets are still intact.
+    fn verify_files(&self) -> Result<(), ExitError> {
+        Ok(())
     }
 
     /// Returns how long the keystore takes to sign.

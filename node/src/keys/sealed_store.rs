@@ -25,6 +25,7 @@ use super::memory::MemorySigner;
 use super::sealed::{self, Sealed};
 use super::share::{self, Share, Shares};
 use super::share_file::{self, ShareFile, ShareSecret};
+use crate::exit::ExitError;
 
 /// The bounds of the exponential backoff while the token is unavailable.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
@@ -128,6 +129,38 @@ impl Keystore for SealedKeystore {
         // The task runs as long as this value exists.
         self.refresh.send(done).ok();
         receiver
+    }
+
+    /// Compares the files with what the token has unsealed, because the token may be unplugged by
+    /// now, and every login can count toward its lockout.
+    fn verify_files(&self) -> Result<(), ExitError> {
+        let keys = self.keys.borrow().clone();
+        let mut in_use = Vec::new();
+        for path in sealed::list(&self.dir)? {
+            let sealed = Sealed::read(&path)?;
+            if keys.signers.contains_key(&sealed.public_key.hash()) {
+                in_use.push((path, sealed));
+            }
+        }
+        for (path, file) in share_file::read_all(&self.dir)? {
+            if keys.shares.contains_key(&file.key())
+                && let ShareSecret::Sealed(sealed) = file.secret
+            {
+                in_use.push((path, sealed));
+            }
+        }
+
+        let changed = in_use
+            .iter()
+            .find(|(_, sealed)| !keys.ciphertexts.contains(sealed));
+        let Some((path, _)) = changed else {
+            return Ok(());
+        };
+        Err(ExitError::failed(format!(
+            "{} has changed since it was unsealed; test it with `quorate key reload`, and seal the \
+             key again if that fails",
+            path.display()
+        )))
     }
 
     fn name(&self) -> String {
@@ -291,6 +324,8 @@ impl Unsealer {
 struct UnsealedKeys {
     signers: Signers,
     shares: Shares,
+    /// What the token unsealed to obtain these secrets.
+    ciphertexts: Vec<Sealed>,
     problems: KeystoreProblems,
 }
 
@@ -308,7 +343,8 @@ impl UnsealedKeys {
         previous: &Self,
     ) -> Result<(), HsmError> {
         let error = match open_file(token, path).await? {
-            Ok(signer) => {
+            Ok((signer, sealed)) => {
+                self.ciphertexts.push(sealed);
                 let key = signer.public_key().hash();
                 self.signers.insert(key, Arc::new(signer));
                 return Ok(());
@@ -343,16 +379,29 @@ impl UnsealedKeys {
             .shares
             .get(&file.key())
             .and_then(|shares| shares.iter().find(|share| file.describes(share)));
-        if let Some(share) = cached {
-            share::add(&mut self.shares, Arc::clone(share));
-            return Ok(());
-        }
+        let ciphertext = match &file.secret {
+            ShareSecret::Sealed(sealed) => Some(sealed),
+            ShareSecret::Encrypted(_) => None,
+        };
+        let is_unchanged = ciphertext.is_some_and(|sealed| previous.ciphertexts.contains(sealed));
 
-        match open_share(token, file).await? {
-            Ok(share) => share::add(&mut self.shares, Arc::new(share)),
+        let opened = match cached {
+            Some(share) if is_unchanged => Ok(Arc::clone(share)),
+            Some(_) | None => open_share(token, file).await?.map(Arc::new),
+        };
+        match opened {
+            Ok(share) => {
+                share::add(&mut self.shares, share);
+                self.ciphertexts.extend(ciphertext.cloned());
+            }
             Err(reason) => {
                 let message = format!("cannot open {}: {reason}", path.display());
                 self.problems.errors.push(message);
+
+                // If the share was unsealed earlier, keep signing with the copy in memory.
+                if let Some(share) = cached {
+                    share::add(&mut self.shares, Arc::clone(share));
+                }
             }
         }
         Ok(())
@@ -363,7 +412,7 @@ impl UnsealedKeys {
 async fn open_file(
     token: &Ceremony,
     path: &Path,
-) -> Result<Result<MemorySigner, String>, HsmError> {
+) -> Result<Result<(MemorySigner, Sealed), String>, HsmError> {
     let sealed = match run_blocking(|| Sealed::read(path)) {
         Ok(sealed) => sealed,
         Err(error) => return Ok(Err(error.to_string())),
@@ -372,7 +421,9 @@ async fn open_file(
     match sealed.unseal(token).await {
         Ok(secret) => {
             let signer = run_blocking(|| MemorySigner::new(secret));
-            Ok(signer.map_err(|error| format!("cannot open {}: {error}", path.display())))
+            Ok(signer
+                .map(|signer| (signer, sealed))
+                .map_err(|error| format!("cannot open {}: {error}", path.display())))
         }
         Err(error) if error.kind == HsmErrorKind::Unusable => {
             Ok(Err(format!("cannot open {}: {error}", path.display())))

@@ -35,6 +35,10 @@ impl Faults {
         }
     }
 
+    pub(crate) fn contains(&self, component: &str) -> bool {
+        self.0.lock().contains_key(component)
+    }
+
     #[must_use]
     pub fn all(&self) -> Vec<Fault> {
         self.0.lock().values().cloned().collect()

@@ -210,6 +210,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         .transpose()?;
 
     tasks.spawn(Arc::clone(&observer).exchange_diagnostics());
+    tasks.spawn(Arc::clone(&observer).check_files_daily());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
     let head = watch_chain(&observer, &mut tasks);

@@ -20,6 +20,7 @@ mod refusals;
 pub(crate) mod registration;
 mod settings;
 mod shares;
+mod storage;
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     if facts.me.is_none() {
         let mut problems = vec![lifecycle::no_cluster(facts)];
         for fault in &facts.faults {
-            problems.push(settings::fault_problem(fault, &["this node"]));
+            problems.push(settings::fault_problem(facts, fault, &["this node"]));
         }
         return problems;
     }

@@ -84,9 +84,10 @@ fn no_leader() -> Problem {
 }
 
 fn no_fault_tolerance(facts: &Facts) -> Option<Problem> {
-    // A key that no node can use is reported separately.
+    // A key that no node can use is reported separately, and so is damaged data.
     let are_keys_usable = facts.enabled_keys().all(|key| facts.can_sign(key.hash));
-    if !facts.has_lost_fault_tolerance() || facts.settling || !are_keys_usable {
+    let is_any_damaged = facts.voters().any(|node| node.damaged);
+    if !facts.has_lost_fault_tolerance() || facts.settling || !are_keys_usable || is_any_damaged {
         return None;
     }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::storage;
 use crate::phrasing::join_with_and;
 use crate::{Code, Facts, Fault, NodeReport, Problem, Severity};
 
@@ -33,12 +34,8 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
 fn faults(facts: &Facts) -> Vec<Problem> {
     let mut nodes_by_fault = BTreeMap::<&Fault, Vec<&str>>::new();
     for node in facts.nodes.iter().filter(|node| node.is_responsive()) {
-        let lacks_key = node.unusable_keys().next().is_some();
         for fault in node.faults() {
-            // The diagnoses of nodes and keys already give these faults as their root causes.
-            let is_reported_elsewhere = *fault == Fault::AddressGone
-                || (lacks_key && matches!(fault, Fault::Keystore { .. }));
-            if !is_reported_elsewhere {
+            if !is_reported_elsewhere(fault, node) {
                 nodes_by_fault.entry(fault).or_default().push(&node.name);
             }
         }
@@ -46,12 +43,28 @@ fn faults(facts: &Facts) -> Vec<Problem> {
 
     nodes_by_fault
         .into_iter()
-        .map(|(fault, nodes)| fault_problem(fault, &nodes))
+        .map(|(fault, nodes)| fault_problem(facts, fault, &nodes))
         .collect()
 }
 
-pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
-    let nodes = join_with_and(nodes);
+/// Returns whether the diagnosis of the node or its keys already covers a fault.
+fn is_reported_elsewhere(fault: &Fault, node: &NodeReport) -> bool {
+    match fault {
+        Fault::AddressGone => true,
+        Fault::Keystore { .. } => node.unusable_keys().next().is_some(),
+        Fault::UnreadableFiles { error } => node.faults().contains(&Fault::Keystore {
+            error: error.clone(),
+        }),
+        Fault::Setting { .. }
+        | Fault::OpenSigner { .. }
+        | Fault::Certificate { .. }
+        | Fault::DamagedData { .. }
+        | Fault::Other => false,
+    }
+}
+
+pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Problem {
+    let nodes = join_with_and(names);
     let problem = |code, severity| Problem::new(code, severity, format!("On {nodes}, {fault}"));
 
     match fault {
@@ -72,6 +85,8 @@ pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
             let diagnosis = format!("On {nodes}, a baker can bypass Quorate");
             Problem::new(Code::Setting, Severity::Later, diagnosis).with_fix(error)
         }
+        Fault::DamagedData { error } => storage::damaged_data(facts, names, error),
+        Fault::UnreadableFiles { error } => storage::unreadable_files(&nodes, error),
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {
             problem(Code::Setting, Severity::Later)
         }

@@ -55,6 +55,9 @@ pub struct NodeReport {
     pub drill_failed: bool,
     /// Whether the node is shutting down.
     pub draining: bool,
+    /// Whether the node has found damage to its data, and so won't start again.
+    #[serde(default)]
+    pub damaged: bool,
     /// Older versions don't report their power supply.
     #[serde(default)]
     pub power: Power,

@@ -122,6 +122,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             untrusted_because: None,
             error: None,
             unreachable_reason: None,
+            damaged: false,
             can_sign: [(hash(0), true)].into(),
             drill_age_s: None,
             device_keys: [].into(),

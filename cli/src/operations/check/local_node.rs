@@ -30,7 +30,11 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 
     // The check above has already reported a configuration that can't be loaded.
     let config = machine.config().ok()?;
-    let status = machine.status().await.ok();
+    let mut status = machine.status().await.ok();
+    if status.is_some() {
+        check_files(report, machine).await;
+        status = machine.status().await.ok();
+    }
     if status.is_none() {
         report.set_headline(outage::headline());
     }
@@ -72,6 +76,21 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
         check_service(report);
     }
     status
+}
+
+/// Has the running node repeat its startup checks. It reports any damage in its problem list.
+async fn check_files(report: &mut Report, machine: &Machine) {
+    let is_intact = async { machine.admin_client()?.check_files().await };
+    match is_intact.await {
+        Ok(Some(true)) => report.record("the node's files are intact", None),
+        Ok(Some(false)) => {}
+        Ok(None) => report.note("Not checked: the node's files, because it runs an older version."),
+        Err(_) => {
+            let diagnosis = "The node did not finish checking its files";
+            let finding = Finding::new(LocalCode::NotInspected, Severity::Later, diagnosis);
+            report.add(finding.with_command("Its disk may be slow or failing. Run", "dmesg"));
+        }
+    }
 }
 
 /// Checks that the configuration is valid, which includes that the data directory and the

@@ -344,7 +344,11 @@ fn is_ready(status: &Status, response: &JoinResponse) -> bool {
         .all(|node| node.unusable_keys().next().is_none());
     // Wait for fault tolerance only if more than one node can hold keys.
     let can_be_redundant = nodes.iter().filter(|node| !node.votes_only).count() > 1;
-    let tolerates_failure = status.fault_tolerance.is_some_and(|count| count > 0);
+    // Another damaged node keeps the fault tolerance at zero until it is replaced too.
+    let awaits_other_repair = status.nodes.iter().any(|node| node.damaged);
+    let tolerates_failure = status
+        .fault_tolerance
+        .is_some_and(|count| count > 0 || awaits_other_repair);
     all_have_keys && (tolerates_failure || !can_be_redundant)
 }
 

@@ -18,13 +18,13 @@ use node::peers::probe::fetch_fingerprint;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use rules::member::Member;
-use status::Status;
+use status::{Code, Status};
 
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::key::enrolled;
 use crate::operations::with_progress;
-use crate::ui::Prompt;
+use crate::ui::{Prompt, output};
 
 const DECLINED: &str = "the existing node was left in place.";
 
@@ -132,10 +132,20 @@ async fn confirm_leaving_quorum(machine: &Machine, prompt: Prompt) -> Result<()>
         return Ok(());
     }
 
+    for peer in &status.nodes {
+        if peer.damaged && status.me != Some(peer.id) {
+            output::danger(&format!(
+                "{} has damaged data. If it fails before the new node has joined, you will need a \
+                 recovery. Joining on a spare machine avoids that risk.",
+                peer.name
+            ));
+        }
+    }
+
     let name = status.own_name();
     match status.fault_tolerance {
         None => Ok(()),
-        Some(0) => Err(ExitError::failed(format!(
+        Some(0) if !is_only_short_of_intact_data(&status) => Err(ExitError::failed(format!(
             "cannot retire {name}, because its cluster has no fault tolerance. Nothing was \
              changed.\n\
              Run `quorate status` to see which node to start or replace first."
@@ -145,6 +155,32 @@ async fn confirm_leaving_quorum(machine: &Machine, prompt: Prompt) -> Result<()>
             DECLINED,
         ),
     }
+}
+
+/// Returns whether this node is damaged while all nodes are working. The cluster then reports no
+/// fault tolerance, but can sign without this node, and replacing it is the fix.
+fn is_only_short_of_intact_data(status: &Status) -> bool {
+    let is_damaged = status
+        .nodes
+        .iter()
+        .any(|node| node.damaged && status.me == Some(node.id));
+    let are_all_working = status
+        .nodes
+        .iter()
+        .all(|node| node.is_responsive() && !node.draining);
+    let has_failed_node = status.problems().iter().any(|problem| {
+        matches!(
+            problem.code,
+            Code::NewAddress
+                | Code::NotTrusted
+                | Code::DiskHangs
+                | Code::LinkCut
+                | Code::NodeBehind
+                | Code::NoLeader
+                | Code::KeyMissing
+        )
+    });
+    is_damaged && are_all_working && !has_failed_node
 }
 
 /// Compares the voters that the old node knows with the members that the inviter is keeping.

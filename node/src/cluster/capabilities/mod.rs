@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
 use rules::health::{DiskHealth, Power};
+use status::NodeDiagnostics;
 use tezos::PublicKeyHash;
 
 use crate::keys::Keyring;
@@ -38,6 +39,8 @@ pub struct Capabilities {
     pub is_voting_only: bool,
     /// Whether it is shutting down.
     pub draining: bool,
+    /// Whether its data directory is damaged, so that it won't start again.
+    pub is_damaged: bool,
     pub disk: DiskHealth,
     pub power: Power,
     /// The voters that can reach it.
@@ -48,6 +51,8 @@ pub struct Capabilities {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Preference {
     Keystore,
+    /// A leader reads its log and snapshot for a new node, and would exit if they were damaged.
+    IntactData,
     FastDisk,
     DiskSpace,
     /// An unknown power supply counts as mains.
@@ -68,6 +73,11 @@ impl Capabilities {
             deterministic_keys: peer.extensions.deterministic_keys.clone(),
             is_voting_only: peer.extensions.is_voting_only,
             draining: hello.draining,
+            is_damaged: peer
+                .extensions
+                .diagnostics
+                .as_ref()
+                .is_some_and(NodeDiagnostics::has_damaged_data),
             disk: hello.disk,
             power: hello.power,
             // This depends on the other voters' hellos, so `View::live_voters` fills it in.
@@ -129,6 +139,9 @@ impl Capabilities {
 
         if !self.is_voting_only {
             preferences.insert(Preference::Keystore);
+        }
+        if !self.is_damaged {
+            preferences.insert(Preference::IntactData);
         }
         // A node reports a single disk state, and `Full` overrides `Slow`. A full disk therefore
         // isn't known to be fast, whereas `AlmostFull` is reported only if it isn't slow.

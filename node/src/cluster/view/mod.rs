@@ -237,7 +237,8 @@ impl View {
         if self.followed_leader(times).is_none() {
             return Some(0);
         }
-        healthy.retain(|id, _| self.keeps_up(*id));
+        // A damaged node still votes, but what it acknowledges would be gone after a restart.
+        healthy.retain(|id, node| self.keeps_up(*id) && !node.is_damaged);
 
         // Ignore the nodes that can't form a quorum. Of the rest, the least connected one sets the
         // limit.

@@ -25,6 +25,7 @@
 //! policy, and is what the node advertises in its capabilities.
 
 mod trust;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,0 +1,36 @@
+//! Explains what running nodes have found wrong with their own files.
+
+use crate::phrasing::join_with_and;
+use crate::{Code, Facts, Problem, Severity};
+
+pub(super) fn damaged_data(facts: &Facts, names: &[&str], error: &str) -> Problem {
+    let nodes = join_with_and(names);
+    let diagnosis = format!("{nodes} won't start again, because of damaged data");
+    let problem = Problem::new(Code::CannotRestart, Severity::Soon, diagnosis);
+    let evidence = format!(
+        "The check found: {error}.\n\
+         Do not restart any node or restore any file, and look for disk errors in `dmesg`."
+    );
+
+    match names.first() {
+        Some(name) if facts.voters().count() > 1 => problem.with_command(
+            format!("{evidence} Replace damaged nodes now, one at a time. On another node, run"),
+            format!("quorate invite {name}"),
+        ),
+        _ => problem.with_command(
+            format!(
+                "{evidence} There is no other node, so back up the watermarks now. Then stop the \
+                 node, and pass the backup to `quorate recover --backup`. To make it, run"
+            ),
+            "quorate watermarks export --out DIR",
+        ),
+    }
+}
+
+pub(super) fn unreadable_files(nodes: &str, error: &str) -> Problem {
+    let diagnosis = format!("{nodes} won't be able to sign after a restart");
+    Problem::new(Code::CannotRestart, Severity::Soon, diagnosis).with_command(
+        format!("The check found: {error}.\nAfter the repair, run this on {nodes}"),
+        "quorate check",
+    )
+}
