@@ -328,6 +328,15 @@ groups:
             The configured octez-node is not responding or has no mempool. Run `quorate status` for
             details.
 
+      - alert: QuorateStaleGuard
+        expr: max by (job) (quorate_problem{code="stale_guard"}) == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: A node cannot update a copy of its rollback guard
+          description: >-
+            Run `quorate status` for the file. The node needs its volume at the next start.
+
       - alert: QuorateDiskAlmostFull
         expr: quorate_disk_almost_full == 1
         for: 1m

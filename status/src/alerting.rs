@@ -75,6 +75,7 @@ const fn topic(code: Code) -> Code {
             | Code::KeyNeeded
             | Code::NewProtocol
             | Code::SharedBakers
+            | Code::StaleGuard
     ) {
         code
     } else {

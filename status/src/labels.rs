@@ -81,6 +81,7 @@ labels! {
         BakerBehind = "baker_behind",
         Balancer = "balancer",
         NewProtocol = "new_protocol",
+        StaleGuard = "stale_guard",
         DiskFull = "disk_full",
         DiskSlow = "disk_slow",
         TooFar = "too_far",

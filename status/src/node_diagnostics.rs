@@ -90,6 +90,8 @@ pub enum Fault {
     /// A file that the next start needs is unusable, but can be repaired. The error includes the
     /// fix.
     UnreadableFiles { error: String },
+    /// Writes to the rollback guard or its mirror hang or fail.
+    StaleGuard { error: String },
     /// A fault that only a newer version knows.
     #[serde(other)]
     Other,
@@ -188,6 +190,10 @@ impl fmt::Display for Fault {
             Self::UnreadableFiles { error } => write!(
                 out,
                 "the node won't be able to sign after a restart: {error}"
+            ),
+            Self::StaleGuard { error } => write!(
+                out,
+                "a copy of the rollback guard is not being updated: {error}"
             ),
             Self::AddressGone => out.write_str("the machine has a new address"),
             Self::Other => out

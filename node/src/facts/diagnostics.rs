@@ -140,6 +140,12 @@ impl Observer {
         self.faults
             .set("address", is_address_gone.then_some(Fault::AddressGone));
 
+        let stale_guard = self.cluster.data_dir().stale_guard();
+        self.faults.set_and_log(
+            "guard",
+            stale_guard.map(|error| Fault::StaleGuard { error }),
+        );
+
         let diagnostics = self.own_diagnostics(view);
         self.cluster
             .update_hello_extensions(|extensions| extensions.diagnostics = Some(diagnostics));

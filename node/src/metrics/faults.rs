@@ -19,15 +19,18 @@ impl Faults {
         }
     }
 
-    /// Sets or clears an error about a setting or the service that it points to. Only the first
-    /// error of an outage is logged.
+    /// Sets or clears an error about a setting or the service that it points to.
     pub fn set_setting_error(&self, setting: &'static str, error: Option<String>) {
         let fault = error.map(|error| Fault::Setting {
             name: setting.to_owned(),
             error,
         });
+        self.set_and_log(setting, fault);
+    }
 
-        let previous = self.set(setting, fault.clone());
+    /// Sets or clears a component's fault. Only the first fault of an outage is logged.
+    pub(crate) fn set_and_log(&self, component: &'static str, fault: Option<Fault>) {
+        let previous = self.set(component, fault.clone());
         if previous.is_none()
             && let Some(fault) = fault
         {

@@ -96,12 +96,14 @@ impl GuardFile {
         peers: &BTreeMap<NodeId, PeerRecord>,
     ) -> io::Result<()> {
         let record = codec::encode(&(guard, peers))?;
-        if let Some(slots) = &mut self.slots
+        // Take the slots, so that the write after a failed one replaces the whole file.
+        if let Some(mut slots) = self.slots.take()
             && let Some(update) = slots.prepare(&record)
         {
             let overwritten = self.location.overwrite(slots.bytes(), &update)?;
             if overwritten {
                 slots.apply(update);
+                self.slots = Some(slots);
                 return Ok(());
             }
         }
@@ -124,7 +126,7 @@ impl Location {
     fn replace(&self, content: &[u8]) -> io::Result<()> {
         match self {
             Self::DataDir(files) => files.write(GUARD, content),
-            Self::Mirror(path) => disk::write_atomically(path, &[content]),
+            Self::Mirror(path) => disk::try_write_atomically(path, content),
         }
     }
 

@@ -39,9 +39,11 @@ mod error;
 pub(crate) mod files;
 mod guard_check;
 mod guard_file;
+mod guard_lag;
 mod inspect;
 pub(crate) mod layout;
 mod legacy;
+mod mirror;
 mod peers;
 mod periodic_writer;
 mod reserve;
@@ -62,6 +64,7 @@ use self::directory::Directory;
 pub use self::error::{DataDirError, REPLACE_ADVICE};
 use self::files::Files;
 use self::guard_check::check_guard;
+use self::guard_lag::GuardLag;
 use self::layout::{BOOT, IDENTITY, LAST_SIGNED, RESERVE};
 pub use self::layout::{FileId, file_id};
 pub use self::peers::PeerRecords;
@@ -86,6 +89,7 @@ pub struct DataDir {
     /// The guard as it was at startup. The periodic writer maintains its own copy.
     guard: RollbackGuard,
     mirror: Option<PathBuf>,
+    guard_lag: GuardLag,
     peers: PeerRecords,
     files: Arc<dyn Files>,
 }
@@ -164,6 +168,7 @@ impl DataDir {
             boot,
             guard,
             mirror: mirror.map(Path::to_owned),
+            guard_lag: GuardLag::default(),
             peers: PeerRecords::new(peers),
             files,
         })
@@ -224,6 +229,11 @@ impl DataDir {
     /// Checks the free space, and creates or releases the reserve accordingly.
     pub fn check_disk(&self) -> DiskHealth {
         self.files.check_disk()
+    }
+
+    /// Says why the rollback guard or its mirror is no longer being updated, if that is the case.
+    pub fn stale_guard(&self) -> Option<String> {
+        self.guard_lag.describe_stale_file()
     }
 
     /// Durably binds the node to a cluster. Repeating the same binding has no effect.

@@ -12,7 +12,9 @@ use rules::NodeId;
 
 use super::files::{Files, PeriodicTask};
 use super::guard_file::{GuardFile, Location};
-use super::layout::PEERS;
+use super::guard_lag::GuardLag;
+use super::layout::{GUARD, PEERS};
+use super::mirror::Mirror;
 use super::{DataDir, PeerRecords};
 use crate::database::Log;
 use crate::hello::PeerRecord;
@@ -22,7 +24,8 @@ use crate::rollback_guard::RollbackGuard;
 pub(super) struct PeriodicWriter {
     files: Arc<dyn Files>,
     primary: GuardFile,
-    mirror: Option<GuardFile>,
+    mirror: Option<Mirror>,
+    lag: GuardLag,
     guard: RollbackGuard,
     peers: PeerRecords,
     written_peers: BTreeMap<NodeId, PeerRecord>,
@@ -39,19 +42,25 @@ impl PeriodicWriter {
             ..dir.guard.clone()
         };
         guard.update(&log.durable());
+
+        // A new mirror must exist before the guard says so, or a crash here would look like its
+        // loss.
+        let mirror = match &dir.mirror {
+            Some(path) => Some(Mirror::start(path.clone(), &guard, dir.guard_lag.clone())?),
+            None => None,
+        };
+
         let mut writer = Self {
             files: Arc::clone(&dir.files),
             primary: GuardFile::new(Location::DataDir(Arc::clone(&dir.files))),
-            mirror: dir.mirror.clone().map(Location::Mirror).map(GuardFile::new),
+            mirror,
+            lag: dir.guard_lag.clone(),
             guard,
             peers: dir.peers.clone(),
             written_peers: dir.peers.all(),
             log,
         };
 
-        // A new mirror must exist before the guard says so, or a crash here would look like its
-        // loss.
-        writer.write_mirror()?;
         writer.primary.write(&writer.guard, &writer.written_peers)?;
         Ok(writer)
     }
@@ -59,15 +68,6 @@ impl PeriodicWriter {
     /// Raises the guard to what is durable now, and returns whether it has changed.
     fn update_guard(&mut self) -> bool {
         self.guard.update(&self.log.durable())
-    }
-
-    fn write_mirror(&mut self) -> io::Result<()> {
-        let Some(mirror) = &mut self.mirror else {
-            return Ok(());
-        };
-        // The mirror shares the guard's file format, but its peer records are never used.
-        let no_peers = BTreeMap::new();
-        mirror.write(&self.guard, &no_peers)
     }
 }
 
@@ -80,11 +80,13 @@ impl PeriodicTask for PeriodicWriter {
         let guard_changed = self.update_guard();
         let peers = self.peers.all();
         if guard_changed || peers != self.written_peers {
-            self.primary.write(&self.guard, &peers)?;
+            let path = self.files.path().join(GUARD);
+            self.lag
+                .track(&path, || self.primary.write(&self.guard, &peers))?;
             self.written_peers = peers;
         }
-        if guard_changed {
-            self.write_mirror()?;
+        if guard_changed && let Some(mirror) = &self.mirror {
+            mirror.update(&self.guard);
         }
         Ok(())
     }
@@ -99,7 +101,7 @@ impl PeriodicTask for PeriodicWriter {
 
         self.primary.close(&self.guard)?;
         if let Some(mirror) = self.mirror {
-            mirror.close(&self.guard)?;
+            mirror.close(&self.guard);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Crash-safe file operations, with errors that name the path and suggest a fix.
 //!
-//! None of these functions returns after a failed fsync: see [`exit_on_io_error`].
+//! Unless it says otherwise, no function returns after a failed fsync: see [`exit_on_io_error`].
 
 pub mod durability;
 mod mount;
@@ -42,15 +42,32 @@ pub fn exit_on_io_error(operation: &str, path: &Path, error: &dyn std::error::Er
 /// Durably replaces a file with the concatenation of `pieces`, and gives it mode 0600. A crash at
 /// any point leaves either the old or the new contents.
 pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
+    let (file, staged) = stage(path, pieces)?;
+    sync(&file, &staged);
+    rename(&staged, path)
+}
+
+/// Like [`write_atomically`], but returns after a failed fsync. It can safely be repeated, because
+/// each call writes a new file.
+pub(crate) fn try_write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
+    let (file, staged) = stage(path, &[content])?;
+
+    #[expect(clippy::disallowed_methods, reason = "the directory is synced next")]
+    file.sync_all()
+        .and_then(|()| fs::rename(staged, path))
+        .and_then(|()| File::open(parent(path))?.sync_all())
+        .map_err(|error| with_path_context(path, error))
+}
+
+/// Writes the temporary file that will replace `path`, without syncing it.
+fn stage(path: &Path, pieces: &[&[u8]]) -> io::Result<(File, PathBuf)> {
     let staged = staging_path(path);
     let mut file = create_private(&staged).map_err(|error| with_path_context(&staged, error))?;
     for piece in pieces {
         file.write_all(piece)
             .map_err(|error| with_path_context(&staged, error))?;
     }
-
-    sync(&file, &staged);
-    rename(&staged, path)
+    Ok((file, staged))
 }
 
 /// Creates a file that only this user can access. An existing file is removed rather than reused,
@@ -72,7 +89,7 @@ fn create_private(path: &Path) -> io::Result<File> {
 ///
 /// Returns `false` without writing unless the file can be opened and contains exactly `expected`.
 /// The file could have been deleted or restored from a copy, in which case the caller must replace
-/// it.
+/// it. The same applies after an error, which can be a failed fsync.
 pub(crate) fn overwrite(
     path: &Path,
     expected: &[u8],
@@ -91,10 +108,8 @@ pub(crate) fn overwrite(
 
     let offset = u64::try_from(offset).map_err(io::Error::other)?;
     file.write_all_at(bytes, offset)
+        .and_then(|()| file.sync_data())
         .map_err(|error| with_path_context(path, error))?;
-    if let Err(error) = file.sync_data() {
-        exit_on_io_error("fsync", path, &error);
-    }
     Ok(true)
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::storage;
 use crate::phrasing::join_with_and;
-use crate::{Code, Facts, Fault, NodeReport, Problem, Severity};
+use crate::{Code, Facts, Fault, NodeReport, Problem, Severity, StuckReason};
 
 const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
 
@@ -51,6 +51,7 @@ fn faults(facts: &Facts) -> Vec<Problem> {
 fn is_reported_elsewhere(fault: &Fault, node: &NodeReport) -> bool {
     match fault {
         Fault::AddressGone => true,
+        Fault::StaleGuard { .. } => node.facts.stuck == Some(StuckReason::Disk),
         Fault::Keystore { .. } => node.unusable_keys().next().is_some(),
         Fault::UnreadableFiles { error } => node.faults().contains(&Fault::Keystore {
             error: error.clone(),
@@ -85,6 +86,10 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
             let diagnosis = format!("On {nodes}, a baker can bypass Quorate");
             Problem::new(Code::Setting, Severity::Later, diagnosis).with_fix(error)
         }
+        Fault::StaleGuard { .. } => problem(Code::StaleGuard, Severity::Soon).with_fix(
+            "Signing continues, but a restored disk could go unnoticed. Repair that volume before \
+             you restart the node, which needs it to start.",
+        ),
         Fault::DamagedData { error } => storage::damaged_data(facts, names, error),
         Fault::UnreadableFiles { error } => storage::unreadable_files(&nodes, error),
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {
