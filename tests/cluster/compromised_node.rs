@@ -94,7 +94,7 @@ impl CompromisedNode {
                 body[start..start + TEXT.len()].copy_from_slice(TEXT.as_bytes());
                 Ok(codec::encode(&UnprefixedBytes(body)).unwrap())
             }
-            Stage::Error => Err(CallError::Unknown(TEXT.to_owned())),
+            Stage::Error => Err(CallError::unknown(TEXT)),
         }
     }
 }
@@ -127,7 +127,7 @@ impl PeerService for CompromisedNode {
         let body = match request.kind {
             RequestKind::Hello => self.reply(&request.message.body),
             RequestKind::Watch => return Box::pin(std::future::pending()),
-            _ => Err(CallError::NotHandled(TEXT.to_owned())),
+            _ => Err(CallError::not_handled(TEXT)),
         };
         Box::pin(std::future::ready(body.map(|body| PeerMessage {
             boot: self.dir.boot(),
@@ -140,9 +140,7 @@ impl PeerService for CompromisedNode {
         _: (Fingerprint, Option<IpAddr>),
         _: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        Box::pin(std::future::ready(Err(CallError::NotHandled(
-            TEXT.to_owned(),
-        ))))
+        Box::pin(std::future::ready(Err(CallError::not_handled(TEXT))))
     }
 }
 

@@ -119,16 +119,15 @@ async fn exchange<F: Future<Output = CallResult>>(
     send: impl FnOnce(PeerRequest) -> F,
 ) -> CallResult {
     if request.kind == RequestKind::HelloDelta {
-        return Err(CallError::NotHandled("unknown request kind".to_owned()));
+        return Err(CallError::not_handled("unknown request kind"));
     }
     if request.kind != RequestKind::Hello {
         return send(request).await;
     }
 
-    downgrade_request(&mut request.message, format)
-        .map_err(|error| CallError::NotHandled(error.to_string()))?;
+    downgrade_request(&mut request.message, format).map_err(CallError::not_handled)?;
     let mut reply = send(request).await?;
-    downgrade_reply(&mut reply, format).map_err(|error| CallError::Unknown(error.to_string()))?;
+    downgrade_reply(&mut reply, format).map_err(CallError::unknown)?;
     Ok(reply)
 }
 

@@ -80,7 +80,7 @@ impl Transport for SimTransport {
             self.process.enter(FaultPoint::SendingMessage).await;
             let (answer, answered) = oneshot::channel();
             let Some(environment) = self.environment.upgrade() else {
-                return Err(CallError::NotHandled("the run is over".to_owned()));
+                return Err(CallError::not_handled("the run is over"));
             };
 
             let route = Route {
@@ -94,8 +94,8 @@ impl Transport for SimTransport {
             tokio::spawn(route.carry(environment, request, answer));
             match timeout(time, answered).await {
                 Ok(Ok(answer)) => answer,
-                Ok(Err(_dropped)) => Err(CallError::Unknown("connection reset".to_owned())),
-                Err(_elapsed) => Err(CallError::Unknown("timed out".to_owned())),
+                Ok(Err(_dropped)) => Err(CallError::unknown("connection reset")),
+                Err(_elapsed) => Err(CallError::unknown("timed out")),
             }
         }
         .boxed()
@@ -237,7 +237,7 @@ impl Route {
         match arrived.and(answer) {
             None => drop(answered),
             Some(Ok(response)) if response.body.len() > MAX_FRAME => {
-                let error = CallError::Unknown("the answer is too long".to_owned());
+                let error = CallError::unknown("the answer is too long");
                 answered.send(Err(error)).ok();
             }
             Some(answer) => {
@@ -363,7 +363,7 @@ fn connect(
     key: Fingerprint,
     kind: RequestKind,
 ) -> Result<Connection, CallError> {
-    let refused = |text: &str| CallError::NotHandled(text.to_owned());
+    let refused = |text: &str| CallError::not_handled(text);
     let listener = network
         .listener(&member.address)
         .ok_or_else(|| refused("connection refused"))?;

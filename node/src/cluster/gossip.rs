@@ -337,7 +337,9 @@ impl Gossip {
             }
         }
 
-        peers.record_call_error(id, first_error.unwrap_or_default());
+        if let Some(error) = first_error {
+            peers.record_call_error(id, error);
+        }
     }
 
     /// Exchanges hellos with a peer, and returns whether the peer trusts this node.
@@ -346,7 +348,7 @@ impl Gossip {
         raft_node: &RaftNode,
         id: NodeId,
         member: &Member,
-    ) -> Result<PeerTrust, String> {
+    ) -> Result<PeerTrust, CallError> {
         let times = &self.context.times;
         let request = self.next_hello(raft_node);
         let (previous_hello, timeout) = self.context.peers.read(id, |peer| {
@@ -362,11 +364,7 @@ impl Gossip {
         let HelloReply {
             trust,
             hello: reply,
-        } = self
-            .channel
-            .call(id, member, request, timeout)
-            .await
-            .map_err(|error| error.to_string())?;
+        } = self.channel.call(id, member, request, timeout).await?;
 
         // The peer created this reply after `previous_hello` had arrived here. If its sequence
         // number isn't higher, the process must have been restored from a memory snapshot.

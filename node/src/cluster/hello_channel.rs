@@ -5,7 +5,6 @@
 //! until one succeeds, so such a link doesn't appear to recover in between.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,7 +67,7 @@ impl HelloChannel {
         member: &Member,
         hello: NumberedHello,
         timeout: Duration,
-    ) -> Result<HelloReply, Box<dyn Error + Send + Sync>> {
+    ) -> Result<HelloReply, CallError> {
         let started = Instant::now();
         let send = |kind, body| {
             let remaining = timeout.saturating_sub(started.elapsed());
@@ -90,23 +89,30 @@ impl HelloChannel {
                 probed_at = started;
             }
 
-            let request = codec::encode(&hello)?;
-            let compressed = baseline.compress_request(&request, min_length)?;
+            let request = codec::encode(&hello).map_err(CallError::not_handled)?;
+            let compressed = baseline
+                .compress_request(&request, min_length)
+                .map_err(CallError::not_handled)?;
             match send(RequestKind::HelloDelta, compressed).await {
                 Ok(response) => {
-                    let reply = baseline.expand_reply(&response.body)?;
-                    return Ok(self.finish_call(peer, request, reply, probed_at)?);
+                    let reply = baseline
+                        .expand_reply(&response.body)
+                        .map_err(CallError::unknown)?;
+                    return self
+                        .finish_call(peer, request, reply, probed_at)
+                        .map_err(CallError::unknown);
                 }
                 // The peer may have a different baseline, or have been rolled back to a version
                 // without deltas.
                 Err(CallError::NotHandled(_)) if started.elapsed() < timeout => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
 
-        let request = encode_padded(hello)?;
+        let request = encode_padded(hello).map_err(CallError::not_handled)?;
         let response = send(RequestKind::Hello, request.clone()).await?;
-        Ok(self.finish_call(peer, request, response.body, started)?)
+        self.finish_call(peer, request, response.body, started)
+            .map_err(CallError::unknown)
     }
 
     /// Decodes a peer's hello, passes it to `respond`, and encodes the reply in the same form as

@@ -99,10 +99,10 @@ impl Inner {
 
         if raft_node.is_removed(peer.id) {
             let reason = format!("node {} was removed from the cluster", peer.id);
-            return Err(CallError::NotHandled(reason));
+            return Err(CallError::not_handled(reason));
         }
         if let Some(reason) = self.context.peers.untrusted_because(peer.id, boot) {
-            return Err(CallError::NotHandled(reason));
+            return Err(CallError::not_handled(reason));
         }
 
         // If this node's disk was restored, its old vote may be the only evidence of that. The peer
@@ -305,7 +305,7 @@ fn check_same_sender(peer: Peer, sender: NodeId) -> Result<(), CallError> {
     if sender == peer.id {
         return Ok(());
     }
-    Err(CallError::NotHandled(format!(
+    Err(CallError::not_handled(format!(
         "the message claims to be from node {sender}, but was sent by node {}",
         peer.id
     )))

@@ -42,8 +42,8 @@ use crate::config::Config;
 use crate::keys::Keyring;
 use crate::log_limiter::LogLimiter;
 use crate::metrics::{Faults, Metrics};
-use crate::peers::diagnosis::unreachable_reason;
 use crate::peers::peer_table::PeerState;
+use crate::peers::transport::{CallError, FailureKind};
 use crate::witness::Witness;
 
 /// Gathers facts from the node's components, and exchanges diagnostics with its peers.
@@ -242,7 +242,7 @@ impl Observer {
         } else {
             peer.and_then(Capabilities::from_peer).unwrap_or_default()
         };
-        let call_error = peer.and_then(|peer| peer.call_error.clone());
+        let call_error = peer.and_then(|peer| peer.call_error.as_ref());
         let facts = self.node_facts(view, id, &capabilities);
 
         NodeReport {
@@ -277,9 +277,15 @@ impl Observer {
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
             // Why we don't trust the peer.
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
-            unreachable_reason: call_error.as_deref().and_then(unreachable_reason),
+            unreachable_reason: match call_error.map(CallError::kind) {
+                Some(FailureKind::WrongListener(reason)) => Some(reason),
+                Some(FailureKind::Refused | FailureKind::Other) | None => None,
+            },
             // Why the peer doesn't trust us, or else why our last request to it failed.
-            error: facts.distrust_reason.clone().or(call_error),
+            error: facts
+                .distrust_reason
+                .clone()
+                .or_else(|| call_error.map(CallError::to_string)),
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
             votes_only: capabilities.is_voting_only,
@@ -319,6 +325,9 @@ impl Observer {
             distrust_reason: peer
                 .and_then(PeerState::distrusts_us_because)
                 .map(str::to_owned),
+            refuses_connections: peer
+                .and_then(|peer| peer.call_error.as_ref())
+                .is_some_and(|error| error.kind() == FailureKind::Refused),
             stuck: view.stuck.get(&id).copied(),
             unreachable: view
                 .members

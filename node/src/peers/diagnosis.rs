@@ -1,40 +1,67 @@
 //! Explains why a connection to a peer failed.
-//!
-//! Call errors are passed around as text. So that the status page can still give specific advice,
-//! this module writes fixed phrases for the causes that matter, and later recognizes them.
 
 use std::io;
 
-use rustls::AlertDescription;
+use rustls::{AlertDescription, CertificateError};
 use status::UnreachableReason;
 
-use super::pins::WRONG_SERVER;
+use super::pins::PinError;
 
 pub(super) const OTHER_VERSION: &str = "it is running an incompatible version of Quorate";
-const KEY_REJECTED: &str = "it does not recognize this node's key";
 
-/// Converts a connection error to text, explaining the TLS alerts that have a known cause.
-pub(super) fn describe(error: &io::Error) -> String {
-    if is_other_version(error) {
-        OTHER_VERSION.to_owned()
-    } else if is_alert(error, AlertDescription::CertificateUnknown) {
-        format!("{KEY_REJECTED} ({error})")
-    } else {
-        error.to_string()
+/// What went wrong with a call.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{text}")]
+pub struct Failure {
+    pub text: String,
+    pub kind: FailureKind,
+}
+
+/// The causes that have their own advice.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FailureKind {
+    /// The host is up, but nothing is listening.
+    Refused,
+    /// Something is listening, but not the member that we expect.
+    WrongListener(UnreachableReason),
+    Other,
+}
+
+impl Failure {
+    pub(super) fn other(text: impl ToString) -> Self {
+        Self {
+            text: text.to_string(),
+            kind: FailureKind::Other,
+        }
+    }
+
+    fn wrong_listener(reason: UnreachableReason, text: impl ToString) -> Self {
+        Self {
+            text: text.to_string(),
+            kind: FailureKind::WrongListener(reason),
+        }
     }
 }
 
-/// Recovers the reason that a peer is unreachable from the text of a call error.
-pub(crate) fn unreachable_reason(error: &str) -> Option<UnreachableReason> {
-    if error.contains(OTHER_VERSION) {
-        Some(UnreachableReason::OtherVersion)
-    } else if error.contains(KEY_REJECTED) {
-        Some(UnreachableReason::Stranger)
-    } else if error.contains(WRONG_SERVER) {
-        Some(UnreachableReason::OtherNode)
-    } else {
-        None
+/// Classifies a connection error, explaining the TLS alerts that have a known cause.
+pub(super) fn describe(error: &io::Error) -> Failure {
+    if is_other_version(error) {
+        return Failure::wrong_listener(UnreachableReason::OtherVersion, OTHER_VERSION);
     }
+    if is_alert(error, AlertDescription::CertificateUnknown) {
+        let text = format!("it does not recognize this node's key ({error})");
+        return Failure::wrong_listener(UnreachableReason::Stranger, text);
+    }
+    if has_wrong_key(error) {
+        return Failure::wrong_listener(UnreachableReason::OtherNode, error);
+    }
+    if error.kind() == io::ErrorKind::ConnectionRefused {
+        return Failure {
+            text: error.to_string(),
+            kind: FailureKind::Refused,
+        };
+    }
+    Failure::other(error)
 }
 
 /// Returns whether the server rejected the application protocol that we offered.
@@ -43,6 +70,17 @@ pub(super) fn is_other_version(error: &io::Error) -> bool {
 }
 
 fn is_alert(error: &io::Error, alert: AlertDescription) -> bool {
-    let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
-    tls_error == Some(&rustls::Error::AlertReceived(alert))
+    tls_error(error) == Some(&rustls::Error::AlertReceived(alert))
+}
+
+fn has_wrong_key(error: &io::Error) -> bool {
+    let Some(rustls::Error::InvalidCertificate(CertificateError::Other(cause))) = tls_error(error)
+    else {
+        return false;
+    };
+    matches!(cause.0.downcast_ref(), Some(PinError::WrongServer { .. }))
+}
+
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
 }

@@ -135,9 +135,9 @@ impl Header {
         // The text ends up in our log, so reduce it to one printable line.
         let text = tezos::sanitize::single_line(&String::from_utf8_lossy(&body));
         let error = match self.code {
-            NOT_HANDLED => CallError::NotHandled(text),
+            NOT_HANDLED => CallError::not_handled(text),
             // An unfamiliar code doesn't prove that the request had no effect.
-            _ => CallError::Unknown(text),
+            _ => CallError::unknown(text),
         };
         Ok(Err(error))
     }
@@ -176,8 +176,10 @@ pub(super) async fn write_response(
 ) -> io::Result<()> {
     let (code, boot, body) = match response {
         Ok(message) => (OK, message.boot, message.body.as_slice()),
-        Err(CallError::NotHandled(text)) => (NOT_HANDLED, Boot::default(), text.as_bytes()),
-        Err(CallError::Unknown(text)) => (UNKNOWN, Boot::default(), text.as_bytes()),
+        Err(CallError::NotHandled(failure)) => {
+            (NOT_HANDLED, Boot::default(), failure.text.as_bytes())
+        }
+        Err(CallError::Unknown(failure)) => (UNKNOWN, Boot::default(), failure.text.as_bytes()),
     };
     write_frame(writer, code, id, boot, body).await
 }

@@ -16,7 +16,7 @@ pub mod accept;
 pub mod addresses;
 pub mod candidate_filter;
 mod connection;
-pub(crate) mod diagnosis;
+mod diagnosis;
 mod dial;
 pub mod drill;
 mod frame;

@@ -15,14 +15,14 @@ use tokio::time::{Instant, timeout_at};
 
 use super::addresses::Addresses;
 use super::connection::Connection;
-use super::diagnosis::describe;
+use super::diagnosis::{Failure, describe};
 use super::dial::connect;
 use super::resolver::{Resolver, connect_timed_out};
 use super::tls::{HANDSHAKE_TIMEOUT, OwnKey, client_config};
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 
 /// A connection that may still be opening. Concurrent requests all wait for the same attempt.
-type Connecting = Shared<BoxFuture<'static, Result<Connection, String>>>;
+type Connecting = Shared<BoxFuture<'static, Result<Connection, Failure>>>;
 
 /// Holds the current connection for one class of traffic.
 type Lane = Mutex<Option<Connecting>>;
@@ -139,9 +139,9 @@ impl PeerClient {
 
     fn connect_timeout_error(&self) -> CallError {
         if self.resolver.known().is_empty() {
-            CallError::NotHandled("the DNS lookup is still in progress".to_owned())
+            CallError::not_handled("the DNS lookup is still in progress")
         } else {
-            CallError::NotHandled(connect_timed_out().to_string())
+            CallError::not_handled(connect_timed_out())
         }
     }
 }

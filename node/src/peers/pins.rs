@@ -57,16 +57,13 @@ impl PinSet {
     }
 }
 
-/// Identifies a [`PinError::WrongServer`] after it has been converted to text.
-pub(super) const WRONG_SERVER: &str = "but the server's key is";
-
 /// A handshake failed because the other side's key isn't the pinned one.
 #[derive(Clone, Copy, Eq, PartialEq, thiserror::Error)]
 pub enum PinError {
     /// A different node responded at a member's address.
     #[error(
-        "node {node} is pinned to {expected}, {WRONG_SERVER} {actual}; check that the node's \
-         address is correct and that it is using its own data directory"
+        "node {node} is pinned to {expected}, but the server's key is {actual}; check that the \
+         node's address is correct and that it is using its own data directory"
     )]
     WrongServer {
         node: NodeId,

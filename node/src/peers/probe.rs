@@ -46,7 +46,7 @@ pub(super) async fn call(
         // A node that predates the discovery protocol can still be identified by its key.
         Err(error) if is_other_version(&error) => {
             let key = fetch_fingerprint(address).await?;
-            return Some((key, Err(CallError::NotHandled(OTHER_VERSION.to_owned()))));
+            return Some((key, Err(CallError::not_handled(OTHER_VERSION))));
         }
         Err(_) => return None,
     };

@@ -61,7 +61,7 @@ impl TlsTransport {
 
         let client = PeerClient::new(&self.key, node, member, &self.member_addresses)
             .map(Arc::new)
-            .map_err(|error| CallError::NotHandled(error.to_string()))?;
+            .map_err(CallError::not_handled)?;
         clients.insert(target, Arc::clone(&client));
         Ok(client)
     }

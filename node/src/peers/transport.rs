@@ -17,6 +17,7 @@ use raft_store::hello::Boot;
 use rules::NodeId;
 use rules::member::{Fingerprint, Member};
 
+pub use super::diagnosis::{Failure, FailureKind};
 use super::pins::PinSet;
 
 /// The maximum TCP segment size between nodes. Tunnels often drop large packets silently, so this
@@ -149,15 +150,25 @@ pub struct PeerMessage {
 pub enum CallError {
     /// The peer never received the request, or rejected it.
     #[error("{0}")]
-    NotHandled(String),
+    NotHandled(Failure),
     /// The peer may or may not have handled the request.
     #[error("no response: {0}")]
-    Unknown(String),
+    Unknown(Failure),
 }
 
 impl CallError {
     /// Rejects a peer's request with the given reason.
-    pub(crate) fn not_handled(reason: impl ToString) -> Self {
-        Self::NotHandled(reason.to_string())
+    pub fn not_handled(reason: impl ToString) -> Self {
+        Self::NotHandled(Failure::other(reason))
+    }
+
+    pub fn unknown(reason: impl ToString) -> Self {
+        Self::Unknown(Failure::other(reason))
+    }
+
+    pub(crate) const fn kind(&self) -> FailureKind {
+        match self {
+            Self::NotHandled(failure) | Self::Unknown(failure) => failure.kind,
+        }
     }
 }

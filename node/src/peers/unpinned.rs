@@ -35,8 +35,8 @@ impl UnpinnedService {
     fn admit(&self, peer: Peer, request: &PeerRequest) -> Result<(), CallError> {
         let was_used = self.is_used.swap(true, Ordering::Relaxed);
         if was_used {
-            return Err(CallError::NotHandled(
-                "nodes outside the cluster can send only one request per connection".to_owned(),
+            return Err(CallError::not_handled(
+                "nodes outside the cluster can send only one request per connection",
             ));
         }
 
@@ -54,8 +54,8 @@ impl PeerService for UnpinnedService {
             | RequestKind::Snapshot
             | RequestKind::Forward
             | RequestKind::Join
-            | RequestKind::Watch => Err(CallError::NotHandled(
-                "this node belongs to another cluster".to_owned(),
+            | RequestKind::Watch => Err(CallError::not_handled(
+                "this node belongs to another cluster",
             )),
         }
     }

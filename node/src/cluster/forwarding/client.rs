@@ -109,6 +109,6 @@ impl Cluster {
             .await?;
 
         // The peer has acted on the request, so an unreadable response leaves the outcome unknown.
-        codec::decode(&response).map_err(|error| CallError::Unknown(error.to_string()))
+        codec::decode(&response).map_err(CallError::unknown)
     }
 }

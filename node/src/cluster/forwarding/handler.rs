@@ -86,7 +86,7 @@ impl ForwardHandler {
         };
 
         // The action has already run, so the sender must not conclude that it wasn't handled.
-        response.map_err(|error| CallError::Unknown(error.to_string()))
+        response.map_err(CallError::unknown)
     }
 
     fn key_holder(&self) -> Result<Arc<dyn KeyHolder>, CallError> {

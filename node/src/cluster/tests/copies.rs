@@ -45,9 +45,13 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
         view.peers[&NodeId(2)]
             .call_error
             .as_ref()
-            .is_some_and(|text| text.contains("is pinned to"))
+            .is_some_and(|text| text.to_string().contains("is pinned to"))
     });
-    let error = view.await.peers[&NodeId(2)].call_error.clone().unwrap();
+    let error = view.await.peers[&NodeId(2)]
+        .call_error
+        .clone()
+        .unwrap()
+        .to_string();
     assert!(
         error.contains(&new_key.to_string()),
         "the error must name the new key: {error}"

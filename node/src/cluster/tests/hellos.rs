@@ -72,7 +72,7 @@ impl Tap {
             return pending().await;
         }
         if fault == Some(Fault::OlderVersion) && request.kind == RequestKind::HelloDelta {
-            return Err(CallError::NotHandled("there is no request 8".to_owned()));
+            return Err(CallError::not_handled("there is no request 8"));
         }
 
         let mut response = self.service.handle(peer, request.clone()).await?;

@@ -59,7 +59,7 @@ impl Impostor {
 
     async fn rejection_reason(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> String {
         match self.call(kind, boot, body).await {
-            Err(CallError::NotHandled(reason)) => reason,
+            Err(CallError::NotHandled(reason)) => reason.text,
             other => panic!("not rejected: {other:?}"),
         }
     }

@@ -202,7 +202,7 @@ impl Transport for Endpoint {
         Box::pin(async move {
             match timeout(time, delivery).await {
                 Ok(Ok(Some(answer))) => answer,
-                Ok(_) | Err(_) => Err(CallError::Unknown("no answer".to_owned())),
+                Ok(_) | Err(_) => Err(CallError::unknown("no answer")),
             }
         })
     }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::socket::DEAD_AFTER;
-use crate::peers::diagnosis::describe;
+use crate::peers::diagnosis::{Failure, describe};
 use crate::peers::frame::{Header, write_request};
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest};
 
@@ -67,12 +67,12 @@ impl Connection {
         let (caller, response) = oneshot::channel();
         self.queue
             .send(Call { request, caller })
-            .map_err(|_closed| CallError::NotHandled(CLOSED.to_owned()))?;
+            .map_err(|_closed| CallError::not_handled(CLOSED))?;
 
         match timeout_at(deadline, response).await {
             Ok(Ok(response)) => response,
-            Ok(Err(_dropped)) => Err(CallError::Unknown(CLOSED.to_owned())),
-            Err(_elapsed) => Err(CallError::Unknown("the request timed out".to_owned())),
+            Ok(Err(_dropped)) => Err(CallError::unknown(CLOSED)),
+            Err(_elapsed) => Err(CallError::unknown("the request timed out")),
         }
     }
 }
@@ -108,7 +108,7 @@ async fn run(
         result = send_requests(writer, &mut queue, &in_flight) => result,
     };
     let reason = match result {
-        Ok(()) => CLOSED.to_owned(),
+        Ok(()) => Failure::other(CLOSED),
         Err(error) => describe(&error),
     };
 

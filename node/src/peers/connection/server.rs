@@ -88,7 +88,7 @@ fn check_header(
     peer: Peer,
     service: &dyn PeerService,
 ) -> Result<RequestKind, CallError> {
-    let kind = header.request_kind().map_err(CallError::NotHandled)?;
+    let kind = header.request_kind().map_err(CallError::not_handled)?;
 
     // Don't buffer a large body, or one from outside the cluster, only to reject it afterward.
     if header.length > MAX_FRAME || peer.is_unpinned() {

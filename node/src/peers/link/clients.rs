@@ -61,7 +61,7 @@ impl Clients {
         timeout: Duration,
     ) -> Result<Vec<u8>, CallError> {
         if !self.peers.is_trusted(to) {
-            return Err(CallError::NotHandled(format!(
+            return Err(CallError::not_handled(format!(
                 "node {to} is not trusted: it has not sent a valid status message yet"
             )));
         }
@@ -72,7 +72,7 @@ impl Clients {
         // A clone or a restored copy has the same node key, so check which process responded. Its
         // votes and acknowledgments must not count, even though it may have handled the request.
         if let Some(reason) = self.peers.untrusted_because(to, response.boot) {
-            return Err(CallError::Unknown(reason));
+            return Err(CallError::unknown(reason));
         }
         Ok(response.body)
     }

@@ -45,7 +45,7 @@ pub(super) use self::peer_state::describe_log_end;
 use self::peer_state::{Acknowledgment, GrantedVote, RestoredBoot};
 pub use self::received::NumberedHello;
 pub(crate) use self::received::ReceivedHello;
-use super::transport::Peer;
+use super::transport::{CallError, Peer};
 use super::trust::{PeerTrust, ReportedTrust};
 
 /// This node's Raft state while it is the leader, which lets it check its peers more strictly.
@@ -319,12 +319,12 @@ impl PeerTable {
         is_newly_trusted
     }
 
-    pub fn record_call_error(&self, peer: NodeId, error: String) {
+    pub fn record_call_error(&self, peer: NodeId, error: CallError) {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         state
             .outage_log
-            .record_failure(peer, &error, self.0.timeout);
+            .record_failure(peer, &error.to_string(), self.0.timeout);
         state.call_error = Some(error);
     }
 

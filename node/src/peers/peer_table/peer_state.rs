@@ -27,6 +27,7 @@ use super::outage_log::OutageLog;
 use super::received::ReceivedHello;
 use crate::config::{RTT_MAX, Times};
 use crate::hello::{DecodeErrors, Extensions, Tag};
+use crate::peers::transport::CallError;
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
 /// How long after a process exits its last hello may still arrive.
@@ -55,7 +56,7 @@ pub struct PeerState {
     /// The address at which the peer last responded.
     pub(super) address: Option<Address>,
     /// Why the last call to the peer failed, if it did.
-    pub call_error: Option<String>,
+    pub call_error: Option<CallError>,
 
     pub(crate) acked: Option<Acknowledgment>,
     pub(super) granted_vote: Option<GrantedVote>,
