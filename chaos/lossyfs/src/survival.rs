@@ -32,15 +32,18 @@ pub enum Survival {
     /// A random subset of the written sectors and other changes. A journal is written in order, so
     /// with [`FsyncOrdering::Journal`], the surviving metadata changes are always the oldest ones.
     Random,
+    /// Like `Random` on a journaling file system, whatever the [`FsyncOrdering`].
+    Journaled,
 }
 
 impl Survival {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Drop,
         Self::Keep,
         Self::Prefix,
         Self::Torn,
         Self::Random,
+        Self::Journaled,
     ];
 }
 
@@ -52,13 +55,14 @@ impl fmt::Display for Survival {
             Self::Prefix => "prefix",
             Self::Torn => "torn",
             Self::Random => "random",
+            Self::Journaled => "journaled",
         })
     }
 }
 
 /// The text isn't the name of a [`Survival`] mode.
 #[derive(Debug, thiserror::Error)]
-#[error("unknown mode {0}; use drop, keep, prefix, torn or random")]
+#[error("unknown mode {0}; use drop, keep, prefix, torn, random or journaled")]
 pub struct ParseSurvivalError(String);
 
 impl FromStr for Survival {
@@ -127,7 +131,10 @@ impl CrashState<'_> {
                 let tear = self.choose_tear(&mut rng);
                 self.keep_prefix(tear.position, tear.kept_sectors, &mut survivors);
             }
-            Survival::Random => self.keep_random(&mut rng, &mut survivors),
+            Survival::Random => self.keep_random(self.order, &mut rng, &mut survivors),
+            Survival::Journaled => {
+                self.keep_random(FsyncOrdering::Journal, &mut rng, &mut survivors)
+            }
         }
 
         survivors.image.remove_unreachable();
@@ -182,15 +189,20 @@ impl CrashState<'_> {
         }
     }
 
-    fn keep_random(&self, rng: &mut ChaCha8Rng, survivors: &mut Survivors<'_>) {
+    fn keep_random(
+        &self,
+        order: FsyncOrdering,
+        rng: &mut ChaCha8Rng,
+        survivors: &mut Survivors<'_>,
+    ) {
         let metadata_count = self.pending.iter().filter(|op| op.is_metadata()).count();
-        let mut journaled_to_keep = match self.order {
+        let mut journaled_to_keep = match order {
             FsyncOrdering::Journal => rng.random_range(0..=metadata_count),
             FsyncOrdering::Strict => 0,
         };
 
         for op in &self.pending {
-            let is_journaled = self.order == FsyncOrdering::Journal && op.is_metadata();
+            let is_journaled = order == FsyncOrdering::Journal && op.is_metadata();
             if !is_journaled {
                 survivors.keep_sectors(op, || rng.random());
             } else if journaled_to_keep > 0 {

@@ -1,6 +1,5 @@
 //! Cuts and restores the power of machines.
 
-use checker::history::Event;
 use lossyfs::Survival;
 use node::run::audit::monotonic_us;
 use rand::RngExt as _;
@@ -9,23 +8,16 @@ use tokio::time::Duration;
 use super::context::ScenarioContext;
 use super::error::ScenarioError;
 
-/// The exit status of a node that finds damaged data.
-const DATA_ERROR_STATUS: &str = "exit status: 65";
-
-/// Substrings of the errors that RocksDB reports for a missing or damaged file.
-const CORRUPTION_MARKERS: [&str; 3] = ["MANIFEST", "CURRENT", "Corruption"];
-
-/// The ways in which a disk can lose unsynced writes. `Random` comes last, because the node may
-/// refuse to start afterward.
+/// The ways in which a journaling file system can lose unsynced writes.
 pub(crate) const SURVIVAL_MODES: [Survival; 4] = [
     Survival::Drop,
     Survival::Prefix,
     Survival::Torn,
-    Survival::Random,
+    Survival::Journaled,
 ];
 
 /// How long to wait for the fsync at which the power is cut.
-const FSYNC_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const FSYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A power cut in progress.
 #[derive(Debug)]
@@ -117,9 +109,6 @@ impl ScenarioContext {
     }
 
     /// Restores power to the disks without starting the nodes.
-    ///
-    /// [`Survival::Random`] only applies to the first node. It can lose a file that RocksDB needs,
-    /// which keeps the node from starting, and the others must still form a quorum.
     pub(crate) fn restore_disks(
         &mut self,
         cut: PowerCut,
@@ -132,12 +121,7 @@ impl ScenarioContext {
             mut proof,
         } = cut;
 
-        for (number, id) in nodes.iter().enumerate() {
-            let survival = if survival == Survival::Random && number > 0 {
-                Survival::Torn
-            } else {
-                survival
-            };
+        for id in &nodes {
             let seed = self.random.random();
             let reboot = self.disk(*id)?.reboot(survival, seed);
             proof.push(format!(
@@ -162,43 +146,12 @@ impl ScenarioContext {
         self.world_mut()?.start(&nodes)
     }
 
-    /// Waits until these nodes are ready. After a random loss, a node may refuse to start with exit
-    /// code 65, and is added to `lost`.
-    pub(crate) async fn wait_for_recovery(
-        &mut self,
-        nodes: &[u64],
-        survival: Survival,
-    ) -> Result<(), ScenarioError> {
-        for id in nodes {
-            let ready = self.world_mut()?.wait_until_ready(&[*id]).await;
-            let Err(ScenarioError::Node(error)) = &ready else {
-                ready?;
-                continue;
-            };
-
-            let message = &error.message;
-            let found_corruption = message.contains(DATA_ERROR_STATUS)
-                && CORRUPTION_MARKERS
-                    .iter()
-                    .any(|marker| message.contains(*marker));
-            if survival != Survival::Random || !found_corruption {
-                return ready;
-            }
-
-            self.lost.insert(*id);
-            self.journal.record(Event::Ended {
-                node: *id,
-                code: Some(65),
-            });
-        }
-        Ok(())
-    }
-
-    /// Picks a mode that keeps some prefix of the unsynced writes, so that the node can restart.
     pub(crate) fn draw_survival(&mut self) -> Survival {
-        let modes = [Survival::Drop, Survival::Prefix, Survival::Torn];
-        let number = self.random.random_range(0..modes.len());
-        modes.get(number).copied().unwrap_or(Survival::Drop)
+        let number = self.random.random_range(0..SURVIVAL_MODES.len());
+        SURVIVAL_MODES
+            .get(number)
+            .copied()
+            .unwrap_or(Survival::Drop)
     }
 }
 

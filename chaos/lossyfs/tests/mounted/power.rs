@@ -62,7 +62,7 @@ fn fsynced_data_survives_in_every_mode() {
                 assert_eq!(disk.read("later").unwrap(), [7; 5000]);
                 assert_eq!(report.dropped_bytes, 0);
             }
-            Survival::Prefix | Survival::Torn | Survival::Random => {}
+            Survival::Prefix | Survival::Torn | Survival::Random | Survival::Journaled => {}
         }
     }
 }
@@ -376,7 +376,10 @@ fn the_seed_determines_the_surviving_bytes() {
 
         let first = run(seed);
         assert_eq!(run(seed), first, "{order:?} {survival} {seed}");
-        if matches!(survival, Survival::Torn | Survival::Random) {
+        if matches!(
+            survival,
+            Survival::Torn | Survival::Random | Survival::Journaled
+        ) {
             assert_ne!(run(seed + 100).0, first.0, "the seed should matter");
         }
     }

@@ -1,6 +1,8 @@
 //! Power cuts of one, two and all machines, and at a chosen fsync.
 
+use cli::dev::deadline::wait_for;
 use lossyfs::Survival;
+use node::run::audit::monotonic_us;
 use rand::RngExt as _;
 
 use super::probe::Probe;
@@ -10,7 +12,7 @@ use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::{DiskKind, NODES};
 use crate::real::network::{NEEDS_WITH_FUSE, Routing};
-use crate::real::power::{Fsync, SURVIVAL_MODES};
+use crate::real::power::{FSYNC_TIMEOUT, Fsync, PowerCut, SURVIVAL_MODES, arm_power_cut};
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -51,6 +53,15 @@ pub(crate) const ALL: &[Scenario] = &[
         run: |context| Box::pin(cut_all(context)),
     },
     Scenario {
+        name: "power cuts during a joint boot",
+        text: "All machines lose power under load, and then four more times while they boot. Each \
+               disk keeps random parts of its unsynced writes. All of this happens twice.",
+        needs: NEEDS_WITH_FUSE,
+        expects_violation: false,
+        limit: SCENARIO_TIMEOUT,
+        run: |context| Box::pin(cut_all_during_boot(context)),
+    },
+    Scenario {
         name: "power cut at a chosen fsync",
         text: "A machine loses power just before or after a chosen fsync, for several fsyncs of \
                the leader and a follower.",
@@ -63,6 +74,9 @@ pub(crate) const ALL: &[Scenario] = &[
 
 /// How many signatures to wait for with each key between steps.
 const SIGNATURES_PER_STEP: usize = 6;
+
+/// Enough fsyncs for a node to open its database, compact it and vote.
+const BOOT_FSYNCS: u64 = 50;
 
 async fn cut_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context
@@ -100,7 +114,7 @@ async fn power_cycle(
     context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
     context.restore_power(cut, survival)?;
-    context.wait_for_recovery(&[node], survival).await?;
+    context.world_mut()?.wait_until_ready(&[node]).await?;
     context.wait_for_signatures(SIGNATURES_PER_STEP).await
 }
 
@@ -133,7 +147,7 @@ async fn cut_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         }
 
         context.restore_power(cut, survival)?;
-        context.wait_for_recovery(&NODES, survival).await?;
+        context.world_mut()?.wait_until_ready(&NODES).await?;
         context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
 
         // The same message succeeds now, so it wasn't the message that kept the node from signing.
@@ -151,14 +165,59 @@ async fn cut_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         .start_power_cut_cluster(&Settings::default())
         .await?;
 
-    for survival in [Survival::Drop, Survival::Torn, Survival::Random] {
+    for survival in [Survival::Drop, Survival::Torn, Survival::Journaled] {
         let cut = context.cut_power("power cut of all three", &NODES)?;
 
         context.restore_power(cut, survival)?;
-        context.wait_for_recovery(&NODES, survival).await?;
+        context.world_mut()?.wait_until_ready(&NODES).await?;
         context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
     }
     Ok(())
+}
+
+async fn cut_all_during_boot(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    context
+        .start_power_cut_cluster(&Settings::default())
+        .await?;
+
+    for _ in 0..2 {
+        let mut cut = context.cut_power("power cut of all three", &NODES)?;
+        for _ in 0..4 {
+            context.restore_disks(cut, Survival::Journaled)?;
+            cut = boot_until_next_cut(context).await?;
+        }
+
+        context.restore_power(cut, Survival::Journaled)?;
+        context.world_mut()?.wait_until_ready(&NODES).await?;
+        context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
+    }
+    Ok(())
+}
+
+/// Starts all nodes, and cuts their power when one of them reaches a random fsync. None gets past
+/// that fsync, so they tend to be interrupted at the same step.
+async fn boot_until_next_cut(context: &mut ScenarioContext) -> Result<PowerCut, ScenarioError> {
+    let fsync = Fsync::Before(context.random.random_range(1..=BOOT_FSYNCS));
+    let mut disks = Vec::new();
+    for node in NODES {
+        let disk = context.disk(node)?;
+        arm_power_cut(&disk, fsync);
+        disks.push(disk);
+    }
+    context.world_mut()?.start(&NODES)?;
+
+    let is_cut = || async {
+        if disks.iter().any(|disk| disk.stats().is_cut) {
+            return Ok(());
+        }
+        Err(format!("no node has reached {fsync:?}"))
+    };
+    wait_for("the power cut", FSYNC_TIMEOUT, is_cut).await?;
+
+    for disk in &disks {
+        disk.cut_power();
+    }
+    context.kill_after_cut("power cut during a joint boot", &NODES, monotonic_us())
 }
 
 async fn cut_at_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {

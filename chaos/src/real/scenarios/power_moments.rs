@@ -120,7 +120,7 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
         Survival::Drop,
         Survival::Torn,
         Survival::Prefix,
-        Survival::Random,
+        Survival::Journaled,
     ] {
         let node = context.pick_node(&NODES)?;
         wait_for_a_snapshot(context, node).await?;
@@ -129,7 +129,7 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
         context.wait_for_signatures(2).await?;
 
         context.restore_power(cut, survival)?;
-        context.wait_for_recovery(&[node], survival).await?;
+        context.world_mut()?.wait_until_ready(&[node]).await?;
         context.wait_for_signatures(4).await?;
     }
     Ok(())
