@@ -78,7 +78,7 @@ fn every_requirement_has_a_test_or_a_reason() {
         );
     }
 
-    assert_eq!(number, 49);
+    assert_eq!(number, 51);
 }
 
 fn has_heading(page: &Path, anchor: &str) -> bool {

@@ -1,8 +1,10 @@
 //! Tests the life cycle of a cluster: setup, node failures, membership changes and recovery.
 
 mod compromised_node;
+mod damage;
 mod dead_peers;
 mod dev_command;
+mod lost_history;
 pub(crate) mod power;
 mod recover;
 pub(crate) mod replace_nodes;

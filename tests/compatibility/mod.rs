@@ -5,7 +5,7 @@ mod downgrade;
 mod earlier_data;
 mod invocations;
 mod released;
-mod rolling;
+pub(crate) mod rolling;
 mod safety_stops;
 mod upgrade;
 mod whole_key;

@@ -14,7 +14,7 @@ use crate::support::world::{PATIENCE, World, plan, wait_for_signatures};
 
 /// Bakers that keep requesting signatures in the background.
 #[derive(Default)]
-pub(super) struct SigningLoad {
+pub(crate) struct SigningLoad {
     signed: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     bakers: Vec<JoinHandle<()>>,
@@ -22,7 +22,7 @@ pub(super) struct SigningLoad {
 
 impl SigningLoad {
     /// Starts one baker for each curve's key.
-    pub(super) fn start(world: &World, curves: &[Curve]) -> Self {
+    pub(crate) fn start(world: &World, curves: &[Curve]) -> Self {
         let mut load = Self::default();
         for curve in curves {
             let baker = bake(
@@ -36,12 +36,12 @@ impl SigningLoad {
         load
     }
 
-    pub(super) async fn wait_for_progress(&self) {
+    pub(crate) async fn wait_for_progress(&self) {
         wait_for_signatures(&self.signed, 20).await;
     }
 
     /// Stops the bakers, and fails the test if one of them panicked.
-    pub(super) async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
         for baker in self.bakers {
             baker.await.unwrap();
@@ -50,7 +50,7 @@ impl SigningLoad {
 }
 
 /// Starts a cluster with one Ed25519 key, in which every node runs `program`.
-pub(super) async fn cluster_of(program: &Path) -> World {
+pub(crate) async fn cluster_of(program: &Path) -> World {
     let plan = Plan {
         program: program.to_owned(),
         ..plan(&[Curve::Ed25519])
@@ -58,13 +58,13 @@ pub(super) async fn cluster_of(program: &Path) -> World {
     World::create(plan, |_node| {}).await
 }
 
-pub(super) async fn shut_down(world: &mut World, id: u64) {
+pub(crate) async fn shut_down(world: &mut World, id: u64) {
     let node = world.cluster.node(id).unwrap();
     node.signal(Signal::TERM).unwrap();
     assert!(node.wait_for_exit(PATIENCE).await.unwrap().success());
 }
 
-pub(super) async fn restart(world: &mut World, id: u64, program: &Path) {
+pub(crate) async fn restart(world: &mut World, id: u64, program: &Path) {
     shut_down(world, id).await;
     let node = world.cluster.node(id).unwrap();
     node.program = program.to_owned();

@@ -46,6 +46,21 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateDeactivated",alertstate="firing",job="quorate",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateNewProtocol",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
 
+  - name: one node has damaged data, and another cannot update its guard
+    interval: 15s
+    input_series:
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="cannot_restart"}', values: "0x3 1x30" }
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="stale_guard"}', values: "0x3 1x30" }
+      - { series: 'quorate_nodes_may_fail{job="quorate",instance="n1"}', values: "1x3 0x30" }
+      - { series: 'quorate_raft_voters{job="quorate",instance="n1"}', values: "3x34" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 30s, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateCannotRestart",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateStaleGuard",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+
   - name: one node has lost its device, and one only votes
     interval: 15s
     input_series:

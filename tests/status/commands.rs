@@ -303,3 +303,23 @@ async fn urgent_finding(world: &World, id: u64, code: &str) -> Value {
     assert_contains(&text, &[&format!("\n1. [urgent] {diagnosis}")]);
     finding.clone()
 }
+
+#[tokio::test]
+async fn lost_output_fails_the_command_unless_the_reader_has_left() {
+    let world = healthy_cluster().await;
+    let dir = world.dir().display();
+    let split = format!("key split --nodes 1,2,3 --out {dir}/shares --whole-key {dir}/key --json");
+
+    for arguments in ["watermarks export", "key list", "--version", &split] {
+        let full_disk = std::fs::File::create("/dev/full").unwrap();
+        let status = piped(&world, 1, arguments).stdout(full_disk).status().await;
+        assert_eq!(status.unwrap().code(), Some(74), "{arguments}");
+    }
+
+    let (_, closed_pipe) = std::io::pipe().unwrap();
+    let status = piped(&world, 1, "key list")
+        .stdout(closed_pipe)
+        .status()
+        .await;
+    assert!(status.unwrap().success());
+}

@@ -18,6 +18,7 @@ mod audit;
 mod bounded;
 mod codec;
 mod data_dir;
+mod live_files;
 mod memory;
 mod memory_data_dir;
 mod peer_records;

@@ -15,6 +15,8 @@ use raft_store::audit::Auditor;
 use raft_store::codec;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::rollback_guard::RollbackGuard;
+use raft_store::state_machine::write_snapshot;
+use rules::state::State;
 use test_kit::{copy, wait_for_blocking, wal};
 
 use crate::entries::{append, id, indexes, large_entry, meta, vote};
@@ -83,8 +85,8 @@ async fn crash_image(temp: &Path, layout: Layout) -> PathBuf {
     match layout {
         Layout::TwoWalFiles => wait_for_flush(&path),
         Layout::Purged => {
-            log.publish_snapshot(&meta(1, APPLIED), b"the rows")
-                .unwrap();
+            let state = write_snapshot(Some(id(1, APPLIED)), &State::default()).unwrap();
+            log.publish_snapshot(&meta(1, APPLIED), &state).unwrap();
             log.purge(id(1, PURGED)).await.unwrap();
         }
     }
@@ -130,10 +132,22 @@ fn wait_for_flush(dir: &Path) {
     wait_for_blocking("RocksDB to flush", Duration::from_secs(5), check).unwrap();
 }
 
-/// Opens a data directory and compares its contents with what was acknowledged.
+/// Opens a data directory and compares its contents with what was acknowledged. An inspection must
+/// predict whether it opens, without changing it.
 async fn outcome(path: &Path) -> Outcome {
+    let before = contents(path);
+    let predicted = DataDir::inspect(path, None);
+    assert!(contents(path) == before, "the inspection changed a file");
+
     let opened =
         DataDir::open(path, None).and_then(|dir| Ok((dir.open_store(&Auditor::default())?, dir)));
+    assert_eq!(
+        predicted.as_ref().err().map(DataDirError::cause),
+        opened.as_ref().err().map(DataDirError::cause),
+        "{predicted:?}, but then {:?}",
+        opened.as_ref().err()
+    );
+
     let (mut log, _dir) = match opened {
         Ok(opened) => opened,
         Err(error) => {
@@ -170,6 +184,15 @@ async fn outcome(path: &Path) -> Outcome {
         "the guard covers a vote"
     );
     Outcome::Cut(count)
+}
+
+fn contents(dir: &Path) -> Vec<(Vec<u8>, PathBuf)> {
+    let mut paths = files(dir, |name| !["db", "reserve"].contains(&name));
+    paths.extend(files(&dir.join("db"), |_| true));
+    paths
+        .into_iter()
+        .map(|path| (fs::read(&path).unwrap(), path))
+        .collect()
 }
 
 fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {

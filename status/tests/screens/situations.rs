@@ -8,7 +8,7 @@ use status::{
     DelegateKey, Facts, Fault, OldNode, OtherSignerProof, Reason, RecentMisses, Rival, StuckReason,
     UnreachableReason, Verdict,
 };
-use tezos::{ChainId, Curve, Round, SecretKey};
+use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::cluster::{
     HEAD, dead, degraded, hash, healthy, key, level, past_outage, refuse, silent, the_key,
@@ -206,6 +206,25 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("new address, and then a restart", |facts| {
         dead(facts, 3).facts.diagnostics.faults = vec![Fault::AddressGone]
     }),
+    ("damaged data", |facts| {
+        let node = degraded(facts, 3);
+        let error = "/var/lib/quorate/identity: checksum mismatch".to_owned();
+        node.damaged = true;
+        node.facts.diagnostics.faults = vec![Fault::DamagedData { error }];
+    }),
+    ("hung guard mirror", |facts| {
+        let error = "writes to /mnt/nas/guard are hanging".to_owned();
+        facts.nodes[2].facts.diagnostics.faults = vec![Fault::StaleGuard { error }];
+    }),
+    ("baker and octez-node disagree about the head", |facts| {
+        silent(facts, 60);
+        refuse(facts, Reason::BelowHead, 5, "too far below the head");
+    }),
+    ("lagging second baker requests an old block", |facts| {
+        let requests = refuse(facts, Reason::BelowHead, 1, "too far below the head");
+        requests.kind = Some(Kind::Block);
+        requests.levels = [level(HEAD - 20)].into();
+    }),
     ("link cut", |facts| {
         degraded(facts, 3).facts.stuck = Some(StuckReason::Behind);
         facts.nodes[0].facts.unreachable.insert(NodeId(3));
@@ -398,11 +417,11 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("block of a stranger", |facts| {
         refuse(facts, Reason::NotAuthenticated, 1, "missing authentication").kind =
-            Some(tezos::Kind::Block)
+            Some(Kind::Block)
     }),
     ("block that another node has signed", |facts| {
         let failed = refuse(facts, Reason::NoLeader, 3, "no leader");
-        failed.kind = Some(tezos::Kind::Block);
+        failed.kind = Some(Kind::Block);
         failed.last.age_s = 56;
     }),
     ("monitor of one node", |facts| {

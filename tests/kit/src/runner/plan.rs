@@ -15,6 +15,7 @@ const MUTANTS: &str = "mutants::";
 /// Tests that need software which `make test` doesn't install.
 const UNCOMMON_SOFTWARE: &[&str] = &[
     // Earlier builds
+    "e2e::cluster::lost_history::an_older_follower",
     "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
     "e2e::compatibility::downgrade::",
     "e2e::compatibility::invocations::release_passes::",
@@ -67,6 +68,7 @@ const VARIATIONS: &[&str] = &[
     "e2e::compatibility::invocations::current_build_passes::",
     "tokens::tokens_with_the_habits",
     // More ways to set up, change and recover a cluster
+    "e2e::cluster::damage::the_daily_check",
     "e2e::cluster::dev_command::",
     "e2e::cluster::replace_nodes::a_cluster_of_one_node_grows",
     "e2e::cluster::setup::",
