@@ -53,7 +53,7 @@ pub enum RollbackError {
     #[error("its last write is number {now}, but the guard has number {guard}")]
     MissingWrites { guard: u64, now: u64 },
     /// Committed entries are missing.
-    #[error("its log ends at {now}, but the guard has {guard}")]
+    #[error("its log ends at entry {now}, but the guard has entry {guard} as committed")]
     ShorterLog { guard: String, now: String },
     /// A committed entry has been replaced by one from a different term.
     #[error("its log has entry {now}, but the guard has {guard}")]

@@ -14,7 +14,7 @@ pub(super) fn damaged_data(facts: &Facts, names: &[&str], error: &str) -> Proble
 
     match names.first() {
         Some(name) if facts.voters().count() > 1 => problem.with_command(
-            format!("{evidence} Replace damaged nodes now, one at a time. On another node, run"),
+            format!("{evidence} Replace damaged nodes now, one at a time. On an intact node, run"),
             format!("quorate invite {name}"),
         ),
         _ => problem.with_command(

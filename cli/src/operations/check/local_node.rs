@@ -63,7 +63,11 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     }
 
     let unreadable = secrets.err().map(|error| {
-        let diagnosis = "This node won't be able to sign after a restart";
+        let diagnosis = if status.is_some() {
+            "This node won't be able to sign after a restart"
+        } else {
+            "This node can't read its secrets, so fix that before you start it"
+        };
         Finding::new(LocalCode::SecretsUnreadable, Severity::Later, diagnosis)
             .with_fix(error.to_string())
     });

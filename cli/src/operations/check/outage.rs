@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
 
 use node::config::Config;
-use node::exit::{Cause, ExitError};
+use node::exit::{Cause, Exit, ExitError};
 use raft_store::data_dir::REPLACE_ADVICE;
 use status::{Code, Headline, Outlook, Severity};
 use tezos::sanitize::shell_quote;
@@ -42,19 +42,19 @@ pub(crate) fn diagnose(machine: &Machine, config: &Config) -> Finding {
 
     let inspected = Task::InspectData.run(&machine.config_file);
     let logged = machine.last_exit_error();
-    let ExitError { cause, message, .. } = match inspected {
+    let error = match inspected {
         Ok(()) if logged.cause == Cause::DataDamaged => return possibly_restored(machine),
         Ok(()) => logged,
         // The log can be outdated, so it counts only if it has the more specific cause.
         Err(found) if found.cause == Cause::Other && logged.cause != Cause::Other => logged,
         Err(found) => found,
     };
-    match cause {
-        Cause::DataDamaged | Cause::Distrusted => damaged(&message),
+    match error.cause {
+        Cause::DataDamaged | Cause::Distrusted => damaged(&error.message),
         Cause::Removed => removed(),
         Cause::HistoryLost => lost_history(config),
-        Cause::NewerFormat => downgraded(machine, &message),
-        Cause::Other => stopped(machine, config, &message),
+        Cause::NewerFormat => downgraded(machine, &error.message),
+        Cause::Other => stopped(machine, config, &error),
     }
 }
 
@@ -97,7 +97,7 @@ fn damaged(reason: &str) -> Finding {
         "Never restore its data directory, because that can lead to double signing.\n\
          If too few nodes can start to form a quorum, shut down the damaged ones permanently. Then \
          run `quorate recover` on one intact node or, if there is none, `quorate recover --backup \
-         FILE` on one host only.\n\
+         FILE` in a terminal on one host only.\n\
          Otherwise, replace this node, on the same host or a new one. On a working node, run",
         "quorate invite",
     )
@@ -160,7 +160,7 @@ fn start_command(machine: &Machine) -> &'static str {
     }
 }
 
-fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
+fn stopped(machine: &Machine, config: &Config, error: &ExitError) -> Finding {
     let mut diagnosis = "This node is not running".to_owned();
     if machine.is_service()
         && let Some(time) = service_property("ExecMainExitTimestamp")
@@ -176,12 +176,13 @@ fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
             "Its disk has no inodes left; see `df -i`. Delete files that don't belong to \
              Quorate, then run"
         }
-        Ok(_) | Err(_) => "To start it, run",
+        Ok(_) | Err(_) if error.exit == Exit::Failed => "To start it, run",
+        Ok(_) | Err(_) => "That was its last error. Once you have fixed it, run",
     };
     Finding::new(
         LocalCode::NodeStopped,
         Severity::Now,
-        format!("{diagnosis}: {reason}"),
+        format!("{diagnosis}: {error}"),
     )
     .with_command(fix, start_command(machine))
 }

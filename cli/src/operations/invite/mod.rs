@@ -234,6 +234,15 @@ fn check_replaceable(status: &Status, ids: &BTreeSet<NodeId>) -> Result<()> {
             "node {id} is not a member of the cluster, or is already leaving; see `quorate status`"
         )));
     }
+    if ids.is_empty()
+        && let Some(node) = members(status).find(|node| node.damaged && node.id != own_id)
+    {
+        return Err(ExitError::failed(format!(
+            "all nodes are reachable, but {0} has damaged data. To replace it, run: quorate invite \
+             {0}",
+            node.name
+        )));
+    }
     // An invitation that replaces nobody adds two nodes, which is only for growing a single node.
     if ids.is_empty() && members(status).count() > 1 {
         return Err(ExitError::failed(

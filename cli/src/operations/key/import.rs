@@ -98,7 +98,7 @@ impl Import {
     }
 }
 
-/// Tells the operator how to continue. If the node is stopped, the key counts as a new one.
+/// Tells the operator how to continue.
 fn next_step_for_key_file(config: &Config, key: PublicKeyHash) -> Result<String> {
     let _progress = Progress::start("Contacting the local node");
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
@@ -113,6 +113,11 @@ fn next_step_for_key_file(config: &Config, key: PublicKeyHash) -> Result<String>
             "The key is already enrolled, but disabled. To sign with it again, import it on the \
              nodes that lack it, make sure that no other signer uses it, and run `quorate key \
              enable {key}`."
+        ),
+        None if reports.is_none() => format!(
+            "This node isn't running. If the key is already enrolled, just start the node. \
+             Otherwise, import it on the other nodes too, then run `quorate key enroll {key}`, or \
+             `quorate cluster recover` if it comes from a lost cluster."
         ),
         None => format!(
             "Import it on the other nodes too, then run `quorate key enroll {key}`. If the key \

@@ -147,7 +147,8 @@ pub(crate) fn check_new_cluster(status: &Status, old: &OldCluster) -> Result<()>
         return Err(ExitError::failed(
             "this node is still in the cluster that wrote the backup. If that cluster has a \
              quorum, there is nothing to recover. Otherwise, start its other nodes, or create a \
-             new cluster with new data directories",
+             new cluster with new data directories. If this is its only node and its data is \
+             damaged, stop it and run this command again",
         ));
     }
     if old.lost.keys().any(|lost| lost.to_string() == *id) {
