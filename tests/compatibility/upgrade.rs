@@ -87,6 +87,13 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
 
 #[tokio::test]
 #[ignore = "needs earlier releases"]
+async fn an_upgrade_from_the_newest_release_can_be_rolled_back_under_load_r34() {
+    let newest = rolling_upgrade_builds().pop().unwrap();
+    upgrade_and_roll_back(&newest, 3).await;
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
     let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
     wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;

@@ -1,5 +1,5 @@
-//! Divides the tests between `make test` and `make test-rest`, and describes their load for the
-//! scheduler. Each entry in a list is a prefix of test names.
+//! Divides the tests between `make test`, `make test-rest` and `make test-all`, and describes their
+//! load for the scheduler. Each entry in a list is a prefix of test names.
 
 use std::time::Duration;
 
@@ -18,10 +18,8 @@ const UNCOMMON_SOFTWARE: &[&str] = &[
     "e2e::cluster::lost_history::an_older_follower",
     "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
     "e2e::compatibility::downgrade::",
-    "e2e::compatibility::invocations::release_passes::",
     "e2e::compatibility::safety_stops::",
     "e2e::compatibility::upgrade::",
-    "e2e::compatibility::whole_key::",
     // Other tokens than SoftHSM
     "tokens::a_tpm_",
     "tokens::chip::",
@@ -44,6 +42,24 @@ const UNCOMMON_SOFTWARE: &[&str] = &[
     "e2e::deploy::load_balancers::haproxy_finds_nodes",
     "e2e::deploy::load_balancers::nginx_",
     "e2e::cluster::power::",
+];
+
+/// Tests that only `make test-all` runs. They need a release other than the newest one and the
+/// oldest that supports a rolling upgrade, or they run none of the current code.
+const OTHER_RELEASES: &[&str] = &[
+    "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version_stops",
+    "e2e::compatibility::downgrade::downgrade_after_a_crash",
+    "e2e::compatibility::downgrade::each_version_detects",
+    "e2e::compatibility::downgrade::peers_advise",
+    "e2e::compatibility::downgrade::rolling_downgrade_to_0_7_0",
+    "e2e::compatibility::invocations::release_passes::",
+    "e2e::compatibility::upgrade::a_second_baker_added_on_a_0_7_0",
+    "e2e::compatibility::upgrade::an_upgrade_from_0_",
+    "e2e::compatibility::upgrade::one_voter_of_0_6_0",
+    "e2e::compatibility::upgrade::the_auto_mode_waits",
+    "e2e::compatibility::upgrade::the_status_explains",
+    "e2e::compatibility::whole_key::",
+    "scenarios::operator::version 0.6.0",
 ];
 
 /// Slow tests that repeat a check with more seeds, faults or situations. `make test` keeps a sample
@@ -147,9 +163,9 @@ const LONG: &[&str] = &[
 pub(crate) enum Suite {
     /// Those of `make test`
     Quick,
-    /// The others
+    /// Those of `make test-rest`
     Rest,
-    /// Both
+    /// Both, and the tests against every earlier release
     All,
 }
 
@@ -166,6 +182,10 @@ pub(crate) enum Load {
 
 impl Suite {
     pub(crate) fn has(self, name: &str) -> bool {
+        if matches_any(OTHER_RELEASES, name) {
+            return self == Self::All;
+        }
+
         let is_quick = matches_any(SAMPLES, name)
             || !(matches_any(VARIATIONS, name) || matches_any(UNCOMMON_SOFTWARE, name));
         match self {
@@ -197,6 +217,7 @@ fn matches_any(list: &[&str], name: &str) -> bool {
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
     let prefixes = [
         UNCOMMON_SOFTWARE,
+        OTHER_RELEASES,
         VARIATIONS,
         SAMPLES,
         COMPUTES,
