@@ -45,7 +45,8 @@ fn compile() -> Result<PathBuf, Box<dyn Error>> {
 
     let mut script = Command::new("sh");
     script.arg(SCRIPT).stderr(Stdio::inherit());
-    if env::var("OPT_LEVEL")? == "0" {
+    // `make dev` and the tests share one build, because optimizing costs more time than it saves.
+    if env::var("PROFILE")? != "release" {
         script.env("ROCKSDB_UNOPTIMIZED", "yes");
     }
 

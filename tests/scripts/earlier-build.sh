@@ -5,7 +5,7 @@
 #   tests/scripts/earlier-build.sh COMMIT...
 set -eu
 cd "$(dirname "$0")/../.."
-ROCKSDB_LIB_DIR=$(deploy/rocksdb.sh)
+ROCKSDB_LIB_DIR=$(ROCKSDB_UNOPTIMIZED=yes deploy/rocksdb.sh)
 export ROCKSDB_LIB_DIR
 build=$CARGO_TARGET_DIR/earlier
 trap 'rm -rf "$build"' EXIT
