@@ -247,6 +247,7 @@ const fn first_seed(mutant: Mutant) -> u64 {
         Mutant::UnusedKeysCounted => 9,
         Mutant::SearchNotEnded | Mutant::SearchEndedOnlyForVoters => 10,
         Mutant::NoBackoff | Mutant::AskerNotReset => 11,
+        Mutant::SearchConfirmsLeader => 12,
         Mutant::SlowLeaderStays => 13,
         Mutant::NoTrial => 14,
         Mutant::LastEntryDecidesMode | Mutant::KeystoreDecidesMode | Mutant::AnyKeystoreSigns => {
@@ -306,6 +307,7 @@ const fn theme(mutant: Mutant) -> Theme {
         Mutant::RaftImpatient
         | Mutant::SearchNotEnded
         | Mutant::SearchEndedOnlyForVoters
+        | Mutant::SearchConfirmsLeader
         | Mutant::EarlyConflictPassedOn
         | Mutant::LostEntryPassedOn
         | Mutant::LeaderNotMissed

@@ -110,7 +110,7 @@ fn every_saved_seed_upholds_all_invariants() {
     assert!(!all.is_empty());
 
     for (name, saved) in all {
-        let outcome = saved.schedule().run();
+        let outcome = saved.run();
         assert!(
             outcome.is_ok(),
             "{name} ({}): {}",

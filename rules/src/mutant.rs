@@ -133,6 +133,8 @@ mutants! {
     SearchNotEnded = "search of the log not ended",
     /// Search the whole log of a node that took no part in the election.
     SearchEndedOnlyForVoters = "search of the log ended only for voters",
+    /// Cut the log search short with a conflict that openraft counts as the peer's own response.
+    SearchConfirmsLeader = "end of the search confirms the leader",
     /// Report a conflict to openraft that was caused only by reordered messages.
     EarlyConflictPassedOn = "conflict of an early message passed on",
     /// Tell openraft that a peer has lost an acknowledged entry.

@@ -52,7 +52,7 @@ fn find_file(dir: &Path, part_of_name: &str) -> PathBuf {
 
 #[tokio::test]
 async fn check_finds_damage_on_a_running_node_and_signing_continues_r50() {
-    let world = World::with(CURVES, "auto", "").await;
+    let world = World::of(CURVES).await;
     let victim = world.leader().await;
     let observer = world.followers().await[0];
     let data = world.node(victim).data_dir();
@@ -91,7 +91,7 @@ async fn check_finds_damage_on_a_running_node_and_signing_continues_r50() {
 #[tokio::test]
 async fn the_daily_check_finds_damaged_and_missing_key_files_r50() {
     // A day now takes about 17 seconds.
-    let world = World::with(CURVES, "auto", "times.witness_interval_ms = 1").await;
+    let world = World::with(CURVES, "times.witness_interval_ms = 1").await;
     let files = [2, 3].map(|id| find_file(&world.node(id).data_dir().join("keys"), ".key"));
     let moved = world.dir().join("moved");
     flip(&files[0]);
@@ -117,7 +117,7 @@ async fn the_daily_check_finds_damaged_and_missing_key_files_r50() {
 
 #[tokio::test]
 async fn a_hung_or_failing_mirror_is_reported_and_stops_nothing_r50() {
-    let mut world = World::with(CURVES, "auto", "rollback_guard_file = \"mirror\"").await;
+    let mut world = World::with(CURVES, "rollback_guard_file = \"mirror\"").await;
 
     // A node reads its mirror before each update, which never ends if it is a named pipe.
     let pipe = world.dir().join("pipe");
@@ -146,7 +146,7 @@ async fn a_hung_or_failing_mirror_is_reported_and_stops_nothing_r50() {
 
 #[tokio::test]
 async fn check_advises_replacing_a_stopped_node_only_while_it_is_damaged_r50() {
-    let mut world = World::with(CURVES, "auto", "").await;
+    let mut world = World::of(CURVES).await;
     shut_down(&mut world, 1).await;
     let data = world.node(1).data_dir();
     let moved = world.dir().join("moved");

@@ -99,7 +99,7 @@ async fn peer_failure_and_recovery_are_each_logged_once() {
     let gone = "the peer is unreachable";
     let back = "the peer is reachable again";
     let settings = "log.level = \"info\"";
-    let mut world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
+    let mut world = World::with(&[Curve::Ed25519], settings).await;
 
     let peer = world.leader().await;
     let checkpoint = LogCheckpoint::now(&world, peer);

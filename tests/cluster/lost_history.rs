@@ -18,7 +18,7 @@ use crate::support::world::{CHAIN, Outcome, World, attestation, level_round};
 
 #[tokio::test]
 async fn an_intact_node_reports_that_its_peers_lost_history_r51() {
-    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let pair = [1, 2];
     let backups = pair.map(|id| {

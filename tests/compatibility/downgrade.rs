@@ -122,7 +122,7 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
 #[tokio::test]
 #[ignore = "needs earlier releases"]
 async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
-    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    let mut world = World::in_mode(&[Curve::Ed25519], "auto").await;
     wait_for_page(&world, 3, "/nodes", r#""active_log_format":4"#).await;
     shut_down(&mut world, 3).await;
 

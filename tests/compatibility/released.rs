@@ -44,7 +44,7 @@ snapshots.every_entries = 100"#;
 #[tokio::test]
 async fn every_released_field_route_and_metric_exists_r34() {
     let plan = Plan {
-        signatures: "recorded",
+        signatures: Some("recorded"),
         settings: SETTINGS,
         ..plan(&CURVES)
     };
@@ -121,7 +121,7 @@ async fn collect_optional_fields() -> Outputs {
         ".auto_signatures",
     ];
 
-    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    let mut world = World::in_mode(&[Curve::Ed25519], "auto").await;
     let mut found = Outputs::new();
     for command in ["key list --json", "watermarks export --include-enabled"] {
         let args: Vec<&str> = command.split(' ').collect();
@@ -159,7 +159,7 @@ async fn collect_optional_fields() -> Outputs {
 
 /// Collects the output of enrolling a new key, which must stay out of the archived data too.
 async fn collect_enrollment() -> Outputs {
-    let world = World::with(&[Curve::Ed25519], "recorded", "").await;
+    let world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let key = SecretKey::generate(Curve::P256).unwrap();
 
     let mut found = Outputs::new();

@@ -16,7 +16,7 @@ use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, pl
 
 #[tokio::test]
 async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
-    let mut world = World::with(&[Curve::Ed25519], "recorded", "").await;
+    let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let existing = world.key(Curve::Ed25519);
     let enrolled = import_new_key(&world, Curve::P256).await;
     let applied = import_new_key(&world, Curve::Ed25519).await;
@@ -58,7 +58,7 @@ async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
 
 #[tokio::test]
 async fn a_recovered_key_stays_automatic_r39() {
-    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    let mut world = World::in_mode(&[Curve::Ed25519], "auto").await;
     let backups = world.dir().join("backups");
     world
         .quorate(
@@ -179,7 +179,7 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
 #[ignore = "needs SoftHSM"]
 async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
     let plan = Plan {
-        signatures: "auto",
+        signatures: Some("auto"),
         tokens: vec![1, 2, 3],
         ..plan(&[Curve::Ed25519])
     };

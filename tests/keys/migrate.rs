@@ -283,7 +283,7 @@ async fn a_key_without_watermarks_starts_above_the_head() {
 /// octez-signer is refused while a key is enabled, because both signers could then sign with it.
 #[tokio::test]
 async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
-    let mut world = World::with(&[Curve::P256], "recorded", "").await;
+    let mut world = World::in_mode(&[Curve::P256], "recorded").await;
     let key = world.key(Curve::P256);
 
     for _ in 0..5 {

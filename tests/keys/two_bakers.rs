@@ -110,7 +110,7 @@ pub(crate) async fn wait_for_page(world: &World, id: u64, path: &str, text: &str
 }
 
 async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
-    let world = World::with(&[Curve::Bls12_381], signatures, "").await;
+    let world = World::in_mode(&[Curve::Bls12_381], signatures).await;
     wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
     let bakers = Baker::authorized_pair(&world, Curve::Bls12_381).await;
     (world, bakers)
@@ -118,7 +118,7 @@ async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
 
 #[tokio::test]
 async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
-    for signatures in ["deterministic", "recorded"] {
+    for signatures in ["auto", "recorded"] {
         let (mut world, bakers) = start(signatures).await;
         let mut random = ChaCha8Rng::seed_from_u64(1);
         let mut leaders = BTreeSet::new();
@@ -198,7 +198,7 @@ async fn a_new_leader_knows_who_may_be_locked_r47() {
 
 #[tokio::test]
 async fn each_node_shows_both_bakers_and_no_false_alarm() {
-    let (world, [a, b]) = start("deterministic").await;
+    let (world, [a, b]) = start("auto").await;
 
     a.clone().bake((1, 0), 0).await.signature();
     b.clone().bake((1, 0), 1).await.signature();

@@ -24,7 +24,7 @@ const HIGH_CONCURRENCY: &str = "signer.limits.in_flight_per_key_max = 256";
 /// R3. For each level and round, 100 tasks send different messages to all nodes simultaneously.
 #[tokio::test]
 async fn one_of_100_conflicting_messages_is_signed_r3() {
-    let mut world = World::with(&[Curve::Ed25519], "deterministic", HIGH_CONCURRENCY).await;
+    let mut world = World::with(&[Curve::Ed25519], HIGH_CONCURRENCY).await;
     let key = world.key(Curve::Ed25519);
 
     for _ in 0..20 {
@@ -61,7 +61,7 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
 /// R3. Each task signs for all levels, in a different order. Some are below the watermark.
 #[tokio::test]
 async fn simultaneous_conflicting_messages_get_one_signature_r3() {
-    let world = World::with(&[Curve::Ed25519], "deterministic", HIGH_CONCURRENCY).await;
+    let world = World::with(&[Curve::Ed25519], HIGH_CONCURRENCY).await;
     let key = world.key(Curve::Ed25519);
 
     let mut tasks = JoinSet::new();
@@ -100,7 +100,7 @@ async fn one_message_is_signed_wherever_the_leader_dies() {
 /// R14. The same with signatures that are recorded before they are released.
 #[tokio::test]
 async fn one_recorded_signature_is_released_wherever_the_leader_dies() {
-    let mut world = World::with(&[Curve::P256], "recorded", "").await;
+    let mut world = World::in_mode(&[Curve::P256], "recorded").await;
     let key = world.key(Curve::P256);
     kill_leader_at_every_step(&mut world, &key).await;
 }

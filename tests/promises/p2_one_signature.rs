@@ -11,7 +11,7 @@ use crate::support::world::{CHAIN, CURVES, World, attestation, sign_with_retry};
 /// compares the signatures.
 #[tokio::test]
 async fn thirty_simultaneous_requests_get_one_signature() {
-    let mut world = World::with(&CURVES, "recorded", "").await;
+    let mut world = World::in_mode(&CURVES, "recorded").await;
 
     for curve in CURVES {
         let key = world.key(curve);
@@ -49,7 +49,7 @@ async fn thirty_simultaneous_requests_get_one_signature() {
 /// and after all nodes have restarted.
 #[tokio::test]
 async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
-    let mut world = World::with(&CURVES, "recorded", "").await;
+    let mut world = World::in_mode(&CURVES, "recorded").await;
     let level_round = world.next_level_round();
     let mut released = Vec::new();
     for curve in CURVES {

@@ -81,7 +81,7 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
 /// R25. The command is committed before it returns, so every node refuses, even after a restart.
 #[tokio::test]
 async fn a_disabled_key_signs_nothing_new_after_a_restart() {
-    let mut world = World::with(&[Curve::Ed25519, Curve::P256], "recorded", "").await;
+    let mut world = World::in_mode(&[Curve::Ed25519, Curve::P256], "recorded").await;
     let key = world.key(Curve::Ed25519);
     let other = world.key(Curve::P256);
     let level_round = world.next_level_round();

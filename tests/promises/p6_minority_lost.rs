@@ -53,7 +53,7 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
     let alive = Duration::from_secs(2);
     let settings = "times.hello_interval_ms = 1000";
     let curves = [Curve::Ed25519, Curve::P256];
-    let mut world = World::with(&curves, "deterministic", settings).await;
+    let mut world = World::with(&curves, settings).await;
     let keys = curves.map(|curve| world.key(curve));
 
     // Node 1 has both keys, node 2 has one, and node 3 has none.

@@ -109,7 +109,7 @@ impl Drop for Monitor {
 async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let settings =
         "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
-    let world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
+    let world = World::with(&[Curve::Ed25519], settings).await;
 
     // Some series only appear after a signature, or once a key has two bakers.
     let key = world.key(Curve::Ed25519);

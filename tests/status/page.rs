@@ -70,7 +70,6 @@ async fn wait_for_text(world: &World, id: u64, name: &str, text: &str) -> String
 #[ignore = "needs Chromium and SoftHSM"]
 async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let plan = Plan {
-        signatures: "recorded",
         tokens: vec![1],
         ..plan(&[Curve::P256])
     };

@@ -59,7 +59,7 @@ impl Shimmed {
         };
 
         let plan = Plan {
-            signatures,
+            signatures: Some(signatures),
             settings,
             tokens: with_tokens.to_vec(),
             ..plan(curves)
@@ -68,7 +68,7 @@ impl Shimmed {
         let shimmed = Self { world, base };
 
         // A token does not sign with a key that is set to `deterministic` signatures.
-        if signatures == "recorded" {
+        if signatures != "deterministic" {
             shimmed.wait_for_hellos().await;
         }
         shimmed
@@ -104,7 +104,7 @@ impl Shimmed {
 
     /// Starts a cluster with tokens on all nodes.
     pub(crate) async fn everywhere(curves: &[Curve]) -> Self {
-        Self::with(&[1, 2, 3], curves, "recorded", "").await
+        Self::with(&[1, 2, 3], curves, "auto", "").await
     }
 
     /// Adds a rule to the leader's module, and sends a request for a new level to the node that

@@ -74,17 +74,27 @@ impl World {
     }
 
     /// Starts a cluster. `settings` are lines for every `node.toml`.
-    pub(crate) async fn with(
-        curves: &[Curve],
-        signatures: &'static str,
-        settings: &'static str,
-    ) -> Self {
-        let plan = Plan {
-            signatures,
-            settings,
-            ..plan(curves)
-        };
-        Self::create(plan, |_node| {}).await
+    pub(crate) async fn with(curves: &[Curve], settings: &'static str) -> Self {
+        Self::create(
+            Plan {
+                settings,
+                ..plan(curves)
+            },
+            |_node| {},
+        )
+        .await
+    }
+
+    /// Starts a cluster for a test that depends on a particular signature mode.
+    pub(crate) async fn in_mode(curves: &[Curve], signatures: &'static str) -> Self {
+        Self::create(
+            Plan {
+                signatures: Some(signatures),
+                ..plan(curves)
+            },
+            |_node| {},
+        )
+        .await
     }
 
     /// Starts a cluster in a new directory. Calls `prepare` for each node before it starts.
@@ -291,7 +301,7 @@ pub(crate) fn plan(curves: &[Curve]) -> Plan {
         program: PathBuf::from(quorate()),
         signer_port: 0,
         curves: curves.to_vec(),
-        signatures: "deterministic",
+        signatures: None,
         tokens: Vec::new(),
         settings: "",
     }

@@ -95,7 +95,7 @@ impl Build {
                 .map_err(|error| format!("{}: {error}", program.display()))?,
             signer_port: 0,
             curves: setup.curves.to_vec(),
-            signatures: setup.signatures,
+            signatures: Some(setup.signatures),
             tokens: match keystore {
                 SOFT_HSM => vec![1, 2, 3],
                 _ => Vec::new(),

@@ -122,7 +122,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
         screen::note("measuring failovers");
         let setup = Setup {
             keystore: FILE,
-            signatures: "deterministic",
+            signatures: "auto",
             curves: &[Curve::Ed25519],
         };
         let mut builds = Build::start_all(args, setup).await?;

@@ -21,7 +21,7 @@ keystore signatures    key  | bound |   p50  ratio   p99 |   p50  ratio   p99 | 
 pub(super) const DISTANCE_HEADER: &str = "\
 Times in milliseconds: median / longest.
 
-| round trip | `deterministic` | `recorded` | threshold key | through a follower | failed | elections | after a pulled cable |
+| round trip | `auto` | `recorded` | threshold key | through a follower | failed | elections | after a pulled cable |
 |---|---|---|---|---|---|---|---|";
 
 /// Returns the row for one round trip. `other` names another build.

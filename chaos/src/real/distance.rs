@@ -34,8 +34,8 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The results for one round-trip time.
 #[derive(Debug, Default)]
 pub(crate) struct LatencyResults {
-    /// Signing latency at the leader for a `deterministic`, a `recorded` and a threshold key, then
-    /// at a follower for the `deterministic` key.
+    /// Signing latency at the leader for an `auto`, a `recorded` and a threshold key, then
+    /// at a follower for the `auto` key.
     pub(crate) signatures: [Vec<Duration>; 4],
     /// The time from isolating the leader to the next signature. Empty if any failover failed.
     pub(crate) failovers: Vec<Duration>,
@@ -70,7 +70,7 @@ pub(crate) async fn measure(
             .find(|key| !key.is_threshold() && key.signature_mode == mode)
     };
     let keys = [
-        full_key(SignatureMode::Deterministic),
+        full_key(SignatureMode::Auto),
         full_key(SignatureMode::Recorded),
         test_keys.keys.first(),
     ];

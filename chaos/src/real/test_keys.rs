@@ -51,16 +51,16 @@ pub(crate) struct TestKeys {
 
 impl TestKeys {
     /// Generates a threshold consensus key and companion key, followed by one full key for each
-    /// curve. The signatures of the P-256 key are recorded.
+    /// curve. They use the default signature mode, except that each ECDSA key has one of the others.
     pub(crate) fn generate() -> Result<Self, ScenarioError> {
         let password = format!("chaos {}", node::run::audit::monotonic_us());
         let threshold_keys =
             ["consensus", "companion"].map(|role| TestKey::threshold(role, &password));
         let full_keys = [
-            (Curve::Ed25519, state::SignatureMode::Deterministic),
+            (Curve::Ed25519, state::SignatureMode::Auto),
             (Curve::Secp256k1, state::SignatureMode::Deterministic),
             (Curve::P256, state::SignatureMode::Recorded),
-            (Curve::Bls12_381, state::SignatureMode::Deterministic),
+            (Curve::Bls12_381, state::SignatureMode::Auto),
         ]
         .map(|(curve, mode)| TestKey::full(curve, mode, &password));
 
@@ -165,7 +165,7 @@ impl TestKey {
         }
         Ok(Self {
             public_key,
-            signature_mode: state::SignatureMode::Deterministic,
+            signature_mode: state::SignatureMode::Auto,
             role,
             material: KeyMaterial::Shares(Arc::new(full_key), shares),
         })

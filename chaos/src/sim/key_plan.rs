@@ -20,6 +20,8 @@ pub struct KeyPlan {
     pub set: usize,
     /// The signature mode at enrollment.
     pub signatures: SignatureMode,
+    /// Whether the key starts in an HSM although its mode is `auto`.
+    pub is_auto_in_hsm: bool,
     /// The level at which the bakers begin.
     pub start_level: u32,
     /// The lowest level that may be signed, or 0 for no limit.
@@ -50,6 +52,16 @@ impl KeyPlan {
     #[must_use]
     pub fn hash(&self) -> Option<PublicKeyHash> {
         Some(pair(self.curve, self.set)?.public().hash())
+    }
+
+    pub(super) fn starts_in_hsm(&self) -> bool {
+        self.signatures == SignatureMode::Recorded || self.is_auto_in_hsm
+    }
+
+    /// Switches to the product's default signature mode, keeping the keystore.
+    pub(super) fn use_default_mode(&mut self) {
+        self.is_auto_in_hsm = self.starts_in_hsm();
+        self.signatures = SignatureMode::Auto;
     }
 
     /// Returns the keys that may authenticate its requests.
@@ -86,6 +98,7 @@ impl KeyPlan {
             curve,
             set,
             signatures: SignatureMode::Deterministic,
+            is_auto_in_hsm: false,
             start_level,
             first_level: 0,
             import: None,

@@ -32,6 +32,8 @@ pub enum RngStream {
     Byzantine,
     /// Which nodes start on an old version, and when they are upgraded.
     Upgrade,
+    /// Which keys use the default signature mode.
+    SignatureMode,
 }
 
 /// A stream of random numbers.
@@ -118,6 +120,7 @@ impl RngStream {
             Self::Product => 8,
             Self::Byzantine => 9,
             Self::Upgrade => 10,
+            Self::SignatureMode => 11,
         }
     }
 }

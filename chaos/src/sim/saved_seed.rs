@@ -6,7 +6,8 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::schedule::Schedule;
+use super::plan::Plan;
+use super::schedule::{Outcome, Schedule};
 use super::theme::Theme;
 
 /// The contents of a file in `chaos/seeds`.
@@ -27,7 +28,10 @@ pub struct SavedSeed {
 }
 
 /// The schedule generator's version. Increase it when existing seeds produce different schedules.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
+
+/// The first version in which every theme draws the signature mode.
+const DRAWN_MODE_VERSION: u32 = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SavedSeedError {
@@ -41,12 +45,17 @@ pub enum SavedSeedError {
 }
 
 impl SavedSeed {
-    pub const fn schedule(&self) -> Schedule {
-        Schedule {
+    /// Runs the schedule with the signature modes in which it found the bug.
+    pub fn run(&self) -> Outcome {
+        let schedule = Schedule {
             seed: self.seed,
             fault_duration: Duration::from_secs(self.seconds),
             theme: self.theme,
+        };
+        if self.schedule >= DRAWN_MODE_VERSION {
+            return schedule.run();
         }
+        schedule.run_plan(Plan::draw(self.seed, schedule.fault_duration, self.theme))
     }
 
     /// Reads all saved seeds of a directory, sorted by file name.

@@ -59,11 +59,16 @@ impl Schedule {
     /// # Panics
     /// Panics if tokio cannot create a runtime.
     pub fn run(&self) -> Outcome {
-        let plan = if self.theme == Some(Theme::Slow) {
-            slow::plan(self.seed)
-        } else {
-            Plan::draw(self.seed, self.fault_duration, self.theme)
-        };
+        if self.theme == Some(Theme::Slow) {
+            return self.run_plan(slow::plan(self.seed));
+        }
+
+        let mut plan = Plan::draw(self.seed, self.fault_duration, self.theme);
+        plan.draw_signature_mode();
+        self.run_plan(plan)
+    }
+
+    pub(super) fn run_plan(&self, plan: Plan) -> Outcome {
         let theme = plan.theme;
         let Recording {
             lines,

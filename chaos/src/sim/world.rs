@@ -12,7 +12,6 @@ use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::MemoryDisk;
 use raft_store::replica::Replica;
 use rules::NodeId;
-use rules::state::SignatureMode;
 use tokio::time::sleep;
 
 use super::environment::Environment;
@@ -61,9 +60,8 @@ impl World {
             if self.plan.features.keystore == Keystore::DevicePerKey && !belongs_here {
                 continue;
             }
-            let in_hsm = plan.signatures == SignatureMode::Recorded;
             if let Some(pair) = pair(plan.curve, plan.set) {
-                host.signers.store(&pair, in_hsm);
+                host.signers.store(&pair, plan.starts_in_hsm());
             }
         }
 

@@ -21,7 +21,7 @@ pub struct Cluster {
     nodes: Vec<NodeProcess>,
     keys: Vec<PublicKey>,
     /// The signature mode to enroll the keys with.
-    signatures: &'static str,
+    signatures: Option<&'static str>,
 }
 
 impl Cluster {
@@ -44,7 +44,7 @@ impl Cluster {
         Self {
             nodes,
             keys: Vec::new(),
-            signatures: "recorded",
+            signatures: None,
         }
     }
 
@@ -193,18 +193,11 @@ impl Cluster {
 
         let missing = self.unenrolled_keys(first.id()).await?;
         try_join_all(missing.iter().map(|key| async move {
-            first
-                .run(&[
-                    "key",
-                    "enroll",
-                    key,
-                    "--yes",
-                    "--any-chain-from",
-                    "0",
-                    "--signatures",
-                    self.signatures,
-                ])
-                .await
+            let mut arguments = vec!["key", "enroll", key, "--yes", "--any-chain-from", "0"];
+            if let Some(mode) = self.signatures {
+                arguments.extend(["--signatures", mode]);
+            }
+            first.run(&arguments).await
         }))
         .await?;
 

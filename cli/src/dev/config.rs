@@ -23,8 +23,8 @@ pub struct Plan {
     pub signer_port: u16,
     /// One key is generated on each of these curves.
     pub curves: Vec<tezos::Curve>,
-    /// The signature mode, as passed to `quorate key enroll --signatures`.
-    pub signatures: &'static str,
+    /// The signature mode, as passed to `quorate key enroll --signatures`, or `None` for the default.
+    pub signatures: Option<&'static str>,
     /// The IDs of the nodes that keep their keys in a SoftHSM token.
     pub tokens: Vec<u64>,
     /// Additional settings for every `node.toml`, such as `times.heartbeat_ms = 50`.

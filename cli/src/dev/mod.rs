@@ -91,7 +91,7 @@ fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
         program: env::current_exe().map_err(ExitError::failed)?,
         signer_port: options.signer_port,
         curves: options.keys.clone(),
-        signatures: "auto",
+        signatures: Some("auto"),
         tokens: Vec::new(),
         settings: "",
     };

@@ -18,17 +18,18 @@ impl Replica {
         action: &Action,
         deadline: Instant,
     ) -> Option<Result<Committed, CommitError>> {
+        let is_advance = action.advance().is_some();
         match action {
-            Action::Advance(_) if active(Mutant::ReleaseBeforeCommit) && self.is_leader() => {
+            _ if is_advance && active(Mutant::ReleaseBeforeCommit) && self.is_leader() => {
                 let outcome = self.apply_to_copy(action);
                 Some(Ok(self.commit_in_background(action, outcome, deadline)))
             }
-            Action::Advance(_) if active(Mutant::DecisionFromLocalState) => {
+            _ if is_advance && active(Mutant::DecisionFromLocalState) => {
                 let outcome = self.apply_to_copy(action);
                 let committed = self.commit_action(action.clone(), deadline).await;
                 Some(committed.map(|Committed { entry, .. }| Committed { entry, outcome }))
             }
-            Action::Advance(_) if active(Mutant::FollowerSigns) && !self.is_leader() => {
+            _ if is_advance && active(Mutant::FollowerSigns) && !self.is_leader() => {
                 let entry = self.state().applied()?.into();
                 let outcome = self.apply_to_copy(action);
                 Some(Ok(Committed { entry, outcome }))

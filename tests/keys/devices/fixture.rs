@@ -53,7 +53,6 @@ impl DeviceCluster {
             .collect();
         let keys = public_keys.join("\n");
         let plan = Plan {
-            signatures: "recorded",
             settings,
             ..plan(curves)
         };

@@ -114,7 +114,7 @@ fn path_str(path: &Path) -> &str {
 }
 
 async fn start(curves: &[Curve]) -> World {
-    World::with(curves, "deterministic", SETTINGS).await
+    World::with(curves, SETTINGS).await
 }
 
 async fn sign(world: &World, key: &PublicKey, message: &[u8]) -> Outcome {

@@ -368,7 +368,7 @@ async fn the_recordings_have_the_series_of_real_nodes() {
         recorder::record(&names).await;
     }
 
-    let world = World::with(&[Curve::Ed25519], "deterministic", recorder::SETTINGS).await;
+    let world = World::with(&[Curve::Ed25519], recorder::SETTINGS).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
     world.try_sign(&[1], &key, &message).await.signature();

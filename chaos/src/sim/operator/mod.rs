@@ -172,9 +172,12 @@ impl Operator {
             return self.enable(machine, &view).await;
         }
 
+        let is_in_files = !plan.is_threshold && !plan.starts_in_hsm();
         match self.sender.rng.between(0, 9) {
             5 => self.raise(machine, &view).await,
-            2.. if view.signatures == SignatureMode::Auto => self.swap_keystores(&pair).await,
+            2.. if view.signatures == SignatureMode::Auto && is_in_files => {
+                self.swap_keystores(&pair).await
+            }
             6.. if view.signatures == SignatureMode::Deterministic => {
                 self.move_to_hsm(machine, plan, &pair, &view).await;
             }

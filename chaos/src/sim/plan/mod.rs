@@ -123,25 +123,19 @@ impl Plan {
             keys,
         };
         plan.draw_latency(&mut rng);
-        plan.draw_auto_mode(&mut rng);
         plan
     }
 
-    /// Switches some keys to the default signature mode, unless old nodes, which lack it, take
-    /// part.
-    fn draw_auto_mode(&mut self, rng: &mut SimRng) {
-        if self.theme != Theme::Combined || self.upgrade.is_some() {
+    /// Switches the keys of most schedules to the default signature mode, unless old nodes, which
+    /// lack it, take part.
+    pub(super) fn draw_signature_mode(&mut self) {
+        let mut rng = SimRng::new(self.seed, RngStream::SignatureMode, 0);
+        if self.upgrade.is_some() || !rng.chance(600) {
             return;
         }
 
-        for key in &mut self.keys {
-            if key.signatures == SignatureMode::Deterministic
-                && !key.is_threshold
-                && rng.chance(500)
-            {
-                key.signatures = SignatureMode::Auto;
-            }
-        }
+        self.features.signatures = SignatureMode::Auto;
+        self.keys.iter_mut().for_each(KeyPlan::use_default_mode);
     }
 
     /// Gives some runs high latency. Half of those also get a long log, which costs a new leader

@@ -55,8 +55,12 @@ impl LogSearch {
         }
         self.skipped_at = Some(step.acked);
 
+        let mut log_id = LogId::new(common.leader_id, common.index.checked_add(1)?);
+        if mutant::active(Mutant::SearchConfirmsLeader) {
+            log_id = step.previous;
+        }
         Some(AppendError::Conflict {
-            log_id: LogId::new(common.leader_id, common.index.checked_add(1)?),
+            log_id,
             hint: Some(hint_at(common)),
         })
     }

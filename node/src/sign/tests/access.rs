@@ -57,7 +57,7 @@ async fn only_authorized_clients_get_a_signature() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let client = tezos::SecretKey::generate(Curve::Secp256k1).unwrap();
     let world = World::start(3, &[signer.shared()]).await;
-    let mut enrollment = world::enrollment(&signer.key(), SignatureMode::Deterministic);
+    let mut enrollment = world::enrollment(&signer.key(), SignatureMode::Auto);
     enrollment.policy.authorized_keys = vec![client.public_key().clone()];
     world
         .command(OperatorCommand::Enroll(Box::new(enrollment)))
@@ -114,10 +114,8 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
     let bls = TestSigner::deterministic(Curve::Bls12_381);
     let other = TestSigner::deterministic(Curve::Ed25519);
     let world = World::start(3, &[bls.shared(), other.shared()]).await;
-    world.enroll(&bls.key(), SignatureMode::Deterministic).await;
-    world
-        .enroll(&other.key(), SignatureMode::Deterministic)
-        .await;
+    world.enroll(&bls.key(), SignatureMode::Auto).await;
+    world.enroll(&other.key(), SignatureMode::Auto).await;
     let follower = world.follower().await;
 
     let prove = |key: &PublicKey, authorized_only| {
@@ -154,7 +152,7 @@ async fn a_follower_forwards_the_authentication_of_a_proof() {
     let bls = TestSigner::deterministic(Curve::Bls12_381);
     let client = tezos::SecretKey::generate(Curve::Ed25519).unwrap();
     let world = World::start(3, &[bls.shared()]).await;
-    let mut enrollment = world::enrollment(&bls.key(), SignatureMode::Deterministic);
+    let mut enrollment = world::enrollment(&bls.key(), SignatureMode::Auto);
     enrollment.policy.authorized_keys = vec![client.public_key().clone()];
     world
         .command(OperatorCommand::Enroll(Box::new(enrollment)))

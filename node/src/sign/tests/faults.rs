@@ -176,9 +176,7 @@ async fn an_isolated_leader_does_not_refuse_from_stale_state_r13() {
 
     world.cut(deposed);
     let late = TestSigner::deterministic(Curve::Ed25519);
-    world
-        .enroll(&late.key(), SignatureMode::Deterministic)
-        .await;
+    world.enroll(&late.key(), SignatureMode::Auto).await;
     let reply = world.sign(deposed, &late, attestation(10, 1)).await;
     assert!(
         is_retryable_failure(&reply),
@@ -216,9 +214,7 @@ async fn a_follower_limits_concurrent_forwarded_requests_r43() {
         ..Limits::default()
     };
     let world = World::start_with(3, &limits, |_node| vec![signer.shared()]).await;
-    world
-        .enroll(&signer.key(), SignatureMode::Deterministic)
-        .await;
+    world.enroll(&signer.key(), SignatureMode::Auto).await;
     let follower = world.follower().await;
 
     signer.hang().await;

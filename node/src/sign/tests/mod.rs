@@ -83,9 +83,7 @@ pub(crate) fn refusal(reply: &Reply) -> Refusal {
 async fn start_cluster(count: u64, curve: Curve) -> (World, TestSigner) {
     let signer = TestSigner::deterministic(curve);
     let world = World::start(count, &[signer.shared()]).await;
-    world
-        .enroll(&signer.key(), SignatureMode::Deterministic)
-        .await;
+    world.enroll(&signer.key(), SignatureMode::Auto).await;
     (world, signer)
 }
 
@@ -198,12 +196,8 @@ async fn a_hung_key_does_not_block_other_keys_r43() {
     };
     let signers = vec![hung.shared(), healthy.shared()];
     let world = World::start_with(1, &limits, |_node| signers.clone()).await;
-    world
-        .enroll(&hung.key(), SignatureMode::Deterministic)
-        .await;
-    world
-        .enroll(&healthy.key(), SignatureMode::Deterministic)
-        .await;
+    world.enroll(&hung.key(), SignatureMode::Auto).await;
+    world.enroll(&healthy.key(), SignatureMode::Auto).await;
 
     hung.hang().await;
 
@@ -236,9 +230,7 @@ async fn a_hung_key_does_not_block_other_keys_r43() {
 async fn a_node_without_the_key_raises_no_watermark() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let world = World::start_with(1, &Limits::default(), |_node| Vec::new()).await;
-    world
-        .enroll(&signer.key(), SignatureMode::Deterministic)
-        .await;
+    world.enroll(&signer.key(), SignatureMode::Auto).await;
 
     let reply = world.sign(NodeId(1), &signer, attestation(10, 1)).await;
     assert!(

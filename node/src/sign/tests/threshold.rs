@@ -60,7 +60,7 @@ impl ThresholdCluster {
         let world = World::with_keyrings(3, &Limits::default(), keyring).await;
         // Leave request authentication out of the policy, as a compromised leader could.
         world
-            .enroll(full_key.public_key(), SignatureMode::Deterministic)
+            .enroll(full_key.public_key(), SignatureMode::Auto)
             .await;
         Self {
             world,

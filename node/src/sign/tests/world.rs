@@ -10,6 +10,7 @@ use raft_store::replica::Committed;
 use raft_store::runtime::{self, SeedGuard};
 use rules::NodeId;
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
+use rules::log_format::AUTO_MODE_FORMAT;
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Kind, Level, PublicKey};
 use tokio::time::Instant;
@@ -130,7 +131,20 @@ impl World {
     }
 
     /// Commits a command and waits until every connected node has applied it.
+    /// Like a real node, it first activates the log format that the command needs.
     pub(crate) async fn command(&self, command: OperatorCommand) {
+        if let OperatorCommand::Enroll(enrollment) = &command
+            && enrollment.policy.signatures == SignatureMode::Auto
+        {
+            self.commit(OperatorCommand::Format {
+                format: AUTO_MODE_FORMAT,
+            })
+            .await;
+        }
+        self.commit(command).await;
+    }
+
+    async fn commit(&self, command: OperatorCommand) {
         let leader = self.leader().await;
         let proposed = self.nodes[&leader]
             .path
