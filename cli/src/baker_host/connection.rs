@@ -20,7 +20,7 @@ use super::frontend::Frontend;
 use super::haproxy_config::HaproxyConfig;
 use super::record::{ConnectionRecord, FORMAT, Node};
 use super::services;
-use super::slot::{ConnectionSlot, directory, write};
+use super::slot::{ConnectionSlot, directory, write, write_like};
 use crate::Result;
 use crate::local::machine::Machine;
 
@@ -48,6 +48,11 @@ impl Connection {
     /// Reads a slot. A configuration without a record, as version 0.7.0 left it, is adopted.
     pub(crate) fn load(slot: &ConnectionSlot) -> Result<Option<Self>> {
         let record = read_record(&slot.record_file())?;
+        // A file such as `haproxy-2.cfg` may just be the operator's own, or a copy of ours.
+        if record.is_none() && slot.number != 1 && !services::was_started(slot) {
+            return Ok(None);
+        }
+
         let path = slot.haproxy_file("cfg");
         let Some(text) = read(&path)? else {
             return Ok(record.map(|record| Self {
@@ -59,10 +64,6 @@ impl Connection {
 
         let invalid = |reason: &str| ExitError::failed(format!("{} {reason}", path.display()));
         let Some(config) = HaproxyConfig::recognize(text) else {
-            // Without a record, a name such as `haproxy-2.cfg` may just be the operator's own file.
-            if record.is_none() && slot.number != 1 {
-                return Ok(None);
-            }
             return Err(invalid(
                 "was not written by `quorate connect`; move it away",
             ));
@@ -153,7 +154,7 @@ impl Connection {
             .map(HaproxyConfig::text)
             .filter(|text| Some(*text) != old.as_deref());
         if let Some(text) = new {
-            write(&draft, text)?;
+            write_like(&draft, text, &path)?;
             services::validate(&draft)?;
         }
 
@@ -167,7 +168,7 @@ impl Connection {
         }
 
         if let Some(text) = &old {
-            write(&self.slot.haproxy_file("cfg.old"), text)?;
+            write_like(&self.slot.haproxy_file("cfg.old"), text, &path)?;
         }
         disk::rename(&draft, &path).map_err(ExitError::io)
     }

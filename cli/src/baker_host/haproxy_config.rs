@@ -13,6 +13,31 @@ const TITLE: &str = "Written by `quorate connect`, which keeps the `server` line
                      You may change the rest.";
 const MARK: &str = "`quorate connect`, ";
 
+const OUR_BACKEND: [&str; 2] = ["backend", "quorate"];
+
+/// The keywords that start a section. HAProxy ignores indentation.
+const SECTION_KEYWORDS: &[&str] = &[
+    "acme",
+    "backend",
+    "cache",
+    "crt-store",
+    "defaults",
+    "fcgi-app",
+    "frontend",
+    "global",
+    "http-errors",
+    "listen",
+    "log-forward",
+    "log-profile",
+    "mailers",
+    "peers",
+    "program",
+    "resolvers",
+    "ring",
+    "traces",
+    "userlist",
+];
+
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct HaproxyConfig(String);
 
@@ -43,6 +68,17 @@ impl HaproxyConfig {
             .collect()
     }
 
+    /// Returns every TCP address that HAProxy will listen on, including the operator's additions.
+    pub(super) fn all_binds(&self) -> Vec<SocketAddr> {
+        let mut binds = Vec::new();
+        for setting in self.settings() {
+            if let ["bind", addresses, ..] = *setting.words {
+                binds.extend(addresses.split(',').filter_map(parse_bind));
+            }
+        }
+        binds
+    }
+
     /// Replaces the first address in [`Self::binds`].
     pub(super) fn with_listen(&self, listen: SocketAddr) -> Self {
         let mut lines = Vec::from_iter(self.0.lines().map(|line| format!("{line}\n")));
@@ -67,8 +103,22 @@ impl HaproxyConfig {
         if self.servers() == nodes {
             return self.clone();
         }
-        let lines = nodes.iter().map(|node| self.server_line(node)).collect();
-        Self(load_balancers::with_server_lines(&self.0, lines))
+
+        let mut lines = Vec::new();
+        let mut backend_end = None;
+        for (line, setting) in self.0.lines().zip(self.settings()) {
+            let is_ours = setting.section == OUR_BACKEND;
+            if !(is_ours && setting.words.first() == Some(&"server")) {
+                lines.push(format!("{line}\n"));
+            }
+            if is_ours && !setting.words.is_empty() {
+                backend_end = Some(lines.len());
+            }
+        }
+
+        let servers = nodes.iter().map(|node| self.server_line(node)).collect();
+        lines.insert(backend_end.unwrap_or(lines.len()), servers);
+        Self(lines.concat())
     }
 
     /// Sets the address that HAProxy uses for a named server until DNS responds. The current one
@@ -79,8 +129,16 @@ impl HaproxyConfig {
         };
 
         let mut text = String::new();
-        for (line, Setting { section, mut words }) in self.0.lines().zip(self.settings()) {
-            let is_server = section == "backend quorate" && words.starts_with(&["server", server]);
+        for (
+            line,
+            Setting {
+                section,
+                mut words,
+                comment,
+            },
+        ) in self.0.lines().zip(self.settings())
+        {
+            let is_server = section == OUR_BACKEND && words.starts_with(&["server", server]);
             let is_current =
                 remove_initial_address(&mut words).is_some_and(|old| resolved.contains(&old));
             // Any other form of `init-addr` is the operator's.
@@ -89,11 +147,8 @@ impl HaproxyConfig {
                 continue;
             }
 
-            let comment_start = words
-                .iter()
-                .take_while(|word| !word.starts_with('#'))
-                .count();
-            words.splice(comment_start..comment_start, ["init-addr", &address]);
+            words.extend(["init-addr", &address]);
+            words.extend(comment);
             text.push_str(&format!("    {}\n", words.join(" ")));
         }
         Self(text)
@@ -113,6 +168,7 @@ impl HaproxyConfig {
             if *old.signer != *node.signer {
                 remove_initial_address(&mut options);
             }
+            options.extend(old.comment);
         }
 
         format!(
@@ -147,28 +203,34 @@ impl HaproxyConfig {
 
     /// Returns one entry for each line of the file.
     fn settings(&self) -> Vec<Setting<'_>> {
-        let mut section = "";
+        let mut section = ["", ""];
         let mut settings = Vec::new();
         for line in self.0.lines() {
-            let words = Vec::from_iter(line.split_whitespace());
-            if matches!(
-                *words,
-                [
-                    "frontend" | "backend" | "listen" | "defaults" | "peers" | "ring",
-                    ..
-                ]
-            ) {
-                section = line.trim();
+            // Quotes could hide a `#`, but not in the parts of a line that we interpret.
+            let (code, comment) = line.split_at(line.find('#').unwrap_or(line.len()));
+            let words = Vec::from_iter(code.split_whitespace());
+            if let [keyword, rest @ ..] = words.as_slice()
+                && SECTION_KEYWORDS.contains(keyword)
+            {
+                section = [*keyword, rest.first().copied().unwrap_or_default()];
             }
-            settings.push(Setting { section, words });
+
+            let comment = Some(comment).filter(|comment| !comment.is_empty());
+            settings.push(Setting {
+                section,
+                words,
+                comment,
+            });
         }
         settings
     }
 }
 
 struct Setting<'a> {
-    section: &'a str,
+    /// The keyword and name of the section that contains the line.
+    section: [&'a str; 2],
     words: Vec<&'a str>,
+    comment: Option<&'a str>,
 }
 
 struct BindLine<'a> {
@@ -185,11 +247,12 @@ struct ServerLine<'a> {
     options_before_port: Vec<&'a str>,
     ops_port: &'a str,
     options_after_port: Vec<&'a str>,
+    comment: Option<&'a str>,
 }
 
 impl<'a> ServerLine<'a> {
     fn parse(setting: &Setting<'a>) -> Option<Self> {
-        if setting.section != "backend quorate" {
+        if setting.section != OUR_BACKEND {
             return None;
         }
         let ["server", name, signer, options @ ..] = setting.words.as_slice() else {
@@ -206,6 +269,7 @@ impl<'a> ServerLine<'a> {
             options_before_port: before.to_vec(),
             ops_port,
             options_after_port: after.to_vec(),
+            comment: setting.comment,
         })
     }
 
@@ -271,6 +335,29 @@ mod tests {
             edited("*:1").with_listen("10.0.0.9:2".parse().unwrap()).0,
             edited("10.0.0.9:2").0
         );
+    }
+
+    #[test]
+    fn comments_and_indentation_do_not_hide_our_servers() {
+        let one = "    server n1 10.0.0.1:1 check port 2 # on port 3\n";
+        let two = "    server n2 10.0.0.2:1 check port 2\n";
+
+        for header in [
+            "backend quorate  # signers",
+            " backend\tquorate#",
+            "backend quorate from base",
+        ] {
+            let file = |first, second| {
+                format!(
+                    "{header}\nretries 9\n{first}{second}\n# Mine\n  userlist admins\n\
+                     backend mine\n    server a b:1 check port 2\n"
+                )
+            };
+            let config = HaproxyConfig(file(one, two));
+            let mut servers = config.servers();
+            servers.reverse();
+            assert_eq!(config.with_servers(&servers).0, file(two, one));
+        }
     }
 
     #[test]

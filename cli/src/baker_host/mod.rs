@@ -16,6 +16,7 @@ pub(crate) mod inventory;
 pub(crate) mod needed_keys;
 pub(crate) mod nodes;
 pub(crate) mod record;
+mod reload;
 pub(crate) mod services;
 pub(crate) mod slot;
 pub(crate) mod trust;

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use node::exit::ExitError;
+use raft_store::disk;
 use rustix::process::{Pid, Signal, kill_process};
 use tezos::sanitize::shell_quote;
 
+use super::reload;
 use super::slot::{ConnectionSlot, write};
 use crate::Result;
 use crate::local::machine::{Machine, run, systemctl};
@@ -38,8 +40,15 @@ pub(super) fn validate(config: &Path) -> Result<()> {
 
 /// Starts a load balancer, or reloads it if it is running.
 pub(crate) fn start_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
+    check_can_reload(machine, slot)?;
+    reload::confirm(haproxy_master(machine, slot), || {
+        start_or_reload(machine, slot)
+    })?;
+    disk::remove(&slot.reload_marker()).map_err(ExitError::io)
+}
+
+fn start_or_reload(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
-    validate(&config)?;
     if !uses_systemd(machine) {
         return start_daemon(slot);
     }
@@ -56,12 +65,38 @@ pub(crate) fn start_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<
     enable(&unit, "reload-or-restart")
 }
 
-/// Applies a new configuration. A unit that the operator has stopped stays stopped.
+/// Makes a running HAProxy load its configuration, and waits until it has. A unit that the operator
+/// has stopped stays stopped.
 pub(crate) fn reload_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
-    if uses_systemd(machine) {
-        return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
+    reload::confirm(haproxy_master(machine, slot), || {
+        if uses_systemd(machine) {
+            return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
+        }
+        start_daemon(slot)
+    })
+}
+
+/// Checks that a reload would succeed, as far as that is possible without trying it.
+pub(crate) fn check_can_reload(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
+    validate(&slot.haproxy_file("cfg"))?;
+    match haproxy_master(machine, slot).zip(slot.our_config()) {
+        Some((master, config)) => reload::check_ports(master, &config),
+        None => Ok(()),
     }
-    start_daemon(slot)
+}
+
+fn haproxy_master(machine: &Machine, slot: &ConnectionSlot) -> Option<Process> {
+    if !uses_systemd(machine) {
+        return haproxy_daemon(slot);
+    }
+
+    let pid = systemctl(&format!("show --value -p MainPID {}", slot.unit_name())).ok()?;
+    pid.parse().ok().filter(|pid| *pid != 0).map(Process::new)
+}
+
+/// Returns whether we have ever started a load balancer for this slot.
+pub(super) fn was_started(slot: &ConnectionSlot) -> bool {
+    slot.haproxy_file("pid").exists() || unit_file(&slot.unit_name()).exists()
 }
 
 /// Finds a load balancer that was started without systemd.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
@@ -61,15 +61,24 @@ impl ConnectionSlot {
             .join(format!("haproxy{}.{extension}", self.suffix()))
     }
 
+    /// Returns the file that exists until HAProxy has loaded a changed configuration. It contains
+    /// the reason why the last attempt failed, if it did.
+    pub(crate) fn reload_marker(&self) -> PathBuf {
+        self.haproxy_file("reload")
+    }
+
     pub(crate) fn unit_name(&self) -> String {
         format!("quorate-haproxy{}.service", self.suffix())
     }
 
     pub(crate) fn has_our_config(&self) -> bool {
+        self.our_config().is_some()
+    }
+
+    pub(super) fn our_config(&self) -> Option<HaproxyConfig> {
         fs::read_to_string(self.haproxy_file("cfg"))
             .ok()
             .and_then(HaproxyConfig::recognize)
-            .is_some()
     }
 
     fn suffix(&self) -> String {
@@ -85,7 +94,8 @@ fn slot_number(file_name: &str) -> Option<u32> {
     let between = |start: &str, end: &str| file_name.strip_prefix(start)?.strip_suffix(end);
     match between("haproxy", ".cfg").or_else(|| between("connection", ".json"))? {
         "" => Some(1),
-        suffix => suffix.strip_prefix('-')?.parse().ok(),
+        // Slots are numbered consecutively, so a large number is the date of an operator's copy.
+        suffix => suffix.strip_prefix('-')?.parse::<u8>().ok().map(u32::from),
     }
 }
 
@@ -95,11 +105,24 @@ pub(super) fn directory(machine: &Machine) -> PathBuf {
         .with_file_name("")
 }
 
-/// Writes a world-readable file, unless it already has this content.
-pub(super) fn write(path: &Path, text: &str) -> Result<()> {
-    if fs::read_to_string(path).is_ok_and(|old| old == text) {
-        return Ok(());
+/// Writes a file, unless it already has this content. A new file is world-readable.
+pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+    write_like(path, text, path)
+}
+
+/// Like [`write()`], but takes the owner and mode from `original`, to which the operator may have
+/// added a password.
+pub(super) fn write_like(path: &Path, text: &str, original: &Path) -> Result<()> {
+    let original = fs::metadata(original).ok();
+    if !fs::read_to_string(path).is_ok_and(|old| old == text) {
+        disk::write_atomically(path, &[text.as_bytes()]).map_err(ExitError::io)?;
     }
-    disk::write_atomically(path, &[text.as_bytes()]).map_err(ExitError::io)?;
-    fs::set_permissions(path, Permissions::from_mode(0o644)).map_err(ExitError::io)
+
+    let mut permissions = Permissions::from_mode(0o644);
+    if let Some(original) = original {
+        // Only root can give a file away, and other users can't have done so either.
+        lchown(path, Some(original.uid()), Some(original.gid())).ok();
+        permissions = original.permissions();
+    }
+    fs::set_permissions(path, permissions).map_err(ExitError::io)
 }

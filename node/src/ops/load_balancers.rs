@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use crate::config::{Config, Times};
-use crate::facts::{Roster, RosterNode, milliseconds};
+use crate::facts::{Roster, milliseconds};
 
 const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../../deploy/nginx.conf");
@@ -29,40 +29,22 @@ pub fn haproxy_config(title: &str, roster: &Roster) -> String {
     let default_timeout = timeout(milliseconds(Times::default().deadline));
     let template = HAPROXY.replace(&default_timeout, &timeout(roster.deadline_ms));
 
-    let (_, body) = template.split_once('\n').unwrap_or_default();
-    with_servers(&format!("# {title}\n{body}"), &roster.nodes)
-}
-
-fn with_servers(file: &str, servers: &[RosterNode]) -> String {
-    let lines = servers.iter().map(|server| {
-        format!(
-            "    server {} {} check port {}\n",
-            server.name, server.signer, server.ops_port
-        )
-    });
-    with_server_lines(file, lines.collect())
-}
-
-/// Replaces the servers of `backend quorate` in an HAProxy configuration, keeping all other lines.
-pub fn with_server_lines(file: &str, servers: String) -> String {
-    let mut lines = Vec::new();
-    let mut in_backend = false;
-    let mut backend_end = None;
-    for line in file.lines() {
-        // An unindented keyword starts a new section.
-        if line.starts_with(char::is_alphabetic) {
-            in_backend = line.trim() == "backend quorate";
-        }
-        if !(in_backend && line.trim().starts_with("server ")) {
-            lines.push(format!("{line}\n"));
-        }
-        if in_backend {
-            backend_end = Some(lines.len());
-        }
+    // The template starts with its own title, and ends with its example servers.
+    let mut config = format!("# {title}\n");
+    for line in template
+        .lines()
+        .skip(1)
+        .take_while(|line| !line.contains(EXAMPLE_NODE))
+    {
+        config.push_str(&format!("{line}\n"));
     }
-
-    lines.insert(backend_end.unwrap_or(lines.len()), servers);
-    lines.concat()
+    for node in &roster.nodes {
+        config.push_str(&format!(
+            "    server {} {} check port {}\n",
+            node.name, node.signer, node.ops_port
+        ));
+    }
+    config
 }
 
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
@@ -109,25 +91,6 @@ fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_servers_of_quorate_are_replaced() {
-        let file = |line| {
-            format!(
-                "backend quorate\n    retries 9\n\
-                 {line}backend mine\n    server a b:1 check port 2\n"
-            )
-        };
-        let server = RosterNode {
-            name: "n4".parse().unwrap(),
-            signer: "n4:1".parse().unwrap(),
-            ops_port: 2,
-            answers: true,
-            fingerprint: None,
-        };
-        let new = with_servers(&file("    server n1 n1:1 check port 2\n"), &[server]);
-        assert_eq!(new, file("    server n4 n4:1 check port 2\n"));
-    }
 
     #[test]
     fn generated_lines_match_the_templates() {

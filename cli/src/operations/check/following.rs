@@ -96,7 +96,16 @@ pub(super) async fn check(
             None => unknown.push(node.name),
         }
     }
-    report.record("the load balancer knows all nodes", outdated(&unknown));
+
+    let failed_reload = failed_reload(connection);
+    if failed_reload.is_some() {
+        // HAProxy may not know these names, so probing them would blame healthy nodes.
+        known.clear();
+    }
+    report.record(
+        "the load balancer knows all nodes",
+        failed_reload.or_else(|| outdated(&unknown)),
+    );
 
     let stopped = if services::uses_systemd(machine) {
         report.record(
@@ -109,6 +118,23 @@ pub(super) async fn check(
     };
     report.record("the load balancer is updated automatically", stopped);
     known
+}
+
+fn failed_reload(connection: &Connection) -> Option<Finding> {
+    let error = std::fs::read_to_string(connection.slot.reload_marker()).ok()?;
+    if error.is_empty() {
+        return None;
+    }
+
+    let diagnosis = "The load balancer has not loaded its current list of nodes";
+    let fix = format!(
+        "{error}.\nFix that, or undo your changes to {}. Then run",
+        connection.slot.haproxy_file("cfg").display()
+    );
+    Some(
+        Finding::new(LocalCode::BalancerOutdated, Severity::Soon, diagnosis)
+            .with_command(fix, "quorate connect"),
+    )
 }
 
 fn outdated(unknown: &[NodeName]) -> Option<Finding> {

@@ -5,6 +5,7 @@
 //! configuration. Its *slot* names those files. In each round, we ask the trusted nodes for their
 //! signed node lists, and adopt the list that a majority of them vouch for.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,12 +15,12 @@ use futures_util::stream::FuturesUnordered;
 use node::exit::{Exit, ExitError};
 use raft_store::disk;
 use status::phrasing::join_with_and;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Result;
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::record::{ConnectionRecord, Node};
-use crate::baker_host::slot::ConnectionSlot;
+use crate::baker_host::slot::{self, ConnectionSlot};
 use crate::baker_host::{addresses, nodes, services, trust};
 use crate::local::machine::Machine;
 use crate::ui::output::note;
@@ -28,6 +29,8 @@ use crate::ui::output::note;
 /// membership change, and the nodes end the pause early for those.
 const INTERVAL: Duration = Duration::from_secs(9);
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
+
+const RELOAD_WAIT_MAX: Duration = Duration::from_secs(3600);
 
 pub(crate) async fn run(machine: &Machine) -> Result<()> {
     if Connection::all(machine).is_empty() {
@@ -45,7 +48,14 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
         for slot in ConnectionSlot::used(machine) {
             if !slots.contains(&slot) {
                 slots.push(slot.clone());
-                followers.push(Follower { machine, slot }.run());
+                followers.push(
+                    Follower {
+                        machine,
+                        slot,
+                        failed_reload: Cell::default(),
+                    }
+                    .run(),
+                );
             }
         }
 
@@ -57,6 +67,14 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
 struct Follower<'a> {
     machine: &'a Machine,
     slot: ConnectionSlot,
+    failed_reload: Cell<Option<FailedReload>>,
+}
+
+/// A failed reload can interrupt the baker, so each one doubles the wait for the next.
+#[derive(Clone, Copy)]
+struct FailedReload {
+    at: Instant,
+    wait: Duration,
 }
 
 impl Follower<'_> {
@@ -83,12 +101,14 @@ impl Follower<'_> {
 
     /// Runs one round, and describes its outcome.
     async fn refresh(&self) -> Result<String> {
-        let before = Connection::load(&self.slot)?;
-        let Some(Connection {
+        let Some(before) = Connection::load(&self.slot)? else {
+            return Ok("not in use".to_owned());
+        };
+        let Connection {
             mut record,
             config: Some(config),
             slot,
-        }) = before.clone()
+        } = before.clone()
         else {
             return Ok("not in use".to_owned());
         };
@@ -100,36 +120,68 @@ impl Follower<'_> {
 
         let (servers, outcome) = follow_node_list(&mut record, config.servers()).await?;
 
-        // This file outlives us if we are stopped between saving and reloading.
-        let reload_marker = slot.haproxy_file("reload");
-        let needs_reload = servers != config.servers() || reload_marker.exists();
         let after = Connection {
             slot,
             record,
             config: Some(addresses::configure(&config, &servers).await),
         };
-        let is_unchanged = !needs_reload && before.as_ref() == Some(&after);
         // Without a record file, `load` derives the record from HAProxy's configuration, and we
         // still have to save it.
-        if is_unchanged && self.slot.record_file().exists() {
-            return Ok(outcome);
-        }
-
-        // We didn't hold the lock while waiting for the nodes, so `connect` may have run since.
-        let lock = WriteLock::acquire(self.machine)?;
-        if Connection::load(&self.slot)? != before {
-            return Ok("changed by someone else; reading it again".to_owned());
-        }
-
-        if needs_reload {
-            disk::write_atomically(&reload_marker, &[]).map_err(ExitError::io)?;
-        }
-        after.save(&lock)?;
-        if needs_reload {
-            services::reload_haproxy(self.machine, &self.slot)?;
-            disk::remove(&reload_marker).map_err(ExitError::io)?;
+        if after != before
+            || !self.slot.record_file().exists()
+            || self.slot.reload_marker().exists()
+        {
+            self.apply(&before, &after)?;
         }
         Ok(outcome)
+    }
+
+    /// Saves a changed connection, and reloads HAProxy if it doesn't have the current servers.
+    fn apply(&self, before: &Connection, after: &Connection) -> Result<()> {
+        // We didn't hold the lock while waiting for the nodes, so `connect` may have run since.
+        let lock = WriteLock::acquire(self.machine)?;
+        if Connection::load(&self.slot)?.as_ref() != Some(before) {
+            return Err(ExitError::failed(
+                "changed by someone else; reading it again",
+            ));
+        }
+
+        // The marker outlives us if we are stopped between saving and reloading.
+        let marker = self.slot.reload_marker();
+        if after.servers() != before.servers() {
+            slot::write(&marker, "")?;
+        }
+        after.save(&lock)?;
+        if !marker.exists() {
+            return Ok(());
+        }
+
+        if let Err(error) = self.reload() {
+            // The rest can quote the configuration, which may be more private than the marker.
+            slot::write(&marker, error.message.lines().next().unwrap_or_default())?;
+            return Err(error);
+        }
+        disk::remove(&marker).map_err(ExitError::io)
+    }
+
+    fn reload(&self) -> Result<()> {
+        services::check_can_reload(self.machine, &self.slot)?;
+
+        let previous = self.failed_reload.get();
+        if previous.is_some_and(|failed| failed.at.elapsed() < failed.wait) {
+            return Err(ExitError::failed(
+                "HAProxy failed to reload; waiting before the next attempt",
+            ));
+        }
+
+        let result = services::reload_haproxy(self.machine, &self.slot);
+        let wait = previous.map_or(INTERVAL, |failed| failed.wait.saturating_mul(2));
+        let failure = FailedReload {
+            at: Instant::now(),
+            wait: wait.min(RELOAD_WAIT_MAX),
+        };
+        self.failed_reload.set(result.is_err().then_some(failure));
+        result
     }
 }
 
