@@ -12,6 +12,7 @@ pub mod local;
 pub mod migrate;
 mod operations;
 pub mod recovery;
+pub mod server_order;
 pub mod ui;
 
 /// A result whose error carries the message and exit code of a failed command.

@@ -19,4 +19,5 @@ pub(crate) mod record;
 mod reload;
 pub(crate) mod services;
 pub(crate) mod slot;
+pub(crate) mod timing;
 pub(crate) mod trust;

@@ -3,7 +3,8 @@
 //!
 //! Each cluster has a *connection*: a record of the nodes that we trust, and an HAProxy
 //! configuration. Its *slot* names those files. In each round, we ask the trusted nodes for their
-//! signed node lists, and adopt the list that a majority of them vouch for.
+//! signed node lists, and adopt the list that a majority of them vouch for. In between, we time the
+//! nodes, and move a slow one to the back.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -15,14 +16,16 @@ use futures_util::stream::FuturesUnordered;
 use node::exit::{Exit, ExitError};
 use raft_store::disk;
 use status::phrasing::join_with_and;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::Result;
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::record::{ConnectionRecord, Node};
 use crate::baker_host::slot::{self, ConnectionSlot};
+use crate::baker_host::timing::Prober;
 use crate::baker_host::{addresses, nodes, services, trust};
 use crate::local::machine::Machine;
+use crate::server_order::{PROBE_INTERVAL, ServerOrder};
 use crate::ui::output::note;
 
 /// The longest pause between rounds. Each list vouches for the next one, so we must see every
@@ -79,15 +82,58 @@ struct FailedReload {
 
 impl Follower<'_> {
     async fn run(self) {
+        // Fetching the node lists can take seconds, especially when a node is slow.
+        join(self.follow_membership(), self.demote_slow_nodes()).await;
+    }
+
+    async fn demote_slow_nodes(&self) {
+        let mut prober = Prober::default();
+        let mut order = ServerOrder::default();
+        let mut rounds = interval(PROBE_INTERVAL);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+        loop {
+            rounds.tick().await;
+            let Ok(Some(before)) = Connection::load(&self.slot) else {
+                continue;
+            };
+            let servers = order.update(&prober.time_all(before.servers()).await);
+            if servers == before.servers() {
+                continue;
+            }
+
+            let after = Connection {
+                config: before
+                    .config
+                    .as_ref()
+                    .map(|config| config.with_servers(&servers)),
+                ..before.clone()
+            };
+            let names = join_with_and(servers.iter().map(|server| &server.name));
+            self.log(&format!(
+                "response times have changed, so the order is now {names}"
+            ));
+            if let Err(error) = self.apply(&before, &after) {
+                self.log(&error.message);
+                sleep(INTERVAL).await;
+            }
+        }
+    }
+
+    fn log(&self, text: &str) {
+        note(&format!(
+            "{}: {text}",
+            self.slot.haproxy_file("cfg").display()
+        ));
+    }
+
+    async fn follow_membership(&self) {
         let mut last_outcome = String::new();
         let mut membership = nodes::MembershipWatch::default();
         loop {
             let outcome = self.refresh().await.unwrap_or_else(|error| error.message);
             if outcome != last_outcome {
-                note(&format!(
-                    "{}: {outcome}",
-                    self.slot.haproxy_file("cfg").display()
-                ));
+                self.log(&outcome);
                 last_outcome = outcome;
             }
 
@@ -142,7 +188,7 @@ impl Follower<'_> {
         let lock = WriteLock::acquire(self.machine)?;
         if Connection::load(&self.slot)?.as_ref() != Some(before) {
             return Err(ExitError::failed(
-                "changed by someone else; reading it again",
+                "the file has changed meanwhile; reading it again",
             ));
         }
 
@@ -211,7 +257,7 @@ async fn follow_node_list(
     })
 }
 
-/// Returns the `server` entries for the recorded nodes. Their order changes only when the nodes do.
+/// Returns the `server` entries for the recorded nodes. They keep their order if none has changed.
 async fn servers_for(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node> {
     let mut servers = join_all(
         record
