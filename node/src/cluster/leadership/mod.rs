@@ -214,13 +214,11 @@ impl Leadership {
         let is_confirmed = match decision.reason {
             // Give every peer time to report the same slowdown.
             Reason::Slow => since.elapsed() >= times.peer_timeout(),
-            // A distant node that restarts reaches one peer several round trips before the other.
-            Reason::Healthier => {
-                let is_spaced = state
-                    .transfer
-                    .is_none_or(|last| last.started.elapsed() >= times.transfer_interval);
-                is_spaced && since.elapsed() >= view.plus_round_trips(Duration::ZERO, 10)
-            }
+            // The baker is waiting only if committed entries aren't being applied.
+            Reason::Stalled if situation.apply_delay > times.stall_threshold() => true,
+            // Otherwise, the followers commit without our disk. An election costs more than a
+            // passing stall, or a link that one end sees fail before the other does.
+            Reason::Stalled | Reason::Healthier => since.elapsed() >= times.transfer_interval,
             // The advantage must show in the requests of several levels.
             Reason::Faster => {
                 // Wait up to one more interval for a pause, where a transfer delays no request.
@@ -233,7 +231,6 @@ impl Leadership {
             }
             Reason::MissingKey
             | Reason::DifferentKeys
-            | Reason::Stalled
             | Reason::Leaving
             | Reason::Rotation
             | Reason::Trial => true,
