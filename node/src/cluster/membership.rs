@@ -18,7 +18,7 @@ use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::{Instant, timeout};
 
-use super::capabilities::key_fault_tolerance;
+use super::capabilities::{joint_fault_tolerance, key_fault_tolerance};
 use super::raft_node::RaftNode;
 use super::{Capabilities, Context, View};
 
@@ -292,11 +292,18 @@ fn check_keys_remain_usable(
         .copied()
         .filter_map(with_capabilities)
         .collect();
-    for key in own.can_sign.keys() {
-        if key_fault_tolerance(key, &before).is_some() && key_fault_tolerance(key, &after).is_none()
-        {
-            return Err(format!("the remaining nodes cannot sign with {key}"));
-        }
+    let mut keys: Vec<_> = own.can_sign.keys().copied().collect();
+    keys.retain(|key| key_fault_tolerance(key, &before).is_some());
+    if let Some(key) = keys
+        .iter()
+        .find(|key| key_fault_tolerance(key, &after).is_none())
+    {
+        return Err(format!("the remaining nodes cannot sign with {key}"));
+    }
+
+    let has_leader_for_all = |nodes| joint_fault_tolerance(&keys, nodes).is_some();
+    if keys.len() > 1 && has_leader_for_all(&before) && !has_leader_for_all(&after) {
+        return Err("no remaining node can sign with all enabled keys".to_owned());
     }
     Ok(())
 }

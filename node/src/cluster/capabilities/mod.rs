@@ -201,6 +201,24 @@ impl Capabilities {
     }
 }
 
+/// Returns how many of `nodes` can fail before the rest are unable to sign with all of `keys`, or
+/// `None` if they already are. Only the leader signs, so one node must hold all of them.
+pub(super) fn joint_fault_tolerance(
+    keys: &[PublicKeyHash],
+    nodes: &BTreeMap<NodeId, Capabilities>,
+) -> Option<usize> {
+    let holds_all = |node: &&Capabilities| {
+        keys.iter()
+            .all(|key| node.has_full_key(key) || node.shares.contains_key(key))
+    };
+
+    let mut tolerance = nodes.values().filter(holds_all).count().checked_sub(1)?;
+    for key in keys {
+        tolerance = tolerance.min(key_fault_tolerance(key, nodes)?);
+    }
+    Some(tolerance)
+}
+
 /// Returns how many of `nodes` can fail before the rest are unable to sign with `key`, or `None` if
 /// they already are.
 pub(super) fn key_fault_tolerance(

@@ -21,7 +21,7 @@ use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
 use super::StateCheck;
-use super::capabilities::{Capabilities, key_fault_tolerance};
+use super::capabilities::{Capabilities, joint_fault_tolerance};
 use super::latency::Latencies;
 use crate::config::{RTT_MAX, Times, plus_round_trips};
 use crate::hello::Latency;
@@ -225,8 +225,8 @@ impl View {
     /// Returns the fault tolerance: how many more voters can fail without interrupting signing.
     ///
     /// Signing needs a leader, a quorum of nodes that keep up with the log and that reach and trust
-    /// each other, and each key or enough of its shares. Returns `None` if fewer than a quorum are
-    /// responding.
+    /// each other, and a node that can sign with all enabled keys. Returns `None` if fewer than a
+    /// quorum are responding.
     #[must_use]
     pub fn fault_tolerance(&self, own: &Capabilities, times: &Times) -> Option<usize> {
         let quorum = self.quorum_size();
@@ -253,8 +253,9 @@ impl View {
 
         // A node that can't take over still votes, but it is no standby for a failed keystore.
         connected.retain(|id, node| self.leader == Some(*id) || node.can_take_over());
-        for key in own.can_sign.keys() {
-            tolerance = tolerance.min(key_fault_tolerance(key, &connected).unwrap_or_default());
+        let keys: Vec<_> = own.can_sign.keys().copied().collect();
+        if !keys.is_empty() {
+            tolerance = tolerance.min(joint_fault_tolerance(&keys, &connected).unwrap_or_default());
         }
         Some(tolerance)
     }
