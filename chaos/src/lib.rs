@@ -1,6 +1,7 @@
 //! Quorate's fault-injection tests and benchmark: a deterministic simulator, scenarios on real
 //! nodes, operator-error tests, and the report of their results.
 
+mod baker;
 pub mod bench;
 pub mod cli;
 pub mod convert;

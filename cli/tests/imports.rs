@@ -6,12 +6,13 @@ use std::fs;
 use std::path::Path;
 
 /// A top-level module can import only those after it.
-const ORDER: [&str; 10] = [
+const ORDER: [&str; 11] = [
     "commands",
     "operations",
     "dev",
     "activation",
     "baker_host",
+    "server_order",
     "keys_file",
     "recovery",
     "local",

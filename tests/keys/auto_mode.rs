@@ -129,10 +129,13 @@ async fn a_refused_command_activates_no_log_format_r36() {
 
 #[tokio::test]
 async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36() {
-    let mut world = World::with(
-        &[Curve::Ed25519],
-        "recorded",
-        "times.operator_deadline_ms = 4000",
+    let mut world = World::create(
+        Plan {
+            signatures: Some("recorded"),
+            settings: "times.operator_deadline_ms = 4000",
+            ..plan(&[Curve::Ed25519])
+        },
+        |_node| {},
     )
     .await;
     let existing = world.key(Curve::Ed25519);

@@ -18,11 +18,11 @@ use super::cluster::add_key;
 use super::counters::{self, WakeUps};
 use super::disks::Disks;
 use super::{Args, Error, Signer, run_tool};
+use crate::baker::LEVEL_TIME;
 use crate::real::network;
 use crate::real::test_keys::TestKey;
 use crate::screen;
 
-const LEVEL_TIME: Duration = Duration::from_secs(6);
 /// The time between a level's preattestation and its attestations.
 const QUORUM_TIME: Duration = Duration::from_secs(1);
 /// How long the writes caused by setting up the cluster take to finish.
@@ -150,8 +150,7 @@ async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Er
             .map_err(|error| format!("{}: {error}", program.display()))?,
         signer_port: 0,
         curves: Vec::new(),
-        // This applies only to the keys in `curves`.
-        signatures: "auto",
+        signatures: None,
         tokens: Vec::new(),
         settings: "",
     };

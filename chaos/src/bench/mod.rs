@@ -19,7 +19,7 @@ use std::{env, fs};
 use tempfile::TempDir;
 use tezos::Curve;
 
-use crate::real::distance;
+use crate::real::{distance, levels, network};
 use crate::results::results_dir;
 use crate::screen;
 use cluster::{Build, FILE, Setup};
@@ -49,6 +49,10 @@ pub struct Args {
     /// Number of times to measure each kind of failover [default: 20; 0 with --quick]
     #[arg(long, value_name = "N")]
     pub failovers: Option<usize>,
+    /// Number of times to measure each fault through HAProxy, as a baker sees it. Needs root
+    /// [default: 5; 0 with --quick]
+    #[arg(long, value_name = "N")]
+    pub trials: Option<usize>,
     /// Measure the daily footprint over this many 6-second levels, idle and baking [default: 10; 0
     /// with --quick]
     #[arg(long, value_name = "N")]
@@ -103,6 +107,8 @@ async fn measure(args: &Args) -> Result<(), Error> {
     if let Some(missing) = args.compare.iter().find(|path| !path.is_file()) {
         return Err(format!("{} is not a file", missing.display()).into());
     }
+
+    measure_levels(args).await?;
     if !args.round_trip.is_empty() {
         return measure_distances(args).await;
     }
@@ -143,6 +149,22 @@ async fn measure(args: &Args) -> Result<(), Error> {
 }
 
 impl Args {
+    /// Returns each build, with a name for the other ones.
+    fn programs(&self) -> std::io::Result<Vec<(PathBuf, String)>> {
+        let others = self
+            .compare
+            .iter()
+            .map(|path| (path.clone(), path.display().to_string()));
+        Ok([(self.program()?, String::new())]
+            .into_iter()
+            .chain(others)
+            .collect())
+    }
+
+    const fn loss_at(&self, round_trip_ms: u64) -> f64 {
+        if round_trip_ms > 0 { self.loss } else { 0.0 }
+    }
+
     fn program(&self) -> std::io::Result<PathBuf> {
         match &self.quorate {
             Some(path) => Ok(path.clone()),
@@ -151,21 +173,51 @@ impl Args {
     }
 }
 
+async fn measure_levels(args: &Args) -> Result<(), Error> {
+    let trials = args.trials.unwrap_or(if args.quick { 0 } else { 5 });
+    if trials == 0 {
+        return Ok(());
+    }
+    if let Some(missing) = network::NEEDS.iter().find_map(|need| need.missing()) {
+        screen::note(&format!("not measuring through HAProxy: {missing}"));
+        return Ok(());
+    }
+
+    fs::create_dir_all(results_dir())?;
+    screen::line(table::LEVELS_HEADER);
+    let lan = args.round_trip.is_empty().then_some(0);
+    for round_trip_ms in args.round_trip.iter().copied().chain(lan) {
+        for (program, name) in args.programs()? {
+            let dir = TempDir::with_prefix_in("bench-", results_dir())?;
+            let benchmark = levels::Benchmark {
+                program: &program.canonicalize()?,
+                directory: &dir.path().canonicalize()?,
+                round_trip_ms,
+                loss_percent: args.loss_at(round_trip_ms),
+                trials,
+            };
+            screen::line(&table::levels(
+                round_trip_ms,
+                &Box::pin(benchmark.run()).await?,
+                &name,
+            ));
+        }
+    }
+    screen::line("");
+    Ok(())
+}
+
 async fn measure_distances(args: &Args) -> Result<(), Error> {
     fs::create_dir_all(results_dir())?;
     screen::line(table::DISTANCE_HEADER);
 
     for round_trip in &args.round_trip {
-        let others = args
-            .compare
-            .iter()
-            .map(|path| (path.clone(), path.display().to_string()));
-        for (program, name) in [(args.program()?, String::new())].into_iter().chain(others) {
+        for (program, name) in args.programs()? {
             let dir = TempDir::with_prefix_in("bench-", results_dir())?;
             let dir = dir.path().canonicalize()?;
             let program = program.canonicalize()?;
 
-            let loss = if *round_trip > 0 { args.loss } else { 0.0 };
+            let loss = args.loss_at(*round_trip);
             let times = distance::measure(&program, &dir.join("nodes"), *round_trip, loss).await?;
             screen::line(&table::distance(*round_trip, &times, &name));
         }

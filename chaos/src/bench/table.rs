@@ -8,7 +8,9 @@ use super::failover::Failover;
 use super::footprint::Footprint;
 use super::percentile;
 use super::signing::{OTHER, Row};
+use crate::baker::LevelResult;
 use crate::real::distance::LatencyResults;
+use crate::real::levels::LevelWaits;
 use crate::screen;
 
 const HEADER: &str = "\
@@ -23,6 +25,37 @@ Times in milliseconds: median / longest.
 
 | round trip | `auto` | `recorded` | threshold key | through a follower | failed | elections | after a pulled cable |
 |---|---|---|---|---|---|---|---|";
+
+pub(super) const LEVELS_HEADER: &str = "\
+Milliseconds that one level of a tz4 baker waits for the signer, through HAProxy.
+
+| round trip | situation | lower bound | median | longest | levels lost |
+|---|---|---|---|---|---|";
+
+/// Returns the rows for one round trip. `other` names another build.
+pub(super) fn levels(round_trip: u64, waits: &LevelWaits, other: &str) -> String {
+    let milliseconds = |time: Duration| time.as_secs_f64() * 1_000.0;
+    let row = |situation: &str, bound, levels: &[LevelResult]| {
+        let times: Vec<_> = levels
+            .iter()
+            .map(|level| milliseconds(level.waited))
+            .collect();
+        format!(
+            "| {round_trip} | {situation} | {:.1} | {:.0} | {:.0} | {} of {} | {other}",
+            milliseconds(bound),
+            percentile(&times, 50),
+            percentile(&times, 100),
+            levels.iter().filter(|level| level.error.is_some()).count(),
+            levels.len()
+        )
+    };
+
+    let mut rows = vec![row("healthy", waits.lower_bound, &waits.healthy)];
+    for (fault, levels) in &waits.faults {
+        rows.push(row(fault.name(), waits.failover_lower_bound, levels));
+    }
+    rows.join("\n")
+}
 
 /// Returns the row for one round trip. `other` names another build.
 pub(super) fn distance(round_trip: u64, times: &LatencyResults, other: &str) -> String {

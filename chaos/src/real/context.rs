@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Event, Line};
+use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
 use node::run::audit::monotonic_us;
 use rand::{RngExt as _, SeedableRng as _};
@@ -116,6 +117,24 @@ impl ScenarioContext {
         network.start_load_balancer(&self.world()?.machines(), routing, &config)?;
         self.network = Some(network);
         Ok(())
+    }
+
+    /// Sets up the load balancer for [`Routing::BakerHost`]. The cluster must be running.
+    pub(crate) async fn connect_baker_host(&mut self) -> Result<(), ScenarioError> {
+        let node = format!("10.0.0.1:{}", self.process(1)?.ports().ops);
+        let dir = self.directory.join("baker");
+        let Some(network) = &mut self.network else {
+            return Err(ScenarioError::step("the nodes are on loopback"));
+        };
+        network.start_baker_host(&self.program, &dir, &node)?;
+
+        let is_following = || async {
+            if dir.join("follow.pid").exists() {
+                return Ok(());
+            }
+            Err(std::fs::read_to_string(dir.join("log")).unwrap_or_default())
+        };
+        Ok(wait_for("`quorate connect`", STEP_TIMEOUT, is_following).await?)
     }
 
     /// Changes the executable of a node on the virtual network, from its next start on.

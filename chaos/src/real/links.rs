@@ -25,6 +25,8 @@ pub(crate) struct Conditions {
     pub(crate) loss_percent: f64,
     /// The hosts that are subject to latency and packet loss.
     pub(crate) remote_hosts: BTreeSet<u64>,
+    /// Two of those hosts that are at the same site, so that their link is exempt.
+    pub(crate) neighbors: [u64; 2],
     /// A host with a congested uplink, and the time that this adds to each of its round trips.
     pub(crate) slow_uplink: Option<(u64, Duration)>,
     /// The number of packets that `slow_uplink` has delayed.
@@ -116,7 +118,9 @@ impl Conditions {
         }
 
         let (from, to) = link;
-        let is_remote = self.remote_hosts.contains(&from) && self.remote_hosts.contains(&to);
+        let are_neighbors = self.neighbors.contains(&from) && self.neighbors.contains(&to);
+        let is_remote =
+            self.remote_hosts.contains(&from) && self.remote_hosts.contains(&to) && !are_neighbors;
         let is_lost = is_remote && random.random_range(0.0..100.0) < self.loss_percent;
         if is_lost
             || self.cut.contains(&link)

@@ -12,6 +12,7 @@ mod copies;
 pub(crate) mod distance;
 mod error;
 mod journal;
+pub(crate) mod levels;
 mod links;
 mod load;
 mod machine;
@@ -27,6 +28,7 @@ mod soak;
 pub(crate) mod stale;
 mod stop;
 pub(crate) mod test_keys;
+mod tz4_baker;
 mod world;
 
 use std::env;

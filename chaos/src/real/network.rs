@@ -46,6 +46,8 @@ pub(crate) enum Routing {
     Balanced,
     /// To the node that the baker addressed, as on loopback.
     Direct,
+    /// Through the load balancer that `quorate connect` sets up and keeps up to date.
+    BakerHost,
 }
 
 /// The load balancer's host number. Host `N` has the address `10.0.0.N`, and a node's host number
@@ -62,13 +64,21 @@ const DIRECT_OPTIONS: &str = "    retries 0
     http-after-response set-status 502 if !{ var(txn.from_node) -m bool }
 ";
 
+/// HAProxy options for passing a connection on to the load balancer of `quorate connect`.
+const TUNNEL_OPTIONS: &str = "    mode tcp
+    retries 0
+    timeout server 10s
+    server baker_host 127.0.0.1:6732
+";
+
 /// A network with a load balancer. Dropping it removes both.
 #[derive(Debug)]
 pub(crate) struct Network {
     /// The namespace of each host. It exists as long as something uses it.
     namespaces: BTreeMap<u64, File>,
     links: Links,
-    load_balancer: Option<Child>,
+    /// The processes on the load balancer's host.
+    processes: Vec<Child>,
 }
 
 impl Network {
@@ -87,7 +97,7 @@ impl Network {
         let network = Self {
             namespaces,
             links: Links::connect(&devices),
-            load_balancer: None,
+            processes: Vec::new(),
         };
         for host in devices.keys() {
             let address = format!(
@@ -168,7 +178,36 @@ impl Network {
             .stderr(Stdio::null())
             .spawn()
             .map_err(ScenarioError::system("cannot start HAProxy"))?;
-        self.load_balancer = Some(haproxy);
+        self.processes.push(haproxy);
+        Ok(())
+    }
+
+    /// Runs `quorate connect` and its follower on the load balancer's host, with their files in
+    /// `dir`. Their own process namespace ensures that HAProxy's daemon exits with them.
+    pub(crate) fn start_baker_host(
+        &mut self,
+        program: &Path,
+        dir: &Path,
+        node: &str,
+    ) -> Result<(), ScenarioError> {
+        // `connect` ends with a check, which fails because there is no Octez baker here.
+        const SCRIPT: &str = r#"exec >log 2>&1
+            "$0" --config "$PWD/node.toml" connect "$1" --yes
+            exec "$0" --config "$PWD/node.toml" connect --follow"#;
+
+        disk::create_dir(dir).map_err(ScenarioError::file(dir))?;
+        let follower = self
+            .command(LOAD_BALANCER)?
+            .args("setpriv --pdeathsig KILL unshare --pid --mount-proc --kill-child".split(' '))
+            .args(["sh", "-c", SCRIPT])
+            .arg(program)
+            .arg(node)
+            .current_dir(dir)
+            .env("HOME", dir)
+            .stdin(Stdio::null())
+            .spawn()
+            .map_err(ScenarioError::system("cannot start `quorate connect`"))?;
+        self.processes.push(follower);
         Ok(())
     }
 
@@ -245,9 +284,9 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        if let Some(haproxy) = &mut self.load_balancer {
+        for process in &mut self.processes {
             // If this fails, the kernel kills it when this thread ends.
-            drop(haproxy.kill().and_then(|()| haproxy.wait()));
+            drop(process.kill().and_then(|()| process.wait()));
         }
 
         for host in self.namespaces.keys() {
@@ -263,6 +302,10 @@ fn haproxy_config(
     listeners: &mut InheritedListeners,
 ) -> Result<String, ScenarioError> {
     let mut config = HAPROXY_CONFIG.to_owned();
+    if routing == Routing::BakerHost {
+        // This instance only carries connections into the namespace.
+        config.truncate(config.find("frontend baker").unwrap_or(config.len()));
+    }
     let mut frontend_binds = String::new();
 
     for machine in machines {
@@ -279,6 +322,9 @@ fn haproxy_config(
         let signer_bind = listeners.bind(signer)?;
         match routing {
             Routing::Direct => config.push_str(&direct_proxy(&signer_bind, &host, signer)),
+            Routing::BakerHost => config.push_str(&format!(
+                "\nlisten port{signer}\n{signer_bind}{TUNNEL_OPTIONS}"
+            )),
             Routing::Balanced => frontend_binds.push_str(&signer_bind),
         }
     }

@@ -30,6 +30,8 @@ pub(crate) struct TestKey {
     pub(crate) signature_mode: state::SignatureMode,
     /// The value for `--role` of `quorate key enroll`.
     pub(crate) role: &'static str,
+    /// Whether the policy lists the bakers' authorized key.
+    pub(crate) needs_authentication: bool,
     material: KeyMaterial,
 }
 
@@ -72,14 +74,18 @@ impl TestKeys {
         Ok(Self { password, keys })
     }
 
-    /// Generates a full tz4 consensus key and companion key, in the default signature mode of 0.7.0.
+    /// Generates a full tz4 consensus key and companion key, which require authentication.
     pub(crate) fn generate_tz4_pair() -> Result<Self, ScenarioError> {
         let password = format!("chaos {}", node::run::audit::monotonic_us());
         let mut keys = Vec::new();
         for role in ["consensus", "companion"] {
-            let key = TestKey::full(Curve::Bls12_381, state::SignatureMode::Recorded, &password)
+            let key = TestKey::full(Curve::Bls12_381, state::SignatureMode::Auto, &password)
                 .map_err(|error| ScenarioError::step(error.to_string()))?;
-            keys.push(TestKey { role, ..key });
+            keys.push(TestKey {
+                role,
+                needs_authentication: true,
+                ..key
+            });
         }
         Ok(Self { password, keys })
     }
@@ -139,6 +145,7 @@ impl TestKey {
             public_key: secret.public_key().clone(),
             signature_mode,
             role: "baker",
+            needs_authentication: false,
             material: KeyMaterial::Full(secret.encrypt(password.as_bytes())?.to_string()),
         })
     }
@@ -167,6 +174,7 @@ impl TestKey {
             public_key,
             signature_mode: state::SignatureMode::Auto,
             role,
+            needs_authentication: false,
             material: KeyMaterial::Shares(Arc::new(full_key), shares),
         })
     }

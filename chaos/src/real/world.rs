@@ -20,7 +20,7 @@ use super::config::{self, Settings};
 use super::error::ScenarioError;
 use super::journal::Journal;
 use super::machine::{self, DiskKind, Machine, NODES};
-use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey, TestKeys};
+use super::test_keys::{BAKER_PUBLIC_KEY, CHAIN, FIRST_LEVEL, TestKey, TestKeys};
 
 /// The timeout for each step. It's generous, because it's only meant to catch hangs.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -265,7 +265,7 @@ impl World {
         for key in keys {
             let public_key = key.public_key.to_string();
             let chain = format!("{CHAIN}={FIRST_LEVEL}");
-            let arguments = [
+            let mut arguments = vec![
                 "key",
                 "enroll",
                 &public_key,
@@ -277,6 +277,9 @@ impl World {
                 &chain,
                 "--yes",
             ];
+            if key.needs_authentication {
+                arguments.extend(["--authorized-key", BAKER_PUBLIC_KEY]);
+            }
             self.quorate(id, &arguments).await?;
         }
         Ok(())

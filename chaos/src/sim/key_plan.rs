@@ -1,6 +1,6 @@
 //! Chooses the keys of a schedule, and the bakers that use them.
 
-use rules::state::SignatureMode;
+use rules::state::{KeyRole, SignatureMode};
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
 use super::features::{Features, Keystore};
@@ -37,6 +37,7 @@ pub struct KeyPlan {
     pub is_threshold: bool,
     /// The number of additional bakers that follow those rules and have separate authorized keys.
     pub redundant_bakers: u64,
+    pub role: KeyRole,
 }
 
 /// The high watermark of a key's previous signer.
@@ -107,6 +108,7 @@ impl KeyPlan {
             conflicting: false,
             is_threshold: false,
             redundant_bakers: 0,
+            role: KeyRole::Baker,
         }
     }
 

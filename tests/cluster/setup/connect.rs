@@ -354,6 +354,43 @@ fn reloads_drop_no_request_and_a_stopped_load_balancer_is_restarted() {
 
 #[test]
 #[ignore = "needs HAProxy"]
+fn a_slow_node_is_demoted_even_after_a_failed_reload() {
+    let site = Site::of_three();
+    let _balancer = start_balancer(&site);
+    let edits = "chmod 600 haproxy.cfg && cp haproxy.cfg haproxy-2.cfg && \
+                 cp haproxy.cfg haproxy-20261230.cfg && echo mistake >>haproxy.cfg";
+    site.sh(5, edits).unwrap();
+    site.script(5, "connect --follow >follow.log 2>&1 &")
+        .unwrap();
+
+    let request = "curl --noproxy '*' -fsi http://10.0.0.10:6732/authorized_keys";
+    let served_by = |node: u8| format!("{request} | grep 'x-quorate-node: n{node}'");
+    let first = (1..=3)
+        .find(|node| site.sh(5, &served_by(*node)).is_ok())
+        .unwrap();
+
+    let pid = site.pid(first);
+    kill_process(pid, Signal::STOP).unwrap();
+    wait_until(&site, "test -s haproxy.reload");
+    kill_process(pid, Signal::CONT).unwrap();
+    wait_until(&site, &served_by(first));
+    site.wait_for_problem(5, "check", "balancer_outdated", "has not loaded");
+
+    site.sh(5, "sed -i /^mistake/d haproxy.cfg").unwrap();
+    wait_until(&site, "! test -e haproxy.reload");
+    site.wait_for_fault_tolerance(first, 1);
+    site.sh(5, request).unwrap();
+    site.sh(5, &served_by(first)).unwrap_err();
+
+    let files = "grep -c '^    server n' haproxy.cfg; stat -c %a haproxy.cfg; ls *-2*";
+    assert_eq!(
+        site.sh(5, &format!("export LC_ALL=C; {files}")).unwrap(),
+        "3\n600\nhaproxy-2.cfg\nhaproxy-20261230.cfg\n"
+    );
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
 fn a_plain_connect_keeps_the_pinned_identities() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();

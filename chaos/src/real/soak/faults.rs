@@ -10,8 +10,8 @@ use rand::RngExt as _;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::baker::LEVEL_TIME;
 use super::plan::{Fault, FaultKind, LONG_LIVED};
+use crate::baker::LEVEL_TIME;
 use crate::real::context::ScenarioContext;
 use crate::real::copies;
 use crate::real::error::ScenarioError;

@@ -18,7 +18,6 @@ use cli::dev::deadline::Deadline;
 use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
-use rules::state::SignatureMode;
 use test_kit::octez_node::{Facts, MockOctezNode};
 use tezos::Kind;
 use tokio::time::{Instant, sleep, timeout};
@@ -31,9 +30,10 @@ use super::network::{LOAD_BALANCER, NEEDS_WITH_FUSE, Routing};
 use super::runner::{ScenarioRunner, find_unexpected_response, violations};
 use super::test_keys::{CHAIN, FIRST_LEVEL};
 use super::{Args, remove_old_results};
+use crate::baker::{LEVEL_TIME, LevelResult};
 use crate::results::{Origin, results_dir};
 use crate::screen;
-use baker::{Baking, LEVEL_TIME, LevelResult};
+use baker::Baking;
 use faults::Injection;
 use plan::{Fault, FaultKind, LONG_LIVED, Plan};
 use resources::Sample;
@@ -153,7 +153,7 @@ async fn start_cluster(
         ..Settings::default()
     };
     context.create_machines(DiskKind::Lossy, &settings)?;
-    context.connect(Routing::Balanced)?;
+    context.connect(Routing::BakerHost)?;
     for machine in NODES {
         context.install(machine, earlier)?;
     }
@@ -163,17 +163,10 @@ async fn start_cluster(
     let listener = network.listen(LOAD_BALANCER, OCTEZ_PORT)?;
     let chain = MockOctezNode::start_on(listener, Facts::new(CHAIN, FIRST_LEVEL));
 
-    // The checker holds a key to one mode for the whole history, and `Auto` covers recorded
-    // signatures too. The switch itself stays out of the history, because an operator command would
-    // excuse every later refusal.
-    let mut declared_keys = context.test_keys();
-    for key in &mut declared_keys {
-        key.signature_mode = SignatureMode::Auto;
-    }
-    context.record_run_start(&declared_keys);
-
     let keys = context.test_keys();
+    context.record_run_start(&keys);
     context.world_mut()?.form_cluster(LONG_LIVED, &keys).await?;
+    context.connect_baker_host().await?;
 
     Baking::start(context, chain)
 }
@@ -192,7 +185,6 @@ impl Soak<'_> {
     async fn run(mut self, mut plan: Plan, end: Deadline) -> Result<(), ScenarioError> {
         self.baking.bake_level().await?;
         self.upgrade().await?;
-        self.switch_to_auto_mode().await?;
         let earlier_refusals = self.baking.refused_conflicts();
 
         while !end.has_expired() || !plan.has_completed_round() {
@@ -245,21 +237,6 @@ impl Soak<'_> {
 
         self.observed.version = self.version().await?;
         Ok(())
-    }
-
-    /// Switches the keys to the default mode for new keys, which closes their next level.
-    async fn switch_to_auto_mode(&mut self) -> Result<(), ScenarioError> {
-        screen::note("switching the keys to the auto signature mode");
-        let pause = self.baking.pause_and_skip_level().await;
-        for key in self.context.test_keys() {
-            let hash = key.public_key.hash().to_string();
-            let edit = ["key", "edit", &hash, "--signatures", "auto", "--yes"];
-            self.context.world()?.quorate(LONG_LIVED, &edit).await?;
-        }
-        drop(pause);
-
-        // If the switch costs another level, a slow fault's allowance must not cover it.
-        self.baking.bake_level().await
     }
 
     /// Returns whether the signature of either key's latest attestation was recorded.

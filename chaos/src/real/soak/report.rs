@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::baker::LevelResult;
 use super::resources::RESOURCES;
 use super::verdict::{Episode, Observations, count_lost};
+use crate::baker::LevelResult;
 use crate::report::table;
 use crate::results::Origin;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::Serialize;
 use status::Code;
 
-use super::baker::LevelResult;
 use super::plan::Fault;
 use super::resources::{RESOURCES, Sample};
+use crate::baker::LevelResult;
 
 /// Returns whether the test itself causes a problem: it sends conflicting requests, and sets up
 /// neither backups nor monitoring pings.
@@ -35,7 +35,7 @@ pub(super) struct Observations {
     pub(super) episodes: Vec<Episode>,
     /// The levels that belong to no episode.
     pub(super) quiet_levels: Vec<LevelResult>,
-    /// Counted from the switch to `auto` mode, so that the earlier release can't meet the target.
+    /// Counted from the end of the upgrade, so that the earlier release can't meet the target.
     pub(super) refused_conflicts: u64,
     /// Whether the healed cluster recorded its last signatures, which `auto` avoids for key files.
     pub(super) still_records_signatures: bool,
@@ -105,8 +105,8 @@ mod tests {
     fn lost_levels(count: usize) -> Vec<LevelResult> {
         vec![
             LevelResult {
-                waited: Duration::ZERO,
-                error: Some("late".to_owned())
+                error: Some("late".to_owned()),
+                ..LevelResult::default()
             };
             count
         ]

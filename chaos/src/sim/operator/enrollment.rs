@@ -72,13 +72,19 @@ pub(in crate::sim) fn enrollment(
         })
     });
 
+    let kinds = if plan.role == KeyRole::Companion {
+        [Kind::Attestation].into()
+    } else {
+        Kind::ALL.iter().copied().collect()
+    };
+
     Some(Enrollment {
         generation,
         public_key: pair.public().clone(),
         policy: Policy {
-            role: KeyRole::Baker,
+            role: plan.role,
             signatures: plan.signatures,
-            kinds: Kind::ALL.iter().copied().collect(),
+            kinds,
             operations: [].into(),
             ballots: [].into(),
             chains,

@@ -1,4 +1,4 @@
-//! Requests both votes of each level through the load balancer, as Octez does.
+//! Runs the [standard baker](crate::baker) against the simulated load balancer.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,21 +6,18 @@ use std::time::Duration;
 
 use cli::dev::message::consensus;
 use futures_util::future::join_all;
-use tezos::{Kind, PublicKeyHash};
-use tokio::time::{Instant, sleep, timeout};
+use parking_lot::Mutex;
+use rules::state::KeyRole;
+use tezos::{LevelRound, PublicKeyHash};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::balancer::{BAD_GATEWAY, Balancer};
+use super::balancer::Balancer;
+use crate::baker::{LEVEL_TIME, Request, Response, Signer, Step, bake_level, level_deadline};
+use crate::sim::key_plan::KeyPlan;
 use crate::sim::plan::{MAINNET, level_round};
-use crate::sim::request::SigningRequest;
+use crate::sim::request::{NO_RESPONSE, SigningRequest};
 use crate::sim::time::ms;
 use crate::sim::world::World;
-
-/// The block time, which is also the deadline for both votes.
-pub(super) const LEVEL: Duration = ms(6_000);
-
-/// Octez retries only after status 502, and pauses a little longer each time.
-const ATTEMPTS: u32 = 10;
-const RETRY_STEP: Duration = ms(100);
 
 /// How much later a redundant baker sees each proposal.
 const SECOND_BAKER_LAG: Duration = ms(40);
@@ -29,6 +26,7 @@ pub(super) struct Baker {
     world: Arc<World>,
     balancer: Balancer,
     pub(super) key: PublicKeyHash,
+    companion: Option<PublicKeyHash>,
     /// The last level that was requested.
     pub(super) level: u32,
     pub(super) results: Vec<LevelResult>,
@@ -36,7 +34,7 @@ pub(super) struct Baker {
 
 pub(super) struct LevelResult {
     began: Duration,
-    /// How long the signatures took, or `None` if the level was lost.
+    /// How long the baker waited for the signer, or `None` if the level was lost.
     pub(super) signed_in: Option<Duration>,
     attempts: Vec<String>,
 }
@@ -48,6 +46,12 @@ impl Baker {
             world: Arc::clone(world),
             balancer,
             key: plan.hash()?,
+            companion: world
+                .plan
+                .keys
+                .iter()
+                .find(|key| key.role == KeyRole::Companion)
+                .and_then(KeyPlan::hash),
             level: plan.start_level,
             results: Vec::new(),
         })
@@ -55,25 +59,26 @@ impl Baker {
 
     /// Bakes whole levels until `time` has passed.
     pub(super) async fn bake_for(&mut self, time: Duration) {
+        let mut steps = Step::VOTES.to_vec();
+        steps.retain(|step| *step != Step::Companion || self.companion.is_some());
+
         let began = Instant::now();
         while began.elapsed() < time {
-            tokio::join!(
-                self.sign_next_level(&[Kind::Preattestation, Kind::Attestation]),
-                sleep(LEVEL)
-            );
+            tokio::join!(self.sign_next_level(&steps), sleep(LEVEL_TIME));
         }
     }
 
     /// Requests these votes for a new level, and returns how long the fastest baker waited for
     /// them.
-    pub(super) async fn sign_next_level(&mut self, kinds: &[Kind]) -> Option<Duration> {
+    pub(super) async fn sign_next_level(&mut self, steps: &[Step]) -> Option<Duration> {
         self.level = self.level.saturating_add(1);
+        let at = level_round(self.level, 0)?;
         let bakers = if self.world.plan.features.redundant_bakers {
             2
         } else {
             1
         };
-        let results = join_all((1..=bakers).map(|client| self.vote(client, kinds))).await;
+        let results = join_all((1..=bakers).map(|client| self.vote(client, at, steps))).await;
 
         let fastest = results
             .into_iter()
@@ -90,46 +95,68 @@ impl Baker {
             .count()
     }
 
-    async fn vote(&self, client: u64, kinds: &[Kind]) -> LevelResult {
+    async fn vote(&self, client: u64, at: LevelRound, steps: &[Step]) -> LevelResult {
         let began = self.world.history.elapsed();
-        let mut attempts = Vec::new();
-        let votes = async {
-            if client > 1 {
-                sleep(SECOND_BAKER_LAG).await;
-            }
-            let mut all_signed = true;
-            for kind in kinds {
-                all_signed &= self.request(client, *kind, &mut attempts).await;
-            }
-            all_signed
-        };
+        let deadline = level_deadline();
+        if client > 1 {
+            sleep(SECOND_BAKER_LAG).await;
+        }
 
-        let is_signed = timeout(LEVEL, votes).await == Ok(true);
-        let signed_in = is_signed.then(|| self.world.history.elapsed().saturating_sub(began));
+        let requests = LevelRequests {
+            baker: self,
+            client,
+            at,
+            attempts: Mutex::default(),
+        };
+        let result = bake_level(&requests, steps, deadline).await;
+
+        let mut attempts = requests.attempts.into_inner();
         attempts.dedup();
         LevelResult {
             began,
-            signed_in,
+            signed_in: result.error.is_none().then_some(result.waited),
             attempts,
         }
     }
+}
 
-    async fn request(&self, client: u64, kind: Kind, attempts: &mut Vec<String>) -> bool {
-        let Some(at) = level_round(self.level, 0) else {
-            return false;
+/// One client's requests for one level.
+struct LevelRequests<'a> {
+    baker: &'a Baker,
+    client: u64,
+    at: LevelRound,
+    attempts: Mutex<Vec<String>>,
+}
+
+impl LevelRequests<'_> {
+    fn signing_request(&self, step: Step) -> SigningRequest {
+        let key = match self.baker.companion {
+            Some(companion) if step == Step::Companion => companion,
+            Some(_) | None => self.baker.key,
         };
-        let request = SigningRequest {
-            client,
-            key: self.key,
-            bytes: consensus(self.key.curve(), kind, MAINNET, at, 0),
-        };
-        for attempt in 0..ATTEMPTS {
-            match self.balancer.forward(&request, attempts).await {
-                BAD_GATEWAY => sleep(RETRY_STEP.saturating_mul(attempt)).await,
-                status => return status == 200,
-            }
+        SigningRequest {
+            client: self.client,
+            key,
+            bytes: consensus(key.curve(), step.kind(), MAINNET, self.at, 0),
         }
-        false
+    }
+}
+
+impl Signer for LevelRequests<'_> {
+    async fn send(&self, request: Request, deadline: Instant) -> Response {
+        let signing = match request {
+            Request::AuthorizedKeys => None,
+            Request::Sign(step) => Some(self.signing_request(step)),
+        };
+
+        let mut attempts = Vec::new();
+        let forwarded = self.baker.balancer.forward(signing.as_ref(), &mut attempts);
+        let status = timeout_at(deadline, forwarded).await.unwrap_or(NO_RESPONSE);
+        self.attempts.lock().extend(attempts);
+        Response {
+            status,
+            text: String::new(),
+        }
     }
 }
 

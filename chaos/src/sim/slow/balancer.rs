@@ -1,13 +1,17 @@
-//! Models HAProxy on the baker host, as `deploy/haproxy.cfg` configures it.
+//! Models HAProxy on the baker host, as `deploy/haproxy.cfg` configures it and `connect --follow`
+//! reorders it.
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cli::server_order::{PROBE_INTERVAL, ServerOrder};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, interval, sleep, timeout};
 
+use crate::baker::BAD_GATEWAY;
 use crate::sim::host::RunningNode;
 use crate::sim::network::{Machine, Packet};
 use crate::sim::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
@@ -16,7 +20,6 @@ use crate::sim::world::World;
 
 /// The baker host, which is in the middle of the network.
 pub(super) const BAKER_HOST: Machine = Machine(99);
-pub(super) const BAD_GATEWAY: u16 = 502;
 
 const CONNECT_TIMEOUT: Duration = ms(400);
 const CHECK_TIMEOUT: Duration = ms(1_000);
@@ -30,7 +33,8 @@ const RISE: u32 = 2;
 const RETRIES: u32 = 2;
 
 pub(super) struct Balancer {
-    servers: Vec<Arc<Server>>,
+    /// In order of preference.
+    servers: Arc<Mutex<Vec<Arc<Server>>>>,
     _checks: JoinSet<()>,
 }
 
@@ -43,11 +47,14 @@ impl Balancer {
             let server = Arc::new(Server {
                 world: Arc::clone(world),
                 machine,
-                is_up: AtomicBool::new(true),
+                health: Mutex::default(),
             });
             checks.spawn(Arc::clone(&server).keep_checking());
             servers.push(server);
         }
+
+        let servers = Arc::new(Mutex::new(servers));
+        checks.spawn(demote_slow_servers(Arc::clone(&servers)));
         Self {
             servers,
             _checks: checks,
@@ -55,25 +62,26 @@ impl Balancer {
     }
 
     /// Returns the HTTP status that the baker receives, and describes each attempt in `attempts`.
+    /// Without a signing request, this fetches the authorized keys.
     pub(super) async fn forward(
         &self,
-        request: &SigningRequest,
+        request: Option<&SigningRequest>,
         attempts: &mut Vec<String>,
     ) -> u16 {
+        let servers = self.servers.lock().clone();
         let mut previous = None;
         for _ in 0..=RETRIES {
             // A redispatch avoids only the server that has just failed.
-            let ready = self
-                .servers
+            let ready = servers
                 .iter()
-                .filter(|server| server.is_up.load(Ordering::Relaxed));
+                .filter(|server| !server.health.lock().is_down);
             let Some(server) = ready.min_by_key(|server| Some(server.machine) == previous) else {
                 attempts.push("none ready".to_owned());
                 break;
             };
             previous = Some(server.machine);
 
-            let response = server.post(request).await;
+            let response = server.forward(request).await;
             let summary = match response {
                 Ok(status) => status.to_string(),
                 Err(reason) => reason.to_owned(),
@@ -88,50 +96,109 @@ impl Balancer {
     }
 }
 
+async fn demote_slow_servers(servers: Arc<Mutex<Vec<Arc<Server>>>>) {
+    let mut order = ServerOrder::default();
+    let mut rounds = interval(PROBE_INTERVAL);
+    loop {
+        rounds.tick().await;
+        let current = servers.lock().clone();
+        let probes = join_all(current.iter().map(|server| server.probe())).await;
+
+        let machines = order.update(&probes);
+        if std::env::var_os("NO_DEMOTE").is_some() {
+            continue;
+        }
+        servers.lock().sort_by_key(|server| {
+            machines
+                .iter()
+                .position(|machine| *machine == server.machine)
+        });
+    }
+}
+
 struct Server {
     world: Arc<World>,
     machine: Machine,
-    is_up: AtomicBool,
+    health: Mutex<Health>,
+}
+
+#[derive(Default)]
+struct Health {
+    is_down: bool,
+    /// The consecutive checks that contradict `is_down`.
+    contrary_checks: u32,
+}
+
+impl Health {
+    /// Returns the time until the next check.
+    fn record_check(&mut self, is_ready: bool) -> Duration {
+        self.contrary_checks = if is_ready == self.is_down {
+            self.contrary_checks.saturating_add(1)
+        } else {
+            0
+        };
+
+        let threshold = if self.is_down { RISE } else { FALL };
+        if self.contrary_checks >= threshold {
+            self.is_down = !self.is_down;
+            self.contrary_checks = 0;
+        }
+
+        if self.is_down || self.contrary_checks > 0 {
+            FAST_CHECK_INTERVAL
+        } else {
+            CHECK_INTERVAL
+        }
+    }
+
+    /// Applies `on-error sudden-death`.
+    const fn record_failed_connection(&mut self) {
+        if !self.is_down {
+            self.contrary_checks = FALL - 1;
+        }
+    }
 }
 
 impl Server {
     async fn keep_checking(self: Arc<Self>) {
-        let mut is_up = true;
-        let mut contrary_checks = 0_u32;
         loop {
             let is_ready = self.check().await;
-            contrary_checks = if is_ready == is_up {
-                0
-            } else {
-                contrary_checks.saturating_add(1)
-            };
-
-            let threshold = if is_up { FALL } else { RISE };
-            if contrary_checks >= threshold {
-                is_up = !is_up;
-                contrary_checks = 0;
-                self.is_up.store(is_up, Ordering::Relaxed);
-            }
-
-            let interval = if is_up && contrary_checks == 0 {
-                CHECK_INTERVAL
-            } else {
-                FAST_CHECK_INTERVAL
-            };
+            let interval = self.health.lock().record_check(is_ready);
             sleep(interval).await;
         }
     }
 
     async fn check(&self) -> bool {
-        let is_ready = async { Some(self.running()?.monitor?.health().is_ready()) };
+        let is_ready = async { Some(self.scheduled().await?.monitor?.health().is_ready()) };
         self.connect().await && self.exchange(CHECK_TIMEOUT, is_ready).await.flatten() == Some(true)
     }
 
-    async fn post(&self, request: &SigningRequest) -> Result<u16, &'static str> {
+    /// Times a request as `connect --follow` does.
+    async fn probe(&self) -> (Machine, Option<Duration>) {
+        let began = Instant::now();
+        let request = async {
+            self.round_trip(async { self.running() }).await?;
+            self.round_trip(self.scheduled()).await?;
+            Some(began.elapsed())
+        };
+        let time = timeout(PROBE_INTERVAL, request).await;
+        (self.machine, time.unwrap_or(Some(PROBE_INTERVAL)))
+    }
+
+    async fn forward(&self, request: Option<&SigningRequest>) -> Result<u16, &'static str> {
         if !self.connect().await {
+            self.health.lock().record_failed_connection();
             return Err("unreachable");
         }
+        if let Some(request) = request {
+            return self.post(request).await;
+        }
 
+        let node = self.exchange(SERVER_TIMEOUT, self.scheduled()).await;
+        node.ok_or("timeout")?.map(|_| 200).ok_or("reset")
+    }
+
+    async fn post(&self, request: &SigningRequest) -> Result<u16, &'static str> {
         let world = Arc::clone(&self.world);
         let machine = self.machine;
         let request = request.clone();
@@ -156,15 +223,26 @@ impl Server {
             == Some(true)
     }
 
-    /// Makes a round trip to the node, running `handler` on arrival. Returns `None` after `limit`.
+    /// Makes a round trip, or returns `None` after `limit`. TCP's retransmissions and its own timeout
+    /// aren't modeled, so a lost packet always costs the whole limit.
     async fn exchange<T>(&self, limit: Duration, handler: impl Future<Output = T>) -> Option<T> {
-        let round_trip = async {
-            self.travel(BAKER_HOST, self.machine).await;
-            let response = handler.await;
-            self.travel(self.machine, BAKER_HOST).await;
-            response
-        };
-        timeout(limit, round_trip).await.ok()
+        timeout(limit, self.round_trip(handler)).await.ok()
+    }
+
+    /// Travels to the node and back, running `handler` on arrival.
+    async fn round_trip<T>(&self, handler: impl Future<Output = T>) -> T {
+        self.travel(BAKER_HOST, self.machine).await;
+        let response = handler.await;
+        self.travel(self.machine, BAKER_HOST).await;
+        response
+    }
+
+    /// Returns the node once its process gets to run. The kernel accepts connections without it.
+    async fn scheduled(&self) -> Option<RunningNode> {
+        let node = self.running()?;
+        let task = node.process.tasks().spawn(async {});
+        node.process.unless_ended(task).await.ok()?.ok()?;
+        Some(node)
     }
 
     async fn travel(&self, from: Machine, to: Machine) {

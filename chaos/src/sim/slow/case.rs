@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use super::baker::LEVEL;
-use super::fault::Component::{Disk, Uplink};
+use rules::state::{KeyRole, SignatureMode};
+use tezos::Curve;
+
+use super::fault::Component::{Cpu, Disk, LinkTo, Uplink};
 use super::fault::Role::{Leader, Standby, Third};
 use super::fault::{Component, Effect, Fault};
+use crate::baker::LEVEL_TIME;
 use crate::sim::features::{Features, Keystore};
 use crate::sim::key_plan::KeyPlan;
 use crate::sim::network::LinkConditions;
@@ -16,8 +19,13 @@ use crate::sim::time::ms;
 
 pub(super) const FAULT_DURATION: Duration = Duration::from_secs(60);
 
-/// The seed of the fixed case in which the leader has a slow uplink.
-pub(super) const CONGESTED_LEADER: u64 = 1;
+const CONGESTED_LEADER: u64 = 1;
+const DISTANT_FIRST_NODE: u64 = 16;
+const STARVED_FIRST_NODE: u64 = 17;
+
+/// The fixed cases in which the load balancer starts with the leader.
+pub(super) const LEADER_IS_FIRST: [u64; 3] =
+    [CONGESTED_LEADER, DISTANT_FIRST_NODE, STARVED_FIRST_NODE];
 
 /// In this case, neither delay triggers a timeout, but together they make the leader miss the
 /// deadline.
@@ -26,6 +34,8 @@ const SLOW_DEVICE_AND_LINK: u64 = 13;
 pub(super) enum Script {
     /// One random delay, which is compared with a dead component if it costs levels.
     Drawn(Fault),
+    /// One random intermittent fault. The cluster must recover, but its losses are only counted.
+    Measured(Fault),
     /// Faults that the cluster is known to be able to ride out.
     Fixed(Vec<Fault>),
     /// The standby must take its turn despite the fault.
@@ -50,8 +60,12 @@ impl Case {
 
     /// The first seeds are fixed cases, most of which were observed on real nodes.
     fn fixed(seed: u64) -> Option<Self> {
-        let files = Features::with(Keystore::Files);
-        let devices = Features::with(Keystore::TwoDevices);
+        let with_defaults = |keystore| Features {
+            signatures: SignatureMode::Auto,
+            ..Features::with(keystore)
+        };
+        let files = with_defaults(Keystore::Files);
+        let devices = with_defaults(Keystore::TwoDevices);
         let unplug = |node| Fault::dead(node, Component::Keystore);
         let slow_disk = |node, delay_ms| Fault::slow(node, Disk, delay_ms);
         let slow_device = |node| Fault::slow(node, Component::Keystore, 1_600);
@@ -107,10 +121,7 @@ impl Case {
                 },
                 Script::StandbyRotates(slow_disk(Standby, 60)),
             ),
-            9 => (
-                Features::with(Keystore::DevicePerKey),
-                Script::AlternateKeys,
-            ),
+            9 => (with_defaults(Keystore::DevicePerKey), Script::AlternateKeys),
             10 => (
                 files,
                 Script::KillLeaders {
@@ -122,14 +133,14 @@ impl Case {
                 files,
                 Script::KillLeaders {
                     fsync_ms: 17,
-                    limit: LEVEL,
+                    limit: LEVEL_TIME,
                 },
             ),
             12 => (
                 files,
                 Script::KillLeaders {
                     fsync_ms: 25,
-                    limit: LEVEL,
+                    limit: LEVEL_TIME,
                 },
             ),
             SLOW_DEVICE_AND_LINK => (
@@ -153,6 +164,22 @@ impl Case {
                 },
                 Script::Fixed(vec![slow_disk(Standby, 1_100), kill_leader]),
             ),
+            DISTANT_FIRST_NODE => (files, Script::Fixed(vec![Fault::slow(Leader, Uplink, 350)])),
+            STARVED_FIRST_NODE => (
+                files,
+                Script::Fixed(vec![Fault::intermittent(Leader, Cpu, 800, 2)]),
+            ),
+            18 => {
+                let stalls = |node| Fault::intermittent(node, Disk, 1_400, 4_900).after_seconds(2);
+                (
+                    files,
+                    Script::Fixed([Leader, Standby, Third].map(stalls).into()),
+                )
+            }
+            19 => {
+                let flapping = Fault::intermittent(Leader, LinkTo(Standby), 2_500, 1_000);
+                (devices, Script::Fixed(vec![flapping]))
+            }
             _ => return None,
         };
 
@@ -170,7 +197,7 @@ impl Case {
     }
 
     fn draw(rng: &mut SimRng) -> Self {
-        let features = Features::draw(rng, &[20_000, 45_000]);
+        let mut features = Features::draw(rng, &[20_000, 45_000]);
         let distance_ms = *rng
             .choose_weighted(&[(2, 0), (1, 40), (1, 120)])
             .unwrap_or(&0);
@@ -185,7 +212,7 @@ impl Case {
             .into_iter()
             .filter(|peer| *peer != node)
             .collect();
-        let link = Component::LinkTo(*rng.choose(&peers).unwrap_or(&Leader));
+        let link = LinkTo(*rng.choose(&peers).unwrap_or(&Leader));
         let keystore_weight = match (features.keystore, node) {
             (Keystore::Files | Keystore::Threshold, _) | (Keystore::TwoDevices, Third) => 0,
             _ => 4,
@@ -215,11 +242,29 @@ impl Case {
             component,
             effect,
         };
+
+        if rng.chance(600) {
+            features.signatures = SignatureMode::Auto;
+        }
+        let script = if rng.chance(200) {
+            let component = *rng.choose(&[Uplink, link, Disk, Cpu]).unwrap_or(&Cpu);
+            let effect = Effect::Intermittent {
+                down: log_uniform(rng, 200, 5_000),
+                up: log_uniform(rng, 200, 10_000),
+            };
+            Script::Measured(Fault {
+                component,
+                effect,
+                ..fault
+            })
+        } else {
+            Script::Drawn(fault)
+        };
         Self {
             features,
             distance_ms,
             device_latency,
-            script: Script::Drawn(fault),
+            script,
         }
     }
 }
@@ -233,13 +278,6 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         device_latency,
         script,
     } = Case::of_seed(seed);
-    let mut keys = vec![KeyPlan {
-        redundant_bakers: if features.redundant_bakers { 2 } else { 0 },
-        ..KeyPlan::for_features(features, 0)
-    }];
-    if features.keystore == Keystore::DevicePerKey {
-        keys.push(KeyPlan::for_features(features, 1));
-    }
     let fsync_us = if let Script::KillLeaders { fsync_ms, .. } = script {
         fsync_ms.saturating_mul(1_000)
     } else {
@@ -264,8 +302,31 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         fault_interval_ms: (0, 0),
         snapshot_every: 2_000,
         snapshot_keep: 20_000,
-        block_time: LEVEL,
-        keys,
+        block_time: LEVEL_TIME,
+        keys: keys(features),
+    }
+}
+
+/// Returns the baker's keys: tz4 with a companion, wherever the keystore allows that.
+fn keys(features: Features) -> Vec<KeyPlan> {
+    let key = |set| KeyPlan {
+        is_auto_in_hsm: !matches!(features.keystore, Keystore::Files | Keystore::Threshold),
+        // Even a single baker authenticates its requests.
+        redundant_bakers: if features.redundant_bakers { 2 } else { 1 },
+        ..KeyPlan::for_features(features, set)
+    };
+    let tz4 = |set, role| KeyPlan {
+        curve: Curve::Bls12_381,
+        role,
+        ..key(set)
+    };
+
+    match features.keystore {
+        Keystore::Hsm => vec![key(0)],
+        Keystore::DevicePerKey => vec![key(0), key(1)],
+        Keystore::Files | Keystore::TwoDevices | Keystore::ThreeDevices | Keystore::Threshold => {
+            vec![tz4(0, KeyRole::Baker), tz4(1, KeyRole::Companion)]
+        }
     }
 }
 

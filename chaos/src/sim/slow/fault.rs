@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::balancer::BAKER_HOST;
@@ -37,6 +38,20 @@ pub(super) enum Component {
     Disk,
     /// A device or an HSM. A delay is added to each request, including health checks.
     Keystore,
+    /// The process, which stops running during an outage. It takes only intermittent faults.
+    Cpu,
+}
+
+impl Component {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Uplink => "uplink",
+            Self::LinkTo(_) => "link",
+            Self::Disk => "disk",
+            Self::Keystore => "keystore",
+            Self::Cpu => "CPU",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -46,6 +61,11 @@ pub(super) enum Effect {
     Dead,
     /// A device passes its health checks, but refuses to sign.
     Refuses,
+    /// A link drops everything, a disk stalls or the process is starved, again and again.
+    Intermittent {
+        down: Duration,
+        up: Duration,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +78,7 @@ pub(super) struct Fault {
 }
 
 /// The machine in each role.
+#[derive(Clone)]
 pub(super) struct Roles {
     leader: Arc<Host>,
     standby: Arc<Host>,
@@ -120,6 +141,21 @@ impl Fault {
         }
     }
 
+    pub(super) const fn intermittent(
+        node: Role,
+        component: Component,
+        down_ms: u64,
+        up_ms: u64,
+    ) -> Self {
+        Self {
+            effect: Effect::Intermittent {
+                down: ms(down_ms),
+                up: ms(up_ms),
+            },
+            ..Self::dead(node, component)
+        }
+    }
+
     pub(super) const fn after_seconds(self, seconds: u64) -> Self {
         Self {
             after: Duration::from_secs(seconds),
@@ -127,8 +163,8 @@ impl Fault {
         }
     }
 
-    /// Returns once the fault has reached its full effect.
-    pub(super) async fn start(&self, world: &World, roles: &Roles) {
+    /// Returns once the fault has reached its full effect. An intermittent one continues in `tasks`.
+    pub(super) async fn start(&self, world: &Arc<World>, roles: &Roles, tasks: &mut JoinSet<()>) {
         match self.effect {
             Effect::Sudden(delay) => self.set_delay(world, roles, delay),
             Effect::Ramp(delay) => {
@@ -145,12 +181,39 @@ impl Fault {
                 roles.host(self.node).signers.device.lock().fault = Some(DeviceFault::Refuses)
             }
             Effect::Dead => self.kill(world, roles),
+            Effect::Intermittent { down, up } => {
+                tasks.spawn(self.alternate(Arc::clone(world), roles.clone(), down, up));
+            }
+        }
+    }
+
+    async fn alternate(self, world: Arc<World>, roles: Roles, down: Duration, up: Duration) {
+        loop {
+            self.set_interrupted(&world, &roles, true);
+            sleep(down).await;
+            self.set_interrupted(&world, &roles, false);
+            sleep(up).await;
+        }
+    }
+
+    fn set_interrupted(&self, world: &World, roles: &Roles, is_interrupted: bool) {
+        let host = roles.host(self.node);
+        match self.component {
+            Component::Uplink | Component::LinkTo(_) if is_interrupted => self.kill(world, roles),
+            Component::Uplink | Component::LinkTo(_) => world.network.heal(),
+            Component::Disk => host.sim_disk.set_hanging(is_interrupted),
+            Component::Cpu => match host.process() {
+                Some(process) if is_interrupted => process.tasks().pause(),
+                Some(process) => process.tasks().resume(),
+                None => {}
+            },
+            Component::Keystore => {}
         }
     }
 
     pub(super) fn end(&self, world: &World, roles: &Roles) {
         self.set_delay(world, roles, Duration::ZERO);
-        world.network.heal();
+        self.set_interrupted(world, roles, false);
 
         let host = roles.host(self.node);
         host.signers.device.lock().fault = None;
@@ -165,6 +228,7 @@ impl Fault {
                     world.network.set_congestion(host.machine, peer, delay);
                 }
             }
+            Component::Cpu => {}
             Component::Disk => {
                 let delay_us = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
                 let (min, max) = world.plan.fsync_us;
@@ -189,7 +253,7 @@ impl Fault {
                     world.network.cut(peer, host.machine);
                 }
             }
-            Component::Disk => {
+            Component::Disk | Component::Cpu => {
                 host.crash(Crash::Kill);
             }
             Component::Keystore => {

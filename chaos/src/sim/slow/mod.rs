@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::Event;
-use tezos::Kind;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use self::baker::{Baker, LEVEL};
+use self::baker::Baker;
 use self::balancer::Balancer;
 pub(super) use self::case::plan;
 use self::case::{Case, FAULT_DURATION, Script};
@@ -30,6 +30,7 @@ use super::recorder::key_text;
 use super::rng::{RngStream, SimRng};
 use super::setup::{create_cluster, in_virtual_time};
 use super::world::World;
+use crate::baker::{LEVEL_TIME, Step};
 
 /// The final part of a fault, in which leadership may change only by rotation.
 const SETTLED_PERIOD: Duration = Duration::from_secs(30);
@@ -108,25 +109,27 @@ impl Trial {
                 .await
                 .ok_or("the node replacement failed")?;
         }
-        sleep(LEVEL).await;
+        sleep(LEVEL_TIME).await;
 
         let mut servers = world.machines();
         // A follower that has been receiving all requests would attract leadership and hide the
         // congestion.
-        if world.plan.seed != case::CONGESTED_LEADER {
+        if !case::LEADER_IS_FIRST.contains(&world.plan.seed) {
             servers.sort_by_cached_key(|_| rng.between(0, u64::MAX));
         }
         let mut baker =
             Baker::new(world, Balancer::start(world, &servers)).ok_or("the plan has no key")?;
         if features.redundant_bakers {
-            world.history.write(Event::Bakers {
-                key: key_text(baker.key),
-            });
+            for key in world.plan.keys.iter().filter_map(KeyPlan::hash) {
+                world.history.write(Event::Bakers { key: key_text(key) });
+            }
         }
 
         // A distant leader takes a few levels to move to the node that receives the requests.
         let warm_up_levels = if world.plan.max_rtt_ms > 0 { 4 } else { 1 };
-        baker.bake_for(LEVEL.saturating_mul(warm_up_levels)).await;
+        baker
+            .bake_for(LEVEL_TIME.saturating_mul(warm_up_levels))
+            .await;
 
         let order = join(servers.iter().map(|server| format!("n{}", server.0)));
         let steps = vec![format!("HAProxy order {order}")];
@@ -147,6 +150,7 @@ impl Trial {
         match &script {
             Script::AlternateKeys => return self.alternate_keys().await,
             Script::KillLeaders { limit, .. } => return self.kill_leaders(*limit).await,
+            Script::Measured(fault) => return self.measure(*fault).await,
             Script::Drawn(fault) => {
                 self.sustain(&[*fault]).await?;
             }
@@ -162,8 +166,36 @@ impl Trial {
         self.check_lost_levels(&script)
     }
 
-    /// Bakes while the faults last, checks that leadership has settled, and ends the faults.
+    /// Bakes through the faults, and checks that leadership has settled by their end.
     async fn sustain(&mut self, faults: &[Fault]) -> Result<Roles, &'static str> {
+        let (roles, began) = self.bake_through(faults).await?;
+        self.check_settled(began, SETTLED_PERIOD);
+        Ok(roles)
+    }
+
+    /// Counts what an intermittent fault costs, for `--coverage`.
+    async fn measure(&mut self, fault: Fault) -> Result<(), &'static str> {
+        let (_, began) = self.bake_through(&[fault]).await?;
+        let lost = match self.baker.lost_levels() {
+            0 => "no level",
+            1 => "1 level",
+            2..=3 => "2 or 3 levels",
+            _ => "more levels",
+        };
+
+        let component = fault.component.name();
+        let coverage = &self.world.coverage;
+        coverage.count(&format!("intermittent {component}: lost {lost}"));
+        if terms::unscheduled(&self.world, began) > TERMS_MAX {
+            coverage.count(&format!("intermittent {component}: over {TERMS_MAX} terms"));
+        }
+
+        self.recover().await;
+        Ok(())
+    }
+
+    /// Bakes while the faults last, and ends them. Also returns when they began.
+    async fn bake_through(&mut self, faults: &[Fault]) -> Result<(Roles, Duration), &'static str> {
         let world = &self.world;
         // Requests are in flight only early in a level, so favor that part.
         let latest_ms = if self.rng.chance(300) { 500 } else { 5_999 };
@@ -174,10 +206,11 @@ impl Trial {
             .map(|fault| fault.after)
             .fold(FAULT_DURATION, Duration::saturating_add);
 
+        let mut intermittent = JoinSet::new();
         let inject = async {
             sleep(onset).await;
             // A rotation may be in progress.
-            world.wait_for_leader(LEVEL).await;
+            world.wait_for_leader(LEVEL_TIME).await;
             let roles = Roles::assign(world)?;
             self.steps.push(roles.to_string());
 
@@ -192,36 +225,28 @@ impl Trial {
                     &[roles.host(fault.node).machine],
                     &fault.to_string(),
                 ));
-                fault.start(world, &roles).await;
+                fault.start(world, &roles, &mut intermittent).await;
             }
             Some((roles, numbers))
         };
         let (injected, ()) = tokio::join!(inject, self.baker.bake_for(duration));
         let (roles, numbers) = injected.ok_or("there was no leader before the fault")?;
 
-        // The load balancer may leave a slow node only after it has stepped down. Leadership then
-        // follows the requests in a second move, and each move takes up to 20 s to confirm.
-        if terms::unscheduled(world, began) == 2
-            && !terms::has_settled(world, began, SETTLED_PERIOD)
-        {
-            self.baker.bake_for(SETTLED_PERIOD).await;
-        }
-
+        intermittent.shutdown().await;
         for (fault, number) in faults.iter().zip(numbers) {
             fault.end(world, &roles);
             world.history.record_fault_end(number);
         }
         self.steps
             .push(format!("ended at {:.2?}", world.history.elapsed()));
-        self.check_settled(began, SETTLED_PERIOD);
-        Ok(roles)
+        Ok((roles, began))
     }
 
     /// Bakes until every node reports a fault tolerance of one, without any help from the operator.
     async fn recover(&mut self) {
         let began = Instant::now();
         while began.elapsed() < RECOVERY_LIMIT {
-            self.baker.bake_for(LEVEL).await;
+            self.baker.bake_for(LEVEL_TIME).await;
             if self.world.tolerates_a_failure(&self.world.machines()) {
                 return;
             }
@@ -243,14 +268,14 @@ impl Trial {
                 .get(set)
                 .and_then(KeyPlan::hash)
                 .ok_or("a key is missing")?;
-            self.baker.bake_for(LEVEL.saturating_mul(5)).await;
+            self.baker.bake_for(LEVEL_TIME.saturating_mul(5)).await;
 
             let lost = self.baker.lost_levels().saturating_sub(lost_before);
             if lost > LOST_LEVELS_MAX {
                 self.problems
                     .push(format!("{lost} levels lost with key {set}"));
             }
-            self.check_settled(began, LEVEL.saturating_mul(3));
+            self.check_settled(began, LEVEL_TIME.saturating_mul(3));
         }
         Ok(())
     }
@@ -275,7 +300,7 @@ impl Trial {
                 &[leader.machine],
                 "the process has ended",
             );
-            let signed_in = self.baker.sign_next_level(&[Kind::Attestation]).await;
+            let signed_in = self.baker.sign_next_level(&[Step::Attestation]).await;
             sleep(Duration::from_secs(1)).await;
 
             let terms = terms::unscheduled(&world, began);

@@ -173,3 +173,17 @@ fn a_late_answer_counts_only_for_its_message() {
     assert!(!should_withdraw((2, 2, Failed), (1, 1, Pending)));
     assert!(!should_withdraw((1, 1, Failed), (2, 2, Pending)));
 }
+
+#[test]
+fn fault_tolerance_counts_the_nodes_that_have_all_keys() {
+    let both = can_sign(&[(1, true), (2, true)]);
+    let first = can_sign(&[(1, true), (2, false)]);
+    let second = can_sign(&[(1, false), (2, true)]);
+    let tolerance = |[a, b, c]: [&Capabilities; 3]| {
+        joint_fault_tolerance(&[key(1), key(2)], &peers(&[(1, a), (2, b), (3, c)]))
+    };
+
+    assert_eq!(tolerance([&both, &both, &first]), Some(1));
+    assert_eq!(tolerance([&both, &first, &second]), Some(0));
+    assert_eq!(tolerance([&first, &first, &second]), None);
+}

@@ -13,7 +13,6 @@ mod tests;
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rules::NodeId;

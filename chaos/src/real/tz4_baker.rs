@@ -1,0 +1,179 @@
+//! Sends the requests of the [standard baker](crate::baker) over HTTP, and records them.
+
+use std::sync::Arc;
+
+use checker::history::Event;
+use cli::dev::message::consensus;
+use reqwest::RequestBuilder;
+use serde::Deserialize;
+use test_kit::octez_node::MockOctezNode;
+use tezos::authentication::authentication_message;
+use tezos::{LevelRound, PublicKey, SecretKey, Signature};
+use tokio::time::Instant;
+
+use super::context::ScenarioContext;
+use super::error::ScenarioError;
+use super::journal::Journal;
+use super::test_keys::{BAKER_SECRET, CHAIN};
+use crate::baker::{Request, Response, Signer, Step};
+
+const NODE_HEADER: &str = "x-quorate-node";
+
+pub(super) struct Tz4Baker {
+    http: reqwest::Client,
+    url: String,
+    pub(super) consensus: PublicKey,
+    companion: PublicKey,
+    authorized_key: SecretKey,
+    journal: Arc<Journal>,
+    /// Only HAProxy knows which node receives a request, so the history always names this member.
+    member: u64,
+}
+
+/// One client's requests for one level.
+pub(super) struct LevelRequests<'a> {
+    pub(super) baker: &'a Tz4Baker,
+    pub(super) at: LevelRound,
+    /// Also determines the payload, so that different clients conflict.
+    pub(super) client: u64,
+    /// The machine that HAProxy should prefer.
+    pub(super) node: Option<u64>,
+    /// Where to publish the preattestation.
+    pub(super) chain: Option<&'a MockOctezNode>,
+}
+
+impl Tz4Baker {
+    pub(super) fn new(context: &ScenarioContext, member: u64) -> Result<Self, ScenarioError> {
+        let keys = context.test_keys();
+        let [consensus, companion] = keys.as_slice() else {
+            return Err(ScenarioError::step("the baker needs exactly two keys"));
+        };
+
+        let http = node::http_client::builder()
+            .pool_max_idle_per_host(0)
+            .build();
+        Ok(Self {
+            http: http.map_err(|error| ScenarioError::step(error.to_string()))?,
+            // Every node's signer URL leads to the same load balancer.
+            url: context.process(member)?.signer_url(),
+            consensus: consensus.public_key.clone(),
+            companion: companion.public_key.clone(),
+            authorized_key: SecretKey::parse(BAKER_SECRET)
+                .map_err(|error| ScenarioError::step(error.to_string()))?,
+            journal: Arc::clone(&context.journal),
+            member,
+        })
+    }
+
+    pub(super) const fn requests(&self, at: LevelRound) -> LevelRequests<'_> {
+        LevelRequests {
+            baker: self,
+            at,
+            client: 1,
+            node: None,
+            chain: None,
+        }
+    }
+
+    /// Returns the node to which the load balancer is sending requests, if it is up.
+    pub(super) async fn entry_node(&self) -> Option<u64> {
+        let response = self.get_authorized_keys().send().await.ok()?;
+        let name = response.headers().get(NODE_HEADER)?.to_str().ok()?;
+        name.strip_prefix('n')?.parse().ok()
+    }
+
+    fn get_authorized_keys(&self) -> RequestBuilder {
+        self.http.get(format!("{}/authorized_keys", self.url))
+    }
+}
+
+impl Signer for LevelRequests<'_> {
+    async fn send(&self, request: Request, deadline: Instant) -> Response {
+        match request {
+            Request::AuthorizedKeys => exchange(self.baker.get_authorized_keys(), deadline).await,
+            Request::Sign(step) => self.post(step, deadline).await,
+        }
+    }
+}
+
+impl LevelRequests<'_> {
+    async fn post(&self, step: Step, deadline: Instant) -> Response {
+        let baker = self.baker;
+        let key = if step == Step::Companion {
+            &baker.companion
+        } else {
+            &baker.consensus
+        };
+        let hash = key.hash();
+        let bytes = consensus(key.curve(), step.kind(), CHAIN, self.at, self.client);
+
+        let authentication = baker
+            .authorized_key
+            .sign(&authentication_message(&hash, &bytes));
+        let url = format!(
+            "{}/keys/{hash}?version=3&authentication={authentication}",
+            baker.url
+        );
+        let mut post = baker.http.post(url).json(&hex::encode(&bytes));
+        if let Some(node) = self.node {
+            post = post.header(NODE_HEADER, format!("n{node}"));
+        }
+
+        let number = baker.journal.next_number();
+        baker.journal.record(Event::Asked {
+            request: number,
+            client: self.client,
+            node: baker.member,
+            key: hash.to_string(),
+            bytes: hex::encode(&bytes),
+        });
+        let response = exchange(post, deadline).await;
+        let signature = parse_signature(&response, key);
+        baker.journal.record(Event::Answered {
+            request: number,
+            status: response.status,
+            signature: signature.as_ref().map(Signature::to_string),
+            text: response.text.clone(),
+        });
+
+        // The chain monitor must recognize this signature as the cluster's own.
+        if step == Step::Preattestation
+            && let Some((chain, signature)) = self.chain.zip(signature)
+        {
+            chain.facts().inject(hash, &bytes, &signature);
+        }
+        response
+    }
+}
+
+async fn exchange(request: RequestBuilder, deadline: Instant) -> Response {
+    let limit = deadline.saturating_duration_since(Instant::now());
+    let exchange = async {
+        let response = request.timeout(limit).send().await?;
+        Ok(Response {
+            status: response.status().as_u16(),
+            text: response.text().await?,
+        })
+    };
+    exchange
+        .await
+        .unwrap_or_else(|error: reqwest::Error| Response {
+            status: 0,
+            text: if error.is_timeout() {
+                "no response by the deadline".to_owned()
+            } else {
+                error.to_string()
+            },
+        })
+}
+
+/// Parses the signature, which the checker verifies later.
+fn parse_signature(response: &Response, key: &PublicKey) -> Option<Signature> {
+    #[derive(Deserialize)]
+    struct Body {
+        signature: String,
+    }
+
+    let body: Body = serde_json::from_str(&response.text).ok()?;
+    Signature::parse(key.curve(), &body.signature).ok()
+}
