@@ -224,6 +224,19 @@ pub enum WatermarkState {
 }
 
 impl State {
+    /// Returns a copy without the other keys, which is cheap however many there are.
+    #[must_use]
+    pub fn with_only_key(&self, key: PublicKeyHash) -> Self {
+        let entry = self.keys.get(&key).map(|enrolled| (key, enrolled.clone()));
+        Self {
+            keys: entry.into_iter().collect(),
+            format: self.format,
+            nodes: self.nodes.clone(),
+            backup: self.backup,
+            lost_clusters: self.lost_clusters.clone(),
+        }
+    }
+
     /// Returns whether the rules for redundant bakers apply to `key`, in which case its entries
     /// must identify the requesting baker.
     #[must_use]

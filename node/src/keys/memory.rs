@@ -11,10 +11,10 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, try_join};
+use futures_util::future::{BoxFuture, join};
 use raft_store::replica::{Grant, Permit, Released, Signed};
+use raft_store::runtime;
 use tezos::{Curve, PublicKey, SecretKey};
-use tokio::task::spawn_blocking;
 
 use super::mlock::lock_memory;
 use super::{SignError, Signer};
@@ -79,12 +79,12 @@ impl Signer for MemorySigner {
             compute(public_key.curve(), move || {
                 let signature = secret.sign(&message);
                 drop(grant);
-                Ok(signature)
+                signature
             })
         });
 
         async move {
-            let signatures = try_join(first, second).await?;
+            let signatures = join(first, second).await;
             let grant = Arc::into_inner(grant)
                 .ok_or_else(|| SignError::new("a signing thread is still running"))?;
             grant
@@ -117,16 +117,11 @@ impl Signer for MemorySigner {
     }
 }
 
-/// Runs `sign` on a blocking thread, so that it can't delay heartbeats. Ed25519 is the exception,
+/// Runs `sign` on another thread, so that it can't delay heartbeats. Ed25519 is the exception,
 /// because it takes less time than a thread switch.
-async fn compute<T: Send + 'static>(
-    curve: Curve,
-    sign: impl FnOnce() -> Result<T, SignError> + Send + 'static,
-) -> Result<T, SignError> {
+async fn compute<T: Send + 'static>(curve: Curve, sign: impl FnOnce() -> T + Send + 'static) -> T {
     match curve {
         Curve::Ed25519 => sign(),
-        Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => spawn_blocking(sign)
-            .await
-            .map_err(|_panic| SignError::new("the signing thread exited unexpectedly"))?,
+        Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => runtime::compute(sign).await,
     }
 }

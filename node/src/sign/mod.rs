@@ -40,9 +40,9 @@ use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
 use rules::policy::{self, AllowedConsensus, AllowedNonConsensus, PolicyDecision};
-use rules::state::State;
-use tezos::PublicKeyHash;
+use rules::state::{EnrolledKey, State};
 use tezos::message::SignableMessage;
+use tezos::{Curve, PublicKeyHash};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -316,7 +316,6 @@ impl SignPath {
             return Ok(context.refuse(Refusal::SharedKey));
         }
 
-        let deadline = context.deadline;
         let decision = match context.request {
             SignerRequest::Sign(request) => {
                 let request = match decode(request) {
@@ -324,23 +323,20 @@ impl SignPath {
                     Err(refusal) => return Ok(context.refuse(refusal)),
                 };
                 context.set_message(&request.message);
-                let key = context.request.key();
-                let evaluate = |state: &State| {
-                    self.head
-                        .restrict(policy::allow(state, &request), state.keys.get(&key))
+                let head = self.head.clone();
+                let check = move |state: &State| {
+                    head.restrict(policy::allow(state, &request), state.keys.get(&request.key))
                 };
-                self.check_policy(evaluate, deadline).await?
+                self.check_policy(check, context).await?
             }
             SignerRequest::Prove(request) => {
-                self.check_policy(|state| policy::allow_possession(state, request), deadline)
-                    .await?
+                let request = request.clone();
+                let check = move |state: &State| policy::allow_possession(state, &request);
+                self.check_policy(check, context).await?
             }
-            SignerRequest::Stop(request) => {
-                self.check_policy(
-                    |state| policy::allow_fencing_order(state, request),
-                    deadline,
-                )
-                .await?
+            &SignerRequest::Stop(request) => {
+                let check = move |state: &State| policy::allow_fencing_order(state, &request);
+                self.check_policy(check, context).await?
             }
         };
 
@@ -354,12 +350,14 @@ impl SignPath {
     /// Evaluates a policy check, making sure that a refusal isn't based on stale state.
     async fn check_policy(
         &self,
-        evaluate: impl Fn(&State) -> PolicyDecision + Sync,
-        deadline: Instant,
+        check: impl FnOnce(&State) -> PolicyDecision + Clone + Send + 'static,
+        context: &RequestContext<'_>,
     ) -> Result<PolicyDecision, Failed> {
+        let key = context.request.key();
+
         // Local state is enough to let a request proceed, because the rules check it again when its
         // log entry is applied.
-        let decision = evaluate(&self.replica.state());
+        let decision = self.evaluate(key, check.clone()).await;
         if !matches!(decision, PolicyDecision::Refused(_)) {
             return Ok(decision);
         }
@@ -367,9 +365,26 @@ impl SignPath {
         // A refusal is final, but a deposed or newly elected leader may be behind. Confirm with a
         // quorum that the state is current, and evaluate again (R13, R20, P4).
         self.forwarder
-            .while_leading(self.replica.read_barrier(deadline))
+            .while_leading(self.replica.read_barrier(context.deadline))
             .await?;
-        Ok(evaluate(&self.replica.state()))
+        Ok(self.evaluate(key, check).await)
+    }
+
+    /// Runs a policy check that concerns only `key`. Verifying a request's authentication could
+    /// delay heartbeats, so that happens on another thread, which gets a copy of the state.
+    async fn evaluate(
+        &self,
+        key: PublicKeyHash,
+        check: impl FnOnce(&State) -> PolicyDecision + Send + 'static,
+    ) -> PolicyDecision {
+        let copy = {
+            let state = self.replica.state();
+            if !state.keys.get(&key).is_some_and(has_slow_authentication) {
+                return check(&state);
+            }
+            state.with_only_key(key)
+        };
+        runtime::compute(move || check(&copy)).await
     }
 
     /// Signs a block, preattestation or attestation, after committing its high watermark.
@@ -391,7 +406,7 @@ impl SignPath {
         // Hold back if a competing cluster may be signing with the same key.
         self.cluster.wait_for_rivals(key, message).await?;
 
-        let threshold_request = match self.threshold.prepare(context) {
+        let threshold_request = match self.threshold.prepare(context).await {
             Ok(request) => request,
             Err(reply) => return Ok(reply),
         };
@@ -564,4 +579,10 @@ const fn should_retry(reply: &Reply) -> bool {
                 }
         )
     )
+}
+
+/// Verifying an Ed25519 signature takes no longer than a thread switch.
+fn has_slow_authentication(key: &EnrolledKey) -> bool {
+    let bakers = &key.policy.authorized_keys;
+    bakers.iter().any(|baker| baker.curve() != Curve::Ed25519)
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::replica::{AuthenticatedRequest, Grant, PartialGrant, Replica, Signed};
-use raft_store::runtime::{in_simulated_process, run_blocking};
+use raft_store::runtime::{compute, in_simulated_process};
 use rules::NodeId;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
@@ -94,7 +94,7 @@ impl ThresholdSigner {
 
     /// Loads the shares and authenticates the baker, or returns `None` if the key isn't a threshold
     /// key. Call this before raising the watermark, so that a forged request can't use up a level.
-    pub(super) fn prepare<'request>(
+    pub(super) async fn prepare<'request>(
         &self,
         context: &RequestContext<'request>,
     ) -> Result<Option<ThresholdRequest<'request>>, Reply> {
@@ -111,6 +111,7 @@ impl ThresholdSigner {
             .map_err(|error| self.signers.cannot_sign(request.key, &error))?;
         let authenticated = self
             .authenticate(&shares, request)
+            .await
             .map_err(|refusal| context.refuse(refusal))?;
 
         Ok(Some(ThresholdRequest {
@@ -137,7 +138,10 @@ impl ThresholdSigner {
         // Start the requests first, so that our own computation overlaps with the round trip.
         let mut responses = self.request_partials(&shares, request.original, grant.entry().index);
         let mut partials = PartialSignatures::default();
-        partials.add(own_id, Ok(sign_with_shares(&shares, &own_grant)));
+        partials.add(
+            own_id,
+            Ok(sign_with_shares(shares.clone(), own_grant).await),
+        );
 
         while let Some(joined) = responses.join_next().await {
             // A task that panicked costs one shareholder's response, and the rest may suffice.
@@ -147,7 +151,11 @@ impl ThresholdSigner {
             partials.add(node, response);
 
             for share in &shares {
-                match partials.combine(grant, share.sharing()) {
+                let share = Arc::clone(share);
+                let combined;
+                (combined, partials) =
+                    compute(move || (partials.combine(grant, share.sharing()), partials)).await;
+                match combined {
                     Ok(signed) => return Ok(signed),
                     Err(unused_grant) => grant = *unused_grant,
                 }
@@ -237,6 +245,7 @@ impl ThresholdSigner {
 
         let authenticated = self
             .authenticate(&shares, &request)
+            .await
             .map_err(|refusal| refusal.to_string())?;
 
         self.wait_until_applied(entry, deadline).await?;
@@ -248,7 +257,7 @@ impl ThresholdSigner {
             .replica
             .grant_partial(authenticated, peer)
             .map_err(|refusal| refusal.to_string())?;
-        Ok(sign_with_shares(&shares, &grant))
+        Ok(sign_with_shares(shares, grant).await)
     }
 
     async fn wait_until_applied(&self, entry: u64, deadline: Instant) -> Result<(), String> {
@@ -273,31 +282,37 @@ impl ThresholdSigner {
 
     /// Checks that the request was signed by an authorized key that this node trusts locally. The
     /// replicated policy isn't enough, because a compromised leader could edit it.
-    fn authenticate(
+    async fn authenticate(
         &self,
         shares: &[Arc<Share>],
         request: &SignRequest,
     ) -> Result<AuthenticatedRequest, Refusal> {
         // Any share will do, because every split of a key has the same public key.
-        let share = shares.first().ok_or(Refusal::UnknownKey)?;
+        let share = Arc::clone(shares.first().ok_or(Refusal::UnknownKey)?);
         let trusted_keys = self.keyring.share_authorized_keys(&request.key);
+        let replica = self.replica.clone();
+        let request = request.clone();
 
-        self.replica.authenticate_request(
-            &trusted_keys,
-            share.sharing().public_key(),
-            &request.bytes,
-            request.authentication.as_deref(),
-        )
+        compute(move || {
+            replica.authenticate_request(
+                &trusted_keys,
+                share.sharing().public_key(),
+                &request.bytes,
+                request.authentication.as_deref(),
+            )
+        })
+        .await
     }
 }
 
-fn sign_with_shares(shares: &[Arc<Share>], grant: &PartialGrant) -> PartialsBySplit {
-    run_blocking(|| {
+async fn sign_with_shares(shares: Vec<Arc<Share>>, grant: PartialGrant) -> PartialsBySplit {
+    compute(move || {
         shares
             .iter()
-            .filter_map(|share| Some((share.sharing().id(), share.sign(grant)?)))
+            .filter_map(|share| Some((share.sharing().id(), share.sign(&grant)?)))
             .collect()
     })
+    .await
 }
 
 /// The responses that the leader has collected for one message.
@@ -335,30 +350,28 @@ impl PartialSignatures {
             return Err(Box::new(grant));
         }
 
-        run_blocking(|| {
-            let grant = match grant.combine(sharing, partials) {
-                Ok(signed) => return Ok(signed),
-                Err(grant) => grant,
-            };
+        let grant = match grant.combine(sharing, partials) {
+            Ok(signed) => return Ok(signed),
+            Err(grant) => grant,
+        };
 
-            // Verifying a partial signature takes about a millisecond, so we look for the culprit
-            // only after the combined signature has turned out to be invalid.
-            let invalid = partials.extract_if(.., |node, partial| {
-                sharing
-                    .public_share(node.0)
-                    .is_none_or(|key| key.verify(grant.message(), partial).is_err())
-            });
-            for (node, _) in invalid {
-                tracing::error!(
-                    node = node.0,
-                    key = %grant.key().hash(),
-                    "a node sent an invalid partial signature and may be compromised"
-                );
-                self.errors
-                    .insert(node, "its partial signature is invalid".to_owned());
-            }
-            Err(grant)
-        })
+        // Verifying a partial signature takes about a millisecond, so we look for the culprit
+        // only after the combined signature has turned out to be invalid.
+        let invalid = partials.extract_if(.., |node, partial| {
+            sharing
+                .public_share(node.0)
+                .is_none_or(|key| key.verify(grant.message(), partial).is_err())
+        });
+        for (node, _) in invalid {
+            tracing::error!(
+                node = node.0,
+                key = %grant.key().hash(),
+                "a node sent an invalid partial signature and may be compromised"
+            );
+            self.errors
+                .insert(node, "its partial signature is invalid".to_owned());
+        }
+        Err(grant)
     }
 
     /// Explains why the threshold wasn't reached.

@@ -5,6 +5,7 @@
 //! task belongs to a [`Process`]. Neither has any effect in production.
 
 mod blocking;
+mod compute;
 mod openraft;
 mod process;
 mod random;
@@ -14,6 +15,7 @@ use std::future::Future;
 use tokio::task::JoinHandle;
 
 pub use self::blocking::{lock_blocking, run_blocking};
+pub use self::compute::compute;
 pub use self::openraft::Runtime;
 pub use self::process::{Process, in_simulated_process};
 pub use self::random::{SeedGuard, seed};
