@@ -19,17 +19,15 @@ const IN_USE: Duration = Duration::from_secs(15);
 /// The consensus requests that the current leader has received.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
-    keys: BTreeMap<PublicKeyHash, KeyUse>,
+    consensus_keys: BTreeMap<PublicKeyHash, KeyUse>,
+    companion_keys: BTreeMap<PublicKeyHash, KeyUse>,
     entry_nodes: BTreeMap<NodeId, Instant>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct KeyUse {
     first: Instant,
     last: Instant,
-    /// Octez requests a companion key only when it has DAL content, so the key stays in use with
-    /// its consensus key.
-    companions: BTreeMap<PublicKeyHash, Self>,
 }
 
 impl Demand {
@@ -43,28 +41,37 @@ impl Demand {
         self.entry_nodes
             .retain(|_, last| now.duration_since(*last) < SAME_LEVEL);
         self.entry_nodes.insert(entry_node, now);
-        self.keys
-            .retain(|_, usage| now.duration_since(usage.last) < IN_USE);
 
-        if role == KeyRole::Companion {
-            // A request doesn't name its delegate, so attach the companion to every key that it
-            // could belong to.
-            for consensus in self.keys.values_mut() {
-                record_use(&mut consensus.companions, key, now);
-            }
-            return;
-        }
-
-        record_use(&mut self.keys, key, now);
+        let keys = match role {
+            KeyRole::Baker | KeyRole::Consensus => &mut self.consensus_keys,
+            KeyRole::Companion => &mut self.companion_keys,
+        };
+        let first = keys.get(&key).map_or(now, |usage| usage.first);
+        keys.insert(key, KeyUse { first, last: now });
     }
 
-    pub(super) fn keys(&self) -> BTreeSet<PublicKeyHash> {
-        let companions = self
-            .keys
-            .values()
-            .flat_map(|usage| usage.companions.keys())
-            .copied();
-        self.keys.keys().copied().chain(companions).collect()
+    /// Forgets the keys that are no longer in use, and returns the others.
+    pub(super) fn keys(&mut self) -> BTreeSet<PublicKeyHash> {
+        let Some(latest) = self.last_request() else {
+            return BTreeSet::new();
+        };
+        self.consensus_keys
+            .retain(|_, usage| latest.duration_since(usage.last) < IN_USE);
+        forget_replaced(&mut self.consensus_keys);
+
+        // Octez requests a companion key only when it has DAL content, and a request doesn't name
+        // its delegate. So a companion stays in use while any key that it could belong to does.
+        let oldest = self.consensus_keys.values().map(|usage| usage.first).min();
+        self.companion_keys
+            .retain(|_, usage| oldest.is_some_and(|first| first <= usage.last));
+        forget_replaced(&mut self.companion_keys);
+
+        let companions = self.companion_keys.keys();
+        self.consensus_keys
+            .keys()
+            .chain(companions)
+            .copied()
+            .collect()
     }
 
     pub(super) fn entry_nodes(&self) -> BTreeSet<NodeId> {
@@ -76,16 +83,13 @@ impl Demand {
     }
 }
 
-fn record_use(keys: &mut BTreeMap<PublicKeyHash, KeyUse>, key: PublicKeyHash, now: Instant) {
-    let usage = keys.entry(key).or_insert(KeyUse {
-        first: now,
-        last: now,
-        companions: BTreeMap::new(),
+/// At a key rotation, requests for the old key stop when those for the new key begin. Waiting for
+/// the old key to expire would cost several levels.
+fn forget_replaced(keys: &mut BTreeMap<PublicKeyHash, KeyUse>) {
+    let Some(newest) = keys.values().copied().max_by_key(|usage| usage.first) else {
+        return;
+    };
+    keys.retain(|_, other| {
+        other.last >= newest.first || newest.last.duration_since(other.last) < SAME_LEVEL
     });
-    usage.last = now;
-
-    // At a key rotation, requests for the old key stop when those for the new key begin. Waiting
-    // for the old key to expire would cost several levels.
-    let first = usage.first;
-    keys.retain(|_, other| other.last >= first || now.duration_since(other.last) < SAME_LEVEL);
 }

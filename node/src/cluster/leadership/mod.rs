@@ -160,7 +160,7 @@ impl Leadership {
         let leader = view.own_id.unwrap_or_default();
         let own = self.context.own_capabilities();
         let keystore = *self.context.keystore_timing.lock();
-        let state = self.state.lock();
+        let mut state = self.state.lock();
 
         let mut latencies = view.latencies(times);
         // A measurement from an earlier tenure would end a trial before the keystore was tried.
