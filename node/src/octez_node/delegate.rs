@@ -97,16 +97,20 @@ impl OctezNode {
         Ok(self.get::<Metadata>(&path).await?.baker_consensus_key)
     }
 
-    /// Returns the delegate of a consensus key, if this block contains one of its attestations.
-    pub(crate) async fn delegate_of(
-        &self,
-        key: PublicKeyHash,
-        block: Level,
-    ) -> Result<Option<PublicKeyHash>, OctezError> {
+    pub(crate) async fn attesters(&self, block: Level) -> Result<Attesters, OctezError> {
         // Validation pass 0 contains a block's consensus operations.
         let path = format!("/chains/main/blocks/{block}/operations/0");
-        let operations: Value = self.get(&path).await?;
-        let signer = signed_by(&operations, &[key.to_string().into()]);
-        Ok(signer.and_then(|signer| signer.get("delegate")?.as_str()?.parse().ok()))
+        self.get(&path).await.map(Attesters)
+    }
+}
+
+/// The consensus operations of one block.
+pub(crate) struct Attesters(Value);
+
+impl Attesters {
+    /// Returns the delegate of a consensus key, if the block contains one of its attestations.
+    pub(crate) fn delegate_of(&self, key: PublicKeyHash) -> Option<PublicKeyHash> {
+        let signer = signed_by(&self.0, &[key.to_string().into()])?;
+        signer.get("delegate")?.as_str()?.parse().ok()
     }
 }

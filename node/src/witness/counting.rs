@@ -19,7 +19,8 @@ use tokio::time::Instant;
 
 use super::Witness;
 use super::misses::MissTracker;
-use super::poll::{CycleCache, KeyActivity, Poll};
+use super::poll::{CycleCache, KeyActivity, Poll, SharedResponses};
+use super::stall::StallDetector;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::hello::tally::{Tally, TallyPeriod};
@@ -40,6 +41,7 @@ impl Witness {
             polled_at: None,
             caches: BTreeMap::new(),
             trackers: BTreeMap::new(),
+            stall: StallDetector::new(config.times.witness_interval),
         };
 
         let mut ticks = cluster
@@ -55,6 +57,7 @@ impl Witness {
                 // in which another leader has updated the tally. The caches can stay, because their
                 // responses hold for a whole cycle, and a poll resets them in the next one.
                 counter.trackers.clear();
+                counter.stall = StallDetector::new(config.times.witness_interval);
             }
         }
     }
@@ -70,8 +73,9 @@ struct Counter<'a> {
     polled_at: Option<Instant>,
     /// Each key's baking rights for the cycle, and the timers that space out expensive RPCs.
     caches: BTreeMap<PublicKeyHash, CycleCache>,
-    /// What this node has observed of each key and of the head since it became the leader.
+    /// What this node has observed of each key since it became the leader.
     trackers: BTreeMap<PublicKeyHash, MissTracker>,
+    stall: StallDetector,
 }
 
 impl<'a> Counter<'a> {
@@ -102,11 +106,13 @@ impl<'a> Counter<'a> {
         // Set this first, so that a failed RPC also waits a minute for its retry.
         self.polled_at = Some(Instant::now());
         let position = node.cycle_position().await.ok()?;
+        self.stall.record(position.level);
         Some(Poll {
             node,
             configured_delegate: self.config.baker,
             position,
             now_s: self.cluster.now().as_secs(),
+            shared: SharedResponses::default(),
         })
     }
 
@@ -152,7 +158,7 @@ impl<'a> Counter<'a> {
     ///    predate its first level and so be intended. It needs the tally's previous head.
     /// 2. `update`, during a poll, advances the tally's head and cycle, and refreshes its delegate
     ///    and block counts. Between polls, we go on only if a quiet key is due for a check.
-    /// 3. `detect_stall` marks the tally if octez-node has *stalled*: it claims to be synced, but
+    /// 3. `mark` flags the tally if octez-node has *stalled*: it claims to be synced, but
     ///    its head has stopped advancing. An unchanged count of misses then proves nothing.
     /// 4. `check` reads that count into the tally, for the delegate that step 2 found, and returns
     ///    the new misses for the metrics.
@@ -190,10 +196,7 @@ impl<'a> Counter<'a> {
             return;
         }
 
-        let polled_head = poll.map(|poll| poll.position.level);
-        tracker
-            .detect_stall(node, tally, polled_head, self.config.times.witness_interval)
-            .await;
+        self.stall.mark(node, tally).await;
 
         let period = tally.period;
         let now_s = self.cluster.now().as_secs();

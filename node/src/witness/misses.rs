@@ -24,9 +24,8 @@
 //! 1. `observe`, while the tally still has its previous head.
 //! 2. The poll, if there is one, and otherwise `is_due`. The tick ends here if the poll finds that
 //!    octez-node lags, or if no check is due.
-//! 3. `detect_stall`, because an unchanged count proves nothing if octez-node has stalled.
-//! 4. `check`, which needs more than one RPC only if the count has changed.
-//! 5. `finish_minute`, only after a poll. It comes last so that the minute includes this check.
+//! 3. `check`, which needs more than one RPC only if the count has changed.
+//! 4. `finish_minute`, only after a poll. It comes last so that the minute includes this check.
 
 use std::time::Duration;
 
@@ -45,10 +44,6 @@ const SEARCH_DEPTH: usize = 12;
 /// that timer jitter can't postpone the check by a whole tick.
 const QUIET_INTERVALS: f64 = 1.9;
 
-/// A head that is unchanged for this many witness intervals has stalled. By default, that is
-/// 17.5 s, or about three levels.
-const STALL_INTERVALS: f64 = 3.5;
-
 /// The leader's polling state for one key.
 pub(super) struct MissTracker {
     highest_level: Option<Level>,
@@ -59,14 +54,6 @@ pub(super) struct MissTracker {
     /// Whether new misses could belong to the key's observation period.
     may_be_observation_period: bool,
     missed_this_minute: u32,
-    last_head: Option<SeenHead>,
-    head_read_at: Instant,
-}
-
-#[derive(Clone, Copy)]
-struct SeenHead {
-    level: Level,
-    first_seen_at: Instant,
 }
 
 impl MissTracker {
@@ -77,8 +64,6 @@ impl MissTracker {
             has_failed: false,
             may_be_observation_period: false,
             missed_this_minute: 0,
-            last_head: None,
-            head_read_at: Instant::now(),
         }
     }
 
@@ -100,47 +85,6 @@ impl MissTracker {
     /// Returns whether the key has been quiet long enough for a check between the regular polls.
     pub(super) fn is_due(&self, witness_interval: Duration) -> bool {
         !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(QUIET_INTERVALS)
-    }
-
-    /// Records whether the head has stopped advancing. A stalled octez-node still claims to be
-    /// synced for up to 90 seconds.
-    pub(super) async fn detect_stall(
-        &mut self,
-        node: &OctezNode,
-        tally: &mut Tally,
-        polled_head: Option<Level>,
-        witness_interval: Duration,
-    ) {
-        let stall_timeout = witness_interval.mul_f64(STALL_INTERVALS);
-
-        // The timeout also spaces out our requests, so that only alternate checks of a quiet key
-        // read the head. Doing so in all of them would cost over 2 MB a day.
-        let should_read = tally.missed.is_some() && self.head_read_at.elapsed() >= stall_timeout;
-        let head = if polled_head.is_none() && should_read {
-            node.cycle_position()
-                .await
-                .ok()
-                .map(|position| position.level)
-        } else {
-            polled_head
-        };
-        let Some(head) = head else {
-            return;
-        };
-
-        self.head_read_at = Instant::now();
-        // A new leader keeps its predecessor's verdict until it has two heads to compare.
-        if let Some(previous) = self.last_head {
-            if previous.level == head {
-                tally.is_stalled |= previous.first_seen_at.elapsed() >= stall_timeout;
-                return;
-            }
-            tally.is_stalled = false;
-        }
-        self.last_head = Some(SeenHead {
-            level: head,
-            first_seen_at: self.head_read_at,
-        });
     }
 
     /// Updates the tally's misses, and returns the number of new ones that weren't intended.
@@ -278,29 +222,6 @@ mod tests {
     use tezos::ChainId;
 
     use super::*;
-
-    #[tokio::test]
-    async fn a_stall_lasts_until_the_head_advances() {
-        let chain = MockOctezNode::start(ChainId::MAINNET, 100);
-        let node: OctezNode = chain.head().parse().unwrap();
-        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        tally.set_missed(0, 0);
-        let mut tracker = MissTracker::new();
-
-        for (level, is_stalled) in [(100, false), (100, true), (101, false)] {
-            chain.facts().level = level;
-            tracker
-                .detect_stall(&node, &mut tally, None, Duration::ZERO)
-                .await;
-            assert_eq!(tally.is_stalled, is_stalled, "at level {level}");
-        }
-
-        // A regular poll can follow a check before the next block is due.
-        tracker
-            .detect_stall(&node, &mut tally, Level::new(101), Duration::from_secs(5))
-            .await;
-        assert!(!tally.is_stalled);
-    }
 
     #[tokio::test]
     async fn tracking_restarts_when_a_miss_is_too_old_to_locate() {

@@ -16,6 +16,7 @@ mod metrics;
 mod misses;
 mod poll;
 mod rule;
+mod stall;
 mod watching;
 
 use std::sync::Arc;

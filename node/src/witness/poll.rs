@@ -4,15 +4,17 @@
 //!
 //! A *tally* holds a key's counts of signed and missed levels in this cycle.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
-use status::Delegate;
+use status::{Delegate, DelegateKey};
 use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::hello::tally::{LevelCounter, Tally};
 use crate::octez_node::OctezNode;
-use crate::octez_node::delegate::CyclePosition;
+use crate::octez_node::delegate::{Attesters, CyclePosition};
 
 /// A block is final once this many blocks follow it.
 pub(super) const FINALITY_DEPTH: u32 = 2;
@@ -74,6 +76,22 @@ pub(super) struct Poll<'a> {
     pub(super) configured_delegate: Option<PublicKeyHash>,
     pub(super) position: CyclePosition,
     pub(super) now_s: u64,
+    pub(super) shared: SharedResponses,
+}
+
+/// The responses that don't depend on a key. Each is fetched once per poll, when a key first needs
+/// it, and is `None` if that failed.
+#[derive(Default)]
+pub(super) struct SharedResponses {
+    protocols: OnceCell<ScheduledProtocols>,
+    configured_keys: OnceCell<Option<Vec<DelegateKey>>>,
+    attesters: Mutex<BTreeMap<Level, Option<Attesters>>>,
+}
+
+struct ScheduledProtocols {
+    /// Each protocol's hash and first level.
+    protocols: Vec<(String, Level)>,
+    is_complete: bool,
 }
 
 impl Poll<'_> {
@@ -121,26 +139,36 @@ impl Poll<'_> {
         true
     }
 
-    async fn refresh_protocol(&self, tally: &mut Tally) {
-        let head = self.position.level;
-        let voted = self.node.upcoming_protocol(head).await;
+    async fn scheduled_protocols(&self) -> ScheduledProtocols {
+        let voted = self.node.upcoming_protocol(self.position.level).await;
         let user_activated = self.node.user_activated_upgrades().await;
         let overrides = self.node.protocol_overrides().await;
+        let is_complete = voted.is_ok() && user_activated.is_ok() && overrides.is_ok();
+
+        let overrides = overrides.unwrap_or_default();
+        let protocols = voted
+            .unwrap_or_default()
+            .into_iter()
+            .chain(user_activated.unwrap_or_default())
+            .map(|(hash, first_level)| (overrides.get(&hash).cloned().unwrap_or(hash), first_level))
+            .collect();
+        ScheduledProtocols {
+            protocols,
+            is_complete,
+        }
+    }
+
+    async fn refresh_protocol(&self, tally: &mut Tally) {
+        let head = self.position.level;
+        let fetch = || self.scheduled_protocols();
+        let scheduled = self.shared.protocols.get_or_init(fetch).await;
 
         // A failed RPC must not clear a warning that it raised earlier.
         let mut protocols = Vec::new();
-        if voted.is_err() || user_activated.is_err() || overrides.is_err() {
+        if !scheduled.is_complete {
             protocols.extend(tally.upcoming_protocol.take());
         }
-
-        let overrides = overrides.unwrap_or_default();
-        let scheduled = voted
-            .unwrap_or_default()
-            .into_iter()
-            .chain(user_activated.unwrap_or_default());
-        for (hash, first_level) in scheduled {
-            protocols.push((overrides.get(&hash).cloned().unwrap_or(hash), first_level));
-        }
+        protocols.extend_from_slice(&scheduled.protocols);
 
         // The tally has room for one protocol, so a known one must not hide an unknown one.
         tally.upcoming_protocol = protocols
@@ -181,8 +209,14 @@ impl Poll<'_> {
         key: &KeyActivity,
         cache: &mut CycleCache,
     ) -> Option<PublicKeyHash> {
+        let fetch_keys = || async {
+            self.node
+                .delegate_keys(self.configured_delegate?)
+                .await
+                .ok()
+        };
         if let Some(baker) = self.configured_delegate
-            && let Ok(keys) = self.node.delegate_keys(baker).await
+            && let Some(keys) = self.shared.configured_keys.get_or_init(fetch_keys).await
         {
             let is_listed = keys.iter().any(|registered| registered.hash == key.hash);
             tally.unlisted_by = (!is_listed).then_some(baker);
@@ -207,7 +241,12 @@ impl Poll<'_> {
             .filter(|block| *block <= self.position.level)
             .max()?;
         cache.minutes_to_delegate_search = RETRY_MINUTES;
-        self.node.delegate_of(key.hash, block).await.ok()?
+
+        let mut blocks = self.shared.attesters.lock().await;
+        if let Entry::Vacant(entry) = blocks.entry(block) {
+            entry.insert(self.node.attesters(block).await.ok());
+        }
+        blocks.get(&block)?.as_ref()?.delegate_of(key.hash)
     }
 
     /// Checks who baked each newly final block that this key signed or had the right to bake.
@@ -295,6 +334,7 @@ mod tests {
             configured_delegate: None,
             position: serde_json::from_value(position).unwrap(),
             now_s: 0,
+            shared: SharedResponses::default(),
         };
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
         tally.delegate_address = Some(address);

@@ -179,10 +179,7 @@ impl Cluster<'_> {
         });
         problems.extend(needed);
 
-        check_attestations(report, &self.keys.enabled(), async |hash| {
-            self.last_attestation(octez_node, chain, hash).await
-        })
-        .await
+        self.check_attestations(report, octez_node, chain).await
     }
 
     fn unregistered_companions(&self, registered: &[DelegateKey], chain: ChainId) -> Vec<Problem> {
@@ -202,36 +199,30 @@ impl Cluster<'_> {
             .collect()
     }
 
-    async fn last_attestation(
+    /// Looks for an attestation above the watermarks, which only another signer can make (R24).
+    async fn check_attestations(
         &self,
+        report: &mut Report,
         octez_node: &OctezNode,
         chain: ChainId,
-        hash: PublicKeyHash,
-    ) -> Result<Attestation> {
-        let (view, result) = octez_node.view(&[hash]).await;
-        result?;
-        let Some(level) = view.attested.get(&hash).map(|position| position.level) else {
-            return Ok(Attestation::Absent);
-        };
+    ) -> Result<()> {
+        let (view, search) = octez_node.view(&self.keys.enabled()).await;
 
         // Fetch the watermarks after reading the chain, so that they cover all that we had signed.
         let export = self.node.watermarks().await?;
         // Unconfirmed watermarks may lag, which would make our own attestation look foreign.
         if !export.confirmed {
-            return Ok(Attestation::Unknown);
+            return Ok(search?);
         }
 
-        let is_ours = export
-            .keys
-            .iter()
-            .filter(|key| key.public_key_hash == hash)
-            .flat_map(|key| &key.enrolled.watermarks)
-            .any(|watermark| watermark.chain == chain && watermark.level >= level);
-        Ok(if is_ours {
-            Attestation::Ours
-        } else {
-            Attestation::Foreign(level)
-        })
+        let foreign = export.keys.iter().filter_map(|key| {
+            let level = view.attested.get(&key.public_key_hash)?.level;
+            let mut watermarks = key.enrolled.watermarks.iter();
+            let is_ours =
+                watermarks.any(|watermark| watermark.chain == chain && watermark.level >= level);
+            (!is_ours).then(|| foreign_attestation(key.public_key_hash, level))
+        });
+        report_attestations(report, foreign.collect(), search.map_err(Into::into))
     }
 
     async fn check_local_signers(&self, report: &mut Report) {
@@ -312,37 +303,21 @@ impl Cluster<'_> {
     }
 }
 
-/// Who made a key's most recent attestation on the chain.
-enum Attestation {
-    Absent,
-    Ours,
-    Foreign(Level),
-    Unknown,
-}
-
-/// Looks for an attestation above the high watermarks, which only another signer can make (R24).
-async fn check_attestations(
+/// A search that failed halfway is no pass, but what it found still counts.
+fn report_attestations(
     report: &mut Report,
-    keys: &[PublicKeyHash],
-    last_attestation: impl AsyncFn(PublicKeyHash) -> Result<Attestation>,
+    foreign: Vec<Finding>,
+    search: Result<()>,
 ) -> Result<()> {
-    let mut has_passed = true;
-    for &hash in keys {
-        match last_attestation(hash).await? {
-            Attestation::Absent | Attestation::Ours => {}
-            Attestation::Foreign(level) => {
-                // Report it at once, because the next lookup can end the check.
-                report.add(foreign_attestation(hash, level));
-                has_passed = false;
-            }
-            Attestation::Unknown => return Ok(()),
-        }
+    if search.is_ok() {
+        report.record(
+            "the last minute of the chain shows no other signer",
+            foreign,
+        );
+    } else {
+        report.extend(foreign);
     }
-
-    if has_passed {
-        report.record("the last minute of the chain shows no other signer", None);
-    }
-    Ok(())
+    search
 }
 
 fn foreign_attestation(key: PublicKeyHash, level: Level) -> Finding {
@@ -390,29 +365,17 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_foreign_attestation_is_reported_even_if_a_later_key_cannot_be_checked() {
-        let keys: [PublicKeyHash; 2] = [
-            "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
-            "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN",
-        ]
-        .map(|key| key.parse().unwrap());
+    #[test]
+    fn a_failed_search_never_passes_but_reports_what_it_found() {
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
+        let finding = foreign_attestation(key, Level::new(7).unwrap());
 
-        for lookup_fails in [false, true] {
+        for (foreign, has_finding) in [(vec![finding], true), (Vec::new(), false)] {
             let mut report = Report::default();
-            let result = check_attestations(&mut report, &keys, async |hash| {
-                if hash == keys[0] {
-                    Ok(Attestation::Foreign(Level::new(7).unwrap()))
-                } else if lookup_fails {
-                    Err(ExitError::failed("timed out"))
-                } else {
-                    Ok(Attestation::Unknown)
-                }
-            })
-            .await;
+            let search = Err(ExitError::failed("timed out"));
+            report_attestations(&mut report, foreign, search).unwrap_err();
 
-            assert_eq!(result.is_err(), lookup_fails);
-            assert!(report.outcome().is_err());
+            assert_eq!(report.outcome().is_err(), has_finding);
             assert_eq!(report.to_json()["passed"], serde_json::json!([]));
         }
     }
