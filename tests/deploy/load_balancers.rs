@@ -1,5 +1,6 @@
 //! The load balancer configurations in `deploy/`, with real load balancers and nodes.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -11,6 +12,7 @@ use cli::dev::deadline::Deadline;
 use cli::dev::ports::Ports;
 use client::{Client, Options};
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use reqwest::StatusCode;
 use rustix::process::Signal;
 use test_kit::{command, wait_for};
@@ -22,7 +24,8 @@ use tokio::time::timeout;
 
 use crate::support::raw;
 use crate::support::world::{
-    Outcome, PATIENCE, World, attestation, level_round, post, rounds, try_sign, wait_for_signatures,
+    Outcome, PATIENCE, World, attestation, level_round, post, quoted, rounds, try_sign,
+    wait_for_signatures,
 };
 
 /// How many times the leader is killed.
@@ -254,6 +257,49 @@ async fn haproxy_loses_no_request() {
 #[ignore = "needs nginx"]
 async fn nginx_loses_no_request() {
     no_request_is_lost("nginx").await;
+}
+
+/// A node accepts fewer connections than this burst has requests, so HAProxy must queue the rest.
+#[tokio::test]
+#[ignore = "needs HAProxy"]
+async fn haproxy_queues_a_burst_and_fails_over_in_the_middle_of_it() {
+    const BURST: usize = 600;
+
+    let curves = [
+        Curve::Ed25519,
+        Curve::Secp256k1,
+        Curve::P256,
+        Curve::Bls12_381,
+    ];
+    // Four keys stand in for hundreds.
+    let mut world = World::with(&curves, "signer.limits.in_flight_per_key_max = 256").await;
+    let balancer = LoadBalancer::ready(&world, "haproxy").await;
+    let leader = world.leader().await;
+
+    let http = node::http_client::builder()
+        .timeout(PATIENCE)
+        .build()
+        .unwrap();
+    let mut burst = FuturesUnordered::new();
+    for curve in curves.into_iter().cycle().take(BURST) {
+        let key = world.key(curve);
+        let body = quoted(&attestation(&key, level_round(5, 0), 1));
+        let url = format!("{}/keys/{}", balancer.url, key.hash());
+        burst.push(http.post(url).body(body).send());
+    }
+
+    let mut signatures = BTreeSet::new();
+    while let Some(response) = burst.next().await {
+        let response = response.unwrap();
+        let (status, text) = (response.status(), response.text().await.unwrap());
+        assert_eq!(status, StatusCode::OK, "{text}");
+        signatures.insert(text);
+
+        if burst.len() == BURST * 2 / 3 {
+            world.kill(leader);
+        }
+    }
+    assert_eq!(signatures.len(), curves.len());
 }
 
 /// Starts a TCP proxy to `node` that drops connections while `is_cut` is set. Returns its address.
