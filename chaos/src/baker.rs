@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// The time between levels, which is also the deadline for all of a level's signatures.
 pub(crate) const LEVEL_TIME: Duration = Duration::from_secs(6);
 /// The time between a level's preattestation and its attestations.
-const QUORUM_TIME: Duration = Duration::from_secs(1);
+pub(crate) const QUORUM_TIME: Duration = Duration::from_secs(1);
 
 /// Octez retries only after this status, and waits one step longer each time.
 pub(crate) const BAD_GATEWAY: u16 = 502;

@@ -138,6 +138,24 @@ impl Build {
     }
 }
 
+/// Starts a cluster with the default settings.
+pub(super) async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Error> {
+    let plan = Plan {
+        dir: disks.path().to_owned(),
+        program: program
+            .canonicalize()
+            .map_err(|error| format!("{}: {error}", program.display()))?,
+        signer_port: 0,
+        curves: Vec::new(),
+        signatures: None,
+        tokens: Vec::new(),
+        settings: "",
+    };
+    let mut cluster = Cluster::create(&plan).await?;
+    cluster.start().await?;
+    Ok(cluster)
+}
+
 /// Reads the build's help, because an unreleased build has the previous release's version number.
 fn supports_auto_mode(program: &Path) -> Result<bool, Error> {
     let output = Command::new(program.canonicalize()?)

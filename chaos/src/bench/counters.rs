@@ -58,6 +58,12 @@ pub(super) fn loopback_bytes() -> Result<f64, Error> {
     Ok(number_after(&interfaces, "lo:").ok_or("there is no loopback interface")?)
 }
 
+/// Reads a figure such as `Threads:` from a process's status.
+pub(super) fn process_status(pid: u32, label: &str) -> Result<f64, Error> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    Ok(number_after(&status, label).ok_or("the process status is incomplete")?)
+}
+
 fn number_after(text: &str, label: &str) -> Option<f64> {
     let rest = text
         .lines()

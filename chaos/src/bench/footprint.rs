@@ -7,24 +7,21 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cli::dev::cluster::Cluster;
-use cli::dev::config::Plan;
 use rules::state::SignatureMode;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::Serialize;
 use tezos::{Curve, PublicKeyHash};
 use tokio::time::{interval, sleep};
 
-use super::cluster::add_key;
+use super::cluster::{add_key, start_without_keys};
 use super::counters::{self, WakeUps};
 use super::disks::Disks;
 use super::{Args, Error, Signer, run_tool};
-use crate::baker::LEVEL_TIME;
+use crate::baker::{LEVEL_TIME, QUORUM_TIME};
 use crate::real::network;
 use crate::real::test_keys::TestKey;
 use crate::screen;
 
-/// The time between a level's preattestation and its attestations.
-const QUORUM_TIME: Duration = Duration::from_secs(1);
 /// How long the writes caused by setting up the cluster take to finish.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 const SECONDS_PER_DAY: f64 = 86_400.0;
@@ -140,23 +137,6 @@ async fn measure_build(
         });
     }
     Ok(footprints)
-}
-
-async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Error> {
-    let plan = Plan {
-        dir: disks.path().to_owned(),
-        program: program
-            .canonicalize()
-            .map_err(|error| format!("{}: {error}", program.display()))?,
-        signer_port: 0,
-        curves: Vec::new(),
-        signatures: None,
-        tokens: Vec::new(),
-        settings: "",
-    };
-    let mut cluster = Cluster::create(&plan).await?;
-    cluster.start().await?;
-    Ok(cluster)
 }
 
 /// Enrolls a new key. It gets the build's default signature mode, not the test key's.

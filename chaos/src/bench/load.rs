@@ -94,14 +94,7 @@ async fn send(mut connection: Connection<'_>, start: Instant) -> Result<Vec<f64>
 fn read_cpu_time(processes: &[u32]) -> Result<CpuTime, Error> {
     let mut time = CpuTime::default();
     for (index, pid) in processes.iter().enumerate() {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        // The name of the program, in parentheses, may contain spaces.
-        let (_, fields) = stat.rsplit_once(')').ok_or("no process name")?;
-        // These are `utime` and `stime`.
-        let ticks = fields.split_whitespace().skip(11).take(2);
-        let ticks: u32 = ticks.map(str::parse::<u32>).sum::<Result<_, _>>()?;
-
-        let used_ms = f64::from(ticks) * TICK_MS;
+        let used_ms = cpu_time_ms(*pid)?;
         if index == 0 {
             time.leader_ms += used_ms;
         } else {
@@ -109,4 +102,15 @@ fn read_cpu_time(processes: &[u32]) -> Result<CpuTime, Error> {
         }
     }
     Ok(time)
+}
+
+pub(super) fn cpu_time_ms(pid: u32) -> Result<f64, Error> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    // The name of the program, in parentheses, may contain spaces.
+    let (_, fields) = stat.rsplit_once(')').ok_or("no process name")?;
+    // These are `utime` and `stime`.
+    let ticks = fields.split_whitespace().skip(11).take(2);
+    let ticks: u32 = ticks.map(str::parse::<u32>).sum::<Result<_, _>>()?;
+
+    Ok(f64::from(ticks) * TICK_MS)
 }

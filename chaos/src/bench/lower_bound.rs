@@ -47,6 +47,13 @@ impl LowerBound {
         percentile(&self.round_trip, 50) + self.fdatasync() + percentile(&self.sign, 50)
     }
 
+    /// Returns the time for signatures that share one commit and all cores.
+    pub(super) fn burst(&self, signatures: u16) -> Result<f64, Error> {
+        let cores = u16::try_from(thread::available_parallelism()?.get())?;
+        let further_turns = signatures.div_ceil(cores).saturating_sub(1);
+        Ok(percentile(&self.sign, 50).mul_add(further_turns.into(), self.total()))
+    }
+
     /// Measures all steps once more.
     pub(super) fn measure(&mut self, dir: &Path) -> Result<(), Error> {
         self.fdatasync.extend(fdatasync(dir)?);

@@ -1,6 +1,7 @@
 //! The command `quorate-chaos bench`: measures how fast three real nodes sign, compared with this
 //! machine's lower bound, and what they cost per day.
 
+mod burst;
 mod cluster;
 mod connection;
 mod counters;
@@ -12,7 +13,7 @@ mod lower_bound;
 mod signing;
 mod table;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs};
 
@@ -53,6 +54,10 @@ pub struct Args {
     /// [default: 5; 0 with --quick]
     #[arg(long, value_name = "N")]
     pub trials: Option<usize>,
+    /// Measure a burst of votes with each of these numbers of tz4 keys. Needs HAProxy [default:
+    /// 200,1000; none with --quick]
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(2..=1024))]
+    pub burst: Vec<u16>,
     /// Measure the daily footprint over this many 6-second levels, idle and baking [default: 10; 0
     /// with --quick]
     #[arg(long, value_name = "N")]
@@ -68,7 +73,7 @@ pub struct Args {
     pub entries: u64,
     /// Measure the effect of network latency instead, at round-trip times such as `0,40,120`. Needs
     /// root and HAProxy
-    #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "footprint_levels", "ext4", "keys", "entries"])]
+    #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "burst", "quick", "failovers", "footprint_levels", "ext4", "keys", "entries"])]
     pub round_trip: Vec<u64>,
     /// Packet loss in each direction, for round-trip times above 0
     #[arg(
@@ -120,6 +125,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
         signer.check().await?;
     }
 
+    measure_bursts(args).await?;
     let rows = signing::measure(args).await?;
 
     let mut failovers = Vec::new();
@@ -201,6 +207,28 @@ async fn measure_levels(args: &Args) -> Result<(), Error> {
                 &Box::pin(benchmark.run()).await?,
                 &name,
             ));
+        }
+    }
+    screen::line("");
+    Ok(())
+}
+
+async fn measure_bursts(args: &Args) -> Result<(), Error> {
+    let sizes = match args.burst.as_slice() {
+        [] if args.quick => return Ok(()),
+        [] => &[200, 1_000],
+        sizes => sizes,
+    };
+    if !Path::new(burst::HAPROXY).exists() {
+        screen::note("not measuring bursts: HAProxy is not installed");
+        return Ok(());
+    }
+
+    screen::line(table::BURST_HEADER);
+    for &keys in sizes {
+        for (program, name) in args.programs()? {
+            let burst = burst::measure(&program, keys, args.ext4).await?;
+            screen::line(&table::burst(&burst, &name));
         }
     }
     screen::line("");

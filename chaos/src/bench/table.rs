@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::burst::Burst;
 use super::failover::Failover;
 use super::footprint::Footprint;
 use super::percentile;
@@ -55,6 +56,27 @@ pub(super) fn levels(round_trip: u64, waits: &LevelWaits, other: &str) -> String
         rows.push(row(fault.name(), waits.failover_lower_bound, levels));
     }
     rows.join("\n")
+}
+
+pub(super) const BURST_HEADER: &str = "\
+All delegates vote at once. Times are in milliseconds, and resources are the leader's.
+
+| tz4 keys | lower bound | last attestation | CPU per signature | threads | peak MB | 502s | votes lost | elections |
+|---|---|---|---|---|---|---|---|---|";
+
+pub(super) fn burst(burst: &Burst, other: &str) -> String {
+    format!(
+        "| {} | {:.0} | {:.0} | {:.2} | {} | {:.0} | {} | {} | {} | {other}",
+        burst.keys,
+        burst.lower_bound_ms,
+        burst.last_attestation_ms,
+        burst.cpu_ms_per_signature,
+        burst.threads,
+        burst.peak_memory_mb,
+        burst.bad_gateways,
+        burst.lost_votes,
+        burst.elections
+    )
 }
 
 /// Returns the row for one round trip. `other` names another build.

@@ -28,7 +28,7 @@ mod soak;
 pub(crate) mod stale;
 mod stop;
 pub(crate) mod test_keys;
-mod tz4_baker;
+pub(crate) mod tz4_baker;
 mod world;
 
 use std::env;

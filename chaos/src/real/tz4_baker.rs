@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use super::context::ScenarioContext;
 use super::error::ScenarioError;
 use super::journal::Journal;
-use super::test_keys::{BAKER_SECRET, CHAIN};
-use crate::baker::{Request, Response, Signer, Step};
+use super::test_keys::{BAKER_SECRET, CHAIN, TestKey};
+use crate::baker::{BAD_GATEWAY, Request, Response, Signer, Step};
 
 const NODE_HEADER: &str = "x-quorate-node";
 
-pub(super) struct Tz4Baker {
+pub(crate) struct Tz4Baker {
     http: reqwest::Client,
     url: String,
     pub(super) consensus: PublicKey,
@@ -31,7 +31,7 @@ pub(super) struct Tz4Baker {
 }
 
 /// One client's requests for one level.
-pub(super) struct LevelRequests<'a> {
+pub(crate) struct LevelRequests<'a> {
     pub(super) baker: &'a Tz4Baker,
     pub(super) at: LevelRound,
     /// Also determines the payload, so that different clients conflict.
@@ -49,23 +49,36 @@ impl Tz4Baker {
             return Err(ScenarioError::step("the baker needs exactly two keys"));
         };
 
+        // Every node's signer URL leads to the same load balancer.
+        let url = context.process(member)?.signer_url();
+        Ok(Self {
+            journal: Arc::clone(&context.journal),
+            member,
+            ..Self::with_own_journal(&url, consensus, companion)?
+        })
+    }
+
+    pub(crate) fn with_own_journal(
+        url: &str,
+        consensus: &TestKey,
+        companion: &TestKey,
+    ) -> Result<Self, ScenarioError> {
         let http = node::http_client::builder()
             .pool_max_idle_per_host(0)
             .build();
         Ok(Self {
             http: http.map_err(|error| ScenarioError::step(error.to_string()))?,
-            // Every node's signer URL leads to the same load balancer.
-            url: context.process(member)?.signer_url(),
+            url: url.to_owned(),
             consensus: consensus.public_key.clone(),
             companion: companion.public_key.clone(),
             authorized_key: SecretKey::parse(BAKER_SECRET)
                 .map_err(|error| ScenarioError::step(error.to_string()))?,
-            journal: Arc::clone(&context.journal),
-            member,
+            journal: Arc::default(),
+            member: 0,
         })
     }
 
-    pub(super) const fn requests(&self, at: LevelRound) -> LevelRequests<'_> {
+    pub(crate) const fn requests(&self, at: LevelRound) -> LevelRequests<'_> {
         LevelRequests {
             baker: self,
             at,
@@ -73,6 +86,22 @@ impl Tz4Baker {
             node: None,
             chain: None,
         }
+    }
+
+    /// Returns how many signing requests have received status 502.
+    pub(crate) fn bad_gateways(&self) -> usize {
+        let events = self.journal.lines().into_iter().map(|line| line.event);
+        events
+            .filter(|event| {
+                matches!(
+                    event,
+                    Event::Answered {
+                        status: BAD_GATEWAY,
+                        ..
+                    }
+                )
+            })
+            .count()
     }
 
     /// Returns the node to which the load balancer is sending requests, if it is up.
