@@ -22,8 +22,14 @@ const WINDOW: usize = 5;
 /// The smallest difference per request that is worth a reload.
 const DIFFERENCE_MIN: Duration = Duration::from_millis(60);
 
-/// For how many rounds a demoted node must be the faster one to regain its place.
-const PROBATION_ROUNDS: u32 = 300;
+/// For how many rounds a demoted node must be the faster one to regain its place. The probation is
+/// short at first, because a reboot also causes a demotion, and grows with each relapse.
+const PROBATION_MIN: u32 = 15;
+const PROBATION_GROWTH: u32 = 4;
+const PROBATION_MAX: u32 = 960;
+
+/// After this many good rounds, another demotion no longer counts as a relapse.
+const MEMORY_ROUNDS: u32 = 3_600;
 
 /// The recent response times of the nodes, which `K` identifies.
 #[derive(Debug)]
@@ -37,7 +43,14 @@ pub struct ServerOrder<K> {
 struct Demotion {
     /// The best response time that the other node has sustained since.
     baseline: Duration,
-    rounds_faster: u32,
+    probation: u32,
+    good_rounds: u32,
+}
+
+impl Demotion {
+    const fn holds(&self) -> bool {
+        self.good_rounds < self.probation
+    }
 }
 
 /// The range of a node's recent response times, without the two extremes.
@@ -67,24 +80,15 @@ impl<K: Clone + Ord> ServerOrder<K> {
         let mut order: Vec<K> = probes.iter().map(|(node, _)| node.clone()).collect();
         self.review_demotions(&order);
 
-        // Start at the back, so that each node is placed among nodes that are already in order.
-        for (position, (node, _)) in probes.iter().enumerate().rev() {
-            let Some([_, behind @ ..]) = order.get(position..) else {
-                continue;
-            };
-            let Some(last) = behind
-                .iter()
-                .rposition(|other| self.should_overtake(other, node))
-            else {
-                continue;
-            };
-
-            let passed = last.saturating_add(1);
-            for other in behind.iter().take(passed) {
-                self.record_demotion(node, other);
+        for position in 0..order.len() {
+            while let Some([ahead, behind @ ..]) = order.get(position..)
+                && let Some(faster) = behind.iter().find(|node| self.should_overtake(node, ahead))
+            {
+                let faster = faster.clone();
+                self.record_demotion(ahead, &faster);
+                order.retain(|node| *node != faster);
+                order.insert(position, faster);
             }
-            let demoted = order.remove(position);
-            order.insert(position.saturating_add(passed), demoted);
         }
         order
     }
@@ -105,12 +109,20 @@ impl<K: Clone + Ord> ServerOrder<K> {
         let baseline = self
             .spread(other)
             .map_or(Duration::ZERO, |spread| spread.high);
+        let pair = (demoted.clone(), other.clone());
+        let probation = match self.demotions.get(&pair) {
+            None => PROBATION_MIN,
+            // The previous order couldn't be saved, so this is the same demotion again.
+            Some(earlier) if earlier.holds() => earlier.probation,
+            Some(earlier) => earlier.probation.saturating_mul(PROBATION_GROWTH),
+        };
+
         let demotion = Demotion {
             baseline,
-            rounds_faster: 0,
+            probation: probation.min(PROBATION_MAX),
+            good_rounds: 0,
         };
-        self.demotions
-            .insert((demoted.clone(), other.clone()), demotion);
+        self.demotions.insert(pair, demotion);
     }
 
     /// A demotion holds, so that a node with an intermittent fault doesn't keep coming back. It
@@ -126,20 +138,22 @@ impl<K: Clone + Ord> ServerOrder<K> {
             };
 
             demotion.baseline = demotion.baseline.min(spread.high);
-            if !self.is_much_faster(demoted, other) {
-                demotion.rounds_faster = 0;
+            if demotion.holds() && !self.is_much_faster(demoted, other) {
+                demotion.good_rounds = 0;
                 return true;
             }
-            demotion.rounds_faster = demotion.rounds_faster.saturating_add(1);
-            demotion.rounds_faster < PROBATION_ROUNDS
-                && !is_much_longer(spread.low, demotion.baseline)
+            demotion.good_rounds = demotion.good_rounds.saturating_add(1);
+            if is_much_longer(spread.low, demotion.baseline) {
+                demotion.good_rounds = demotion.good_rounds.max(demotion.probation);
+            }
+            demotion.good_rounds < MEMORY_ROUNDS
         });
         self.demotions = demotions;
     }
 
     fn should_overtake(&self, node: &K, ahead: &K) -> bool {
-        self.is_much_faster(node, ahead)
-            && !self.demotions.contains_key(&(node.clone(), ahead.clone()))
+        let demotion = self.demotions.get(&(node.clone(), ahead.clone()));
+        self.is_much_faster(node, ahead) && !demotion.is_some_and(Demotion::holds)
     }
 
     fn is_much_faster(&self, node: &K, other: &K) -> bool {
@@ -158,7 +172,7 @@ impl<K: Clone + Ord> ServerOrder<K> {
 }
 
 fn is_much_longer(time: Duration, other: Duration) -> bool {
-    time.saturating_sub(other) > DIFFERENCE_MIN.max(other.mul_f32(0.25))
+    time.saturating_sub(other) > DIFFERENCE_MIN
 }
 
 #[cfg(test)]
@@ -203,7 +217,7 @@ mod tests {
 
     #[test]
     fn distance_noise_brief_stalls_and_restarts_change_nothing() {
-        assert_eq!(changes(|_| [700, 600, 580]), []);
+        assert_eq!(changes(|_| [630, 600, 580]), []);
         assert_eq!(changes(|_| [50, 1, 1]), []);
         assert_eq!(
             changes(|round| [if round % 10 < 3 { 1000 } else { 1 }, 1, 1]),
@@ -213,11 +227,33 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_node_returns_only_once_it_has_stopped_flapping() {
+    fn the_nearest_node_returns_quickly_once_but_not_while_it_keeps_flapping() {
         let found = changes(|round| {
             let is_slow = round < 400 && round % 40 >= 20;
             [if is_slow { 900 } else { 1 }, 240, 240]
         });
-        assert_eq!(found, [(23, vec![1, 2, 0]), (702, vec![0, 1, 2])]);
+        assert_eq!(
+            found,
+            [
+                (23, vec![1, 2, 0]),
+                (57, vec![0, 1, 2]),
+                (63, vec![1, 2, 0]),
+                (462, vec![0, 1, 2])
+            ]
+        );
+    }
+
+    #[test]
+    fn a_small_difference_counts_at_a_distance_too() {
+        assert_eq!(changes(|_| [700, 600, 600]), [(4, vec![1, 2, 0])]);
+    }
+
+    #[test]
+    fn a_probation_never_puts_the_slowest_node_first() {
+        let found = changes(|round| match round {
+            0..10 => [1000, 40, 600],
+            _ => [1, 120, 600],
+        });
+        assert_eq!(found, [(4, vec![1, 2, 0]), (13, vec![0, 1, 2])]);
     }
 }

@@ -121,6 +121,25 @@ impl HaproxyConfig {
         Self(lines.concat())
     }
 
+    /// Rearranges the lines of [`Self::servers`], and leaves everything else in place.
+    pub(crate) fn with_order(&self, order: &[Node]) -> Self {
+        let mut lines = Vec::from_iter(self.0.lines());
+        let mut servers = Vec::new();
+        let mut places = Vec::new();
+        for (line, setting) in lines.iter_mut().zip(self.settings()) {
+            if let Some(node) = ServerLine::parse(&setting).and_then(|server| server.to_node()) {
+                servers.push((order.iter().position(|other| *other == node), *line));
+                places.push(line);
+            }
+        }
+
+        servers.sort_unstable();
+        for (place, (_rank, line)) in places.into_iter().zip(servers) {
+            *place = line;
+        }
+        Self(format!("{}\n", lines.join("\n")))
+    }
+
     /// Sets the address that HAProxy uses for a named server until DNS responds. The current one
     /// stays while it is among `resolved`, or if the name didn't resolve.
     pub(super) fn with_initial_address(&self, server: &str, resolved: &[IpAddr]) -> Self {

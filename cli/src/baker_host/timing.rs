@@ -32,14 +32,18 @@ impl Prober {
     pub(crate) async fn time_all(&mut self, servers: Vec<Node>) -> Vec<(Node, Option<Duration>)> {
         self.addresses
             .retain(|_, (resolved_at, _)| resolved_at.elapsed() < ADDRESS_LIFETIME);
-        for Node { signer, .. } in &servers {
-            if !self.addresses.contains_key(signer) {
-                // IPv4 sorts first, which matches HAProxy's `resolve-prefer`.
-                let address = resolve(signer).await.into_iter().min();
-                self.addresses
-                    .insert(signer.clone(), (Instant::now(), address));
-            }
-        }
+        let unresolved = servers
+            .iter()
+            .filter(|server| !self.addresses.contains_key(&server.signer));
+        let lookups = join_all(unresolved.map(|server| async {
+            // A DNS outage must not hold up the probes of the other nodes.
+            let addresses = timeout(PROBE_INTERVAL, resolve(&server.signer)).await;
+            // IPv4 sorts first, which matches HAProxy's `resolve-prefer`.
+            let address = addresses.unwrap_or_default().into_iter().min();
+            (server.signer.clone(), (Instant::now(), address))
+        }))
+        .await;
+        self.addresses.extend(lookups);
 
         let times = join_all(servers.iter().map(|server| self.time(server))).await;
         servers.into_iter().zip(times).collect()

@@ -357,9 +357,15 @@ fn reloads_drop_no_request_and_a_stopped_load_balancer_is_restarted() {
 fn a_slow_node_is_demoted_even_after_a_failed_reload() {
     let site = Site::of_three();
     let _balancer = start_balancer(&site);
-    let edits = "chmod 600 haproxy.cfg && cp haproxy.cfg haproxy-2.cfg && \
-                 cp haproxy.cfg haproxy-20261230.cfg && echo mistake >>haproxy.cfg";
-    site.sh(5, edits).unwrap();
+    for edit in [
+        "chmod 600 haproxy.cfg",
+        "cp haproxy.cfg haproxy-2.cfg",
+        "cp haproxy.cfg haproxy-20261230.cfg",
+        "echo '    server spare 10.0.0.9:6732 backup' >>haproxy.cfg",
+        "printf 'listen taken\\n    bind 10.0.0.10:8732\\n' >>haproxy.cfg",
+    ] {
+        site.sh(5, edit).unwrap();
+    }
     site.script(5, "connect --follow >follow.log 2>&1 &")
         .unwrap();
 
@@ -376,16 +382,17 @@ fn a_slow_node_is_demoted_even_after_a_failed_reload() {
     wait_until(&site, &served_by(first));
     site.wait_for_problem(5, "check", "balancer_outdated", "has not loaded");
 
-    site.sh(5, "sed -i /^mistake/d haproxy.cfg").unwrap();
+    site.sh(5, "sed -i '/^listen taken/,$ d' haproxy.cfg")
+        .unwrap();
     wait_until(&site, "! test -e haproxy.reload");
     site.wait_for_fault_tolerance(first, 1);
     site.sh(5, request).unwrap();
     site.sh(5, &served_by(first)).unwrap_err();
 
-    let files = "grep -c '^    server n' haproxy.cfg; stat -c %a haproxy.cfg; ls *-2*";
+    let files = "grep -c '^    server ' haproxy.cfg; stat -c %a haproxy.cfg; ls *-2*";
     assert_eq!(
         site.sh(5, &format!("export LC_ALL=C; {files}")).unwrap(),
-        "3\n600\nhaproxy-2.cfg\nhaproxy-20261230.cfg\n"
+        "4\n600\nhaproxy-2.cfg\nhaproxy-20261230.cfg\n"
     );
 }
 

@@ -128,7 +128,7 @@ fn failed_reload(connection: &Connection) -> Option<Finding> {
 
     let diagnosis = "The load balancer has not loaded its current list of nodes";
     let fix = format!(
-        "{error}.\nFix that, or undo your changes to {}. Then run",
+        "{error}.\nFix that, or undo your changes to {}. To see the details and try again, run",
         connection.slot.haproxy_file("cfg").display()
     );
     Some(

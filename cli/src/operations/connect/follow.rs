@@ -33,7 +33,7 @@ use crate::ui::output::note;
 const INTERVAL: Duration = Duration::from_secs(9);
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-const RELOAD_WAIT_MAX: Duration = Duration::from_secs(3600);
+const RELOAD_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) async fn run(machine: &Machine) -> Result<()> {
     if Connection::all(machine).is_empty() {
@@ -106,7 +106,7 @@ impl Follower<'_> {
                 config: before
                     .config
                     .as_ref()
-                    .map(|config| config.with_servers(&servers)),
+                    .map(|config| config.with_order(&servers)),
                 ..before.clone()
             };
             let names = join_with_and(servers.iter().map(|server| &server.name));
@@ -194,17 +194,18 @@ impl Follower<'_> {
 
         // The marker outlives us if we are stopped between saving and reloading.
         let marker = self.slot.reload_marker();
-        if after.servers() != before.servers() {
+        if !marker.exists() {
+            if after.servers() == before.servers() {
+                return after.save(&lock);
+            }
+            self.failed_reload.set(None);
             slot::write(&marker, "")?;
         }
-        after.save(&lock)?;
-        if !marker.exists() {
-            return Ok(());
-        }
 
-        if let Err(error) = self.reload() {
+        if let Err(error) = after.save(&lock).and_then(|()| self.reload()) {
             // The rest can quote the configuration, which may be more private than the marker.
-            slot::write(&marker, error.message.lines().next().unwrap_or_default())?;
+            let summary = error.message.lines().next().unwrap_or_default();
+            slot::write(&marker, summary.trim_end_matches(':'))?;
             return Err(error);
         }
         disk::remove(&marker).map_err(ExitError::io)
@@ -216,7 +217,7 @@ impl Follower<'_> {
         let previous = self.failed_reload.get();
         if previous.is_some_and(|failed| failed.at.elapsed() < failed.wait) {
             return Err(ExitError::failed(
-                "HAProxy failed to reload; waiting before the next attempt",
+                "HAProxy failed to reload, and the next attempt is pending; see its log",
             ));
         }
 
