@@ -13,6 +13,7 @@ mod tests;
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rules::NodeId;
@@ -40,6 +41,10 @@ pub enum TransferError {
     #[error("node {0} did not take over in time")]
     TimedOut(NodeId),
 }
+
+/// How long a fault that costs the baker nothing is tolerated. An election costs more than a
+/// passing stall, or a link that one end sees fail before the other does.
+const PASSING_FAULT_MAX: Duration = Duration::from_secs(10);
 
 /// The last transfer of leadership that this node started.
 ///
@@ -201,23 +206,34 @@ impl Leadership {
         let mut state = self.state.lock();
         let previous = state.pending.take();
         let decision = policy::decide(&situation)?;
+        // A flapping successor must not keep an ailing leader in place by restarting the clock.
+        let is_about_leader = matches!(decision.reason, Reason::Stalled | Reason::Healthier);
         let since = match previous {
             Some((previous, since))
-                if previous == decision || mutant::active(Mutant::AskerNotReset) =>
+                if previous == decision
+                    || (is_about_leader && previous.reason == decision.reason)
+                    || mutant::active(Mutant::AskerNotReset) =>
             {
                 since
             }
             _ => Instant::now(),
         };
+        let has_persisted = since.elapsed() >= times.transfer_interval.min(PASSING_FAULT_MAX);
 
         let is_confirmed = match decision.reason {
             // Give every peer time to report the same slowdown.
             Reason::Slow => since.elapsed() >= times.peer_timeout(),
-            // The baker is waiting only if committed entries aren't being applied.
-            Reason::Stalled if situation.apply_delay > times.stall_threshold() => true,
-            // Otherwise, the followers commit without our disk. An election costs more than a
-            // passing stall, or a link that one end sees fail before the other does.
-            Reason::Stalled | Reason::Healthier => since.elapsed() >= times.transfer_interval,
+            // The baker doesn't notice a stall while the followers commit without our disk.
+            Reason::Stalled => {
+                let needs_own_disk = situation.successors.len() < view.quorum_size();
+                has_persisted || needs_own_disk || situation.apply_delay > times.stall_threshold()
+            }
+            Reason::Healthier => {
+                let is_spaced = state
+                    .transfer
+                    .is_none_or(|last| last.started.elapsed() >= times.transfer_interval);
+                is_spaced && has_persisted
+            }
             // The advantage must show in the requests of several levels.
             Reason::Faster => {
                 // Wait up to one more interval for a pause, where a transfer delays no request.

@@ -1,7 +1,5 @@
 //! The leadership policy as a table, and the bookkeeping that feeds it.
 
-use std::time::Duration;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
