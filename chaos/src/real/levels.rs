@@ -23,7 +23,7 @@ use super::network::{LOAD_BALANCER, Routing};
 use super::test_keys::{FIRST_LEVEL, TestKeys};
 use super::tz4_baker::Tz4Baker;
 use super::world::STEP_TIMEOUT;
-use crate::baker::{LevelResult, Step, bake_level, level_deadline};
+use crate::baker::{LevelResult, QUORUM_TIME, Step, bake_level, level_deadline};
 
 /// The node beside the baker. It is first in the load balancer, and leads a new cluster.
 const NEAREST: u64 = 1;
@@ -183,14 +183,20 @@ impl Trial {
         Ok(bake_level(&requests, &Step::VOTES, level_deadline()).await)
     }
 
-    /// Injects a fault, and bakes without pauses so that every phase of the failover meets a level.
+    /// Injects a fault, and bakes one level after another until the failover is over.
     async fn worst_level(
         &mut self,
         fault: Fault,
         healthy_wait: Duration,
     ) -> Result<LevelResult, ScenarioError> {
-        // The first signature takes about a third of a level's wait.
-        let onset = healthy_wait.mul_f32(self.context.random.random_range(0.0..0.3));
+        let window = if fault == Fault::GracefulStop {
+            // The handover follows the signal after a delay, so try every phase of a level.
+            healthy_wait.saturating_add(QUORUM_TIME)
+        } else {
+            // The first signature takes about a third of a level's wait.
+            healthy_wait.mul_f32(0.3)
+        };
+        let onset = window.mul_f32(self.context.random.random_range(0.0..1.0));
         let inject = async {
             if fault != Fault::PowerCutBeforeLevel {
                 sleep(onset).await;
