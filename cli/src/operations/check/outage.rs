@@ -45,6 +45,9 @@ pub(crate) fn diagnose(machine: &Machine, config: &Config) -> Finding {
     let error = match inspected {
         Ok(()) if logged.cause == Cause::DataDamaged => return possibly_restored(machine),
         Ok(()) => logged,
+        Err(found) if found.cause == Cause::Other && logged.cause == Cause::DataDamaged => {
+            return not_inspected(&found);
+        }
         // The log can be outdated, so it counts only if it has the more specific cause.
         Err(found) if found.cause == Cause::Other && logged.cause != Cause::Other => logged,
         Err(found) => found,
@@ -113,6 +116,15 @@ fn possibly_restored(machine: &Machine) -> Finding {
         start_command(machine)
     );
     Finding::new(LocalCode::NodeStopped, Severity::Now, diagnosis).with_fix(fix)
+}
+
+fn not_inspected(error: &ExitError) -> Finding {
+    let diagnosis =
+        format!("This node stopped because of damaged data, which cannot be inspected: {error}");
+    Finding::new(LocalCode::NodeStopped, Severity::Now, diagnosis).with_command(
+        "Fix that without starting the node, and then run",
+        "quorate check",
+    )
 }
 
 fn lost_history(config: &Config) -> Finding {

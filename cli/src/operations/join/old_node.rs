@@ -180,7 +180,11 @@ fn is_only_short_of_intact_data(status: &Status) -> bool {
                 | Code::KeyMissing
         )
     });
-    is_damaged && are_all_working && !has_failed_node
+    let has_other_signer = status
+        .nodes
+        .iter()
+        .any(|node| !node.votes_only && status.me != Some(node.id));
+    is_damaged && are_all_working && has_other_signer && !has_failed_node
 }
 
 /// Compares the voters that the old node knows with the members that the inviter is keeping.
