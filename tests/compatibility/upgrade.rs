@@ -71,7 +71,7 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
 #[tokio::test]
 #[ignore = "needs earlier releases"]
 async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r36() {
-    let mut world = World::of(&[Curve::Ed25519]).await;
+    let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let [first, second] = Baker::unauthorized_pair(&world, Curve::Ed25519);
     Baker::authorize(&world, &[&first]).await;
     restart(&mut world, 1, &release_build("9c812f83")).await;
@@ -89,7 +89,7 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
 #[ignore = "needs earlier releases"]
 async fn an_upgrade_from_the_newest_release_can_be_rolled_back_under_load_r34() {
     let newest = rolling_upgrade_builds().pop().unwrap();
-    upgrade_and_roll_back(&newest, 3).await;
+    upgrade_and_roll_back(&newest, 4).await;
 }
 
 #[tokio::test]
@@ -114,7 +114,8 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
         load.wait_for_progress().await;
     }
     let active_format = format!(r#""active_log_format":{format}"#);
-    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
+    let usable_format = format!(r#""log_format":{}"#, format.max(3));
+    wait_for_page(&world, 1, "/nodes", &usable_format).await;
     wait_for_page(&world, 1, "/nodes", &active_format).await;
 
     for id in 1..=3 {
@@ -129,7 +130,7 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
 #[tokio::test]
 #[ignore = "needs earlier releases"]
 async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
-    let mut world = World::of(&[Curve::Ed25519]).await;
+    let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let hash = world.key(Curve::Ed25519).hash().to_string();
     world.quorate(3, &["key", "disable", &hash, "--yes"]).await;
     shut_down(&mut world, 3).await;
@@ -242,10 +243,12 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         );
     }
 
-    let log_format = format!(
-        r#""log_format":{}"#,
-        rules::command::REDUNDANT_BAKERS_FORMAT
-    );
+    // Since 0.8.0, a key with default settings has already activated a later format.
+    let roster = wait_for_page(&world, 1, "/nodes", "active_log_format").await;
+    let roster: serde_json::Value = serde_json::from_str(&roster).unwrap();
+    let active = roster["active_log_format"].as_u64().unwrap();
+    let expected = active.max(rules::command::REDUNDANT_BAKERS_FORMAT.into());
+    let log_format = format!(r#""log_format":{expected}"#);
     wait_for_page(&world, 1, "/nodes", &log_format).await;
     load.wait_for_progress().await;
     load.stop().await;

@@ -92,7 +92,7 @@ async fn a_recovered_key_stays_automatic_r39() {
 
 #[tokio::test]
 async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
-    let world = World::of(&[Curve::Ed25519]).await;
+    let world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let roster = wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
     assert!(roster.contains(r#""active_log_format":1"#), "{roster}");
 
@@ -111,7 +111,7 @@ async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
 
 #[tokio::test]
 async fn a_refused_command_activates_no_log_format_r36() {
-    let world = World::of(&[Curve::Ed25519]).await;
+    let world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let key = import_new_key(&world, Curve::P256).await.to_string();
 
     let stale_enroll = [

@@ -111,7 +111,8 @@ pub(crate) async fn wait_for_page(world: &World, id: u64, path: &str, text: &str
 
 async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
     let world = World::in_mode(&[Curve::Bls12_381], signatures).await;
-    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
+    let format = if signatures == "auto" { 4 } else { 3 };
+    wait_for_page(&world, 1, "/nodes", &format!(r#""log_format":{format}"#)).await;
     let bakers = Baker::authorized_pair(&world, Curve::Bls12_381).await;
     (world, bakers)
 }

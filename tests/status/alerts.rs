@@ -115,7 +115,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
     world.try_sign(&[1], &key, &message).await.signature();
-    wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""log_format":4"#).await;
     Baker::authorized_pair(&world, Curve::Ed25519).await[0]
         .sign(tezos::Kind::Attestation, (2, 0), 0)
         .await

@@ -105,9 +105,6 @@ async fn demote_slow_servers(servers: Arc<Mutex<Vec<Arc<Server>>>>) {
         let probes = join_all(current.iter().map(|server| server.probe())).await;
 
         let machines = order.update(&probes);
-        if std::env::var_os("NO_DEMOTE").is_some() {
-            continue;
-        }
         servers.lock().sort_by_key(|server| {
             machines
                 .iter()

@@ -31,6 +31,11 @@ pub(super) const LEADER_IS_FIRST: [u64; 3] =
 /// deadline.
 const SLOW_DEVICE_AND_LINK: u64 = 13;
 
+/// In these cases, no healthy node is left to take over, and a level has time for only two
+/// signatures. Their baker therefore has no companion key.
+const BOTH_DEVICES_SLOW: u64 = 7;
+const TWO_BAKERS_ON_SLOW_DISK: u64 = 15;
+
 pub(super) enum Script {
     /// One random delay, which is compared with a dead component if it costs levels.
     Drawn(Fault),
@@ -110,7 +115,7 @@ impl Case {
                         .into(),
                 ),
             ),
-            7 => (
+            BOTH_DEVICES_SLOW => (
                 devices,
                 Script::Fixed(vec![slow_device(Leader), slow_device(Standby)]),
             ),
@@ -157,7 +162,7 @@ impl Case {
                     ..unplug(Leader)
                 }]),
             ),
-            15 => (
+            TWO_BAKERS_ON_SLOW_DISK => (
                 Features {
                     redundant_bakers: true,
                     ..files
@@ -284,6 +289,11 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         200
     };
 
+    let mut keys = keys(features);
+    if [BOTH_DEVICES_SLOW, TWO_BAKERS_ON_SLOW_DISK].contains(&seed) {
+        keys.retain(|key| key.role != KeyRole::Companion);
+    }
+
     Plan {
         seed,
         fault_duration: FAULT_DURATION,
@@ -303,7 +313,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         snapshot_every: 2_000,
         snapshot_keep: 20_000,
         block_time: LEVEL_TIME,
-        keys: keys(features),
+        keys,
     }
 }
 

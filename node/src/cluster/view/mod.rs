@@ -326,7 +326,7 @@ impl View {
         }
     }
 
-    fn quorum_size(&self) -> usize {
+    pub(super) fn quorum_size(&self) -> usize {
         (self.voters.len() / 2).saturating_add(1)
     }
 

@@ -12,7 +12,7 @@ use rules::NodeId;
 use rules::command::AUTO_MODE_FORMAT;
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
-use tezos::{Kind, Level, PublicKey};
+use tezos::{Kind, Level, PublicKey, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::sign_request;
@@ -140,8 +140,21 @@ impl World {
                 format: AUTO_MODE_FORMAT,
             })
             .await;
+            self.announce_keystores(enrollment.public_key.hash()).await;
         }
         self.commit(command).await;
+    }
+
+    /// Has the nodes tell each other who signs deterministically, which `auto` mode depends on.
+    async fn announce_keystores(&self, key: PublicKeyHash) {
+        for Node { path, .. } in self.nodes.values() {
+            if path.keyring.is_deterministic(&key) {
+                let mut capabilities = path.cluster.capabilities();
+                capabilities.deterministic_keys.insert(key);
+                path.cluster.set_capabilities(capabilities);
+            }
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
     async fn commit(&self, command: OperatorCommand) {
