@@ -156,6 +156,7 @@ const LONG: &[&str] = &[
     "e2e::status::witness::runs::",
     "softhsm::pin::a_pin_",
     "store::wal_matrix::",
+    "store_power::rotation::",
 ];
 
 /// Which tests to run.
