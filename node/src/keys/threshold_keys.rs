@@ -147,7 +147,6 @@ impl ThresholdKeys {
         let hashes: Vec<_> = self.by_key.keys().copied().collect();
         for hash in hashes {
             let authorized_keys = self.authorized_keys(&hash, configured);
-            let snapshot = self.clone();
             let (Some(record), Some(key)) = (self.by_key.get_mut(&hash), state.keys.get(&hash))
             else {
                 continue;
@@ -166,12 +165,18 @@ impl ThresholdKeys {
                 .ever_listed
                 .extend(listed.into_iter().map(PublicKey::hash));
 
-            let revocable = snapshot.revocable_for(record);
+            // This runs on every heartbeat, so compare with the other records only when necessary.
+            if unlisted.is_empty() {
+                continue;
+            }
+            let mut record = record.clone();
+            let revocable = self.revocable_for(&record);
             for baker in unlisted {
                 if revocable.contains(&baker.hash()) {
                     record.revoked.insert(baker.hash());
                 }
             }
+            self.by_key.insert(hash, record);
         }
     }
 

@@ -375,7 +375,7 @@ impl SignPath {
     async fn evaluate(
         &self,
         key: PublicKeyHash,
-        check: impl FnOnce(&State) -> PolicyDecision + Send + 'static,
+        check: impl FnOnce(&State) -> PolicyDecision + Clone + Send + 'static,
     ) -> PolicyDecision {
         let copy = {
             let state = self.replica.state();
@@ -384,7 +384,18 @@ impl SignPath {
             }
             state.with_only_key(key)
         };
-        runtime::compute(move || check(&copy)).await
+
+        let generation = |state: &State| state.keys.get(&key).map(|enrolled| enrolled.generation);
+        let checked_generation = generation(&copy);
+        let check_again = check.clone();
+        let decision = runtime::compute(move || check(&copy)).await;
+
+        // The operator may have revoked the client's key while the check was queued.
+        let state = self.replica.state();
+        if generation(&state) != checked_generation {
+            return check_again(&state);
+        }
+        decision
     }
 
     /// Signs a block, preattestation or attestation, after committing its high watermark.

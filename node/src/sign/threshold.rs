@@ -220,7 +220,7 @@ impl ThresholdSigner {
     ///
     /// The peer may be compromised, so this node checks for itself that the baker sent the request
     /// and that its own state has granted the message. Authentication comes first, so a forged
-    /// request never occupies a waiting slot. The retirement check follows the wait, during which
+    /// request never occupies a waiting slot. A retirement check follows each wait, during which
     /// this node could be fenced or removed. See also `docs/dev/shared-keys.md`.
     pub(super) async fn sign_for_peer(
         &self,
@@ -249,15 +249,22 @@ impl ThresholdSigner {
             .map_err(|refusal| refusal.to_string())?;
 
         self.wait_until_applied(entry, deadline).await?;
-        if self.cluster.has_retired() {
-            return Err("it has permanently left the cluster".to_owned());
-        }
+        self.check_not_retired()?;
 
         let grant = self
             .replica
             .grant_partial(authenticated, peer)
             .map_err(|refusal| refusal.to_string())?;
-        Ok(sign_with_shares(shares, grant).await)
+        let partials = sign_with_shares(shares, grant).await;
+        self.check_not_retired()?;
+        Ok(partials)
+    }
+
+    fn check_not_retired(&self) -> Result<(), String> {
+        if self.cluster.has_retired() {
+            return Err("it has permanently left the cluster".to_owned());
+        }
+        Ok(())
     }
 
     async fn wait_until_applied(&self, entry: u64, deadline: Instant) -> Result<(), String> {

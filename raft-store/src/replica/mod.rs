@@ -137,7 +137,7 @@ impl Replica {
         {
             *signatures = mode;
         }
-        grant::decide(allowed, ticket, committed)
+        grant::decide(allowed, ticket, committed).await
     }
 
     /// Builds the entry for a consensus message. It identifies the baker only if the applied state
@@ -213,7 +213,7 @@ impl Replica {
         };
 
         let committed = self.commit(Action::Record(record), deadline).await?;
-        signed.decide(committed)
+        signed.decide(committed).await
     }
 
     /// Commits an operator's command. Earlier requests can still be signed until every node has

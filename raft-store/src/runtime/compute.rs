@@ -20,7 +20,8 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
         .expect("a runtime without drivers")
 });
 
-/// Queues `work`, which must not wait for I/O. It runs even if the caller stops waiting for it.
+/// Queues `work`, which runs even if the caller stops waiting for it. It must not wait for I/O
+/// other than the audit file, without which the node couldn't sign anyway.
 ///
 /// The simulator's single-threaded runtime simply calls `work`, which keeps runs reproducible.
 pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

@@ -41,6 +41,7 @@ use tezos::{PublicKey, PublicKeyHash, Signature};
 use super::outstanding::Ticket;
 use super::propose::{CommitError, Committed};
 use crate::audit::AuditEvent;
+use crate::runtime::compute;
 use crate::types::EntryId;
 
 /// The cluster's decision on a request to sign a consensus message.
@@ -163,7 +164,7 @@ pub struct SignatureError {
 }
 
 /// Interprets the outcome of the `Advance` entry that was proposed for `allowed`.
-pub(super) fn decide(
+pub(super) async fn decide(
     allowed: AllowedConsensus,
     ticket: Ticket,
     committed: Committed,
@@ -182,7 +183,9 @@ pub(super) fn decide(
             }))
         }
         ApplyOutcome::Replayed { digest, signature } if digest == consensus.digest() => {
-            release_recorded(&key, &consensus, signature, ticket).map(GrantDecision::Replay)
+            release_recorded(key, consensus, signature, ticket)
+                .await
+                .map(GrantDecision::Replay)
         }
         ApplyOutcome::Refused(refusal) => Ok(GrantDecision::Refused(refusal)),
         other => Err(unexpected_outcome(committed.entry, &other)),
@@ -379,7 +382,7 @@ impl Signed {
 
     /// Interprets the outcome of this signature's `Record` entry. If a different signature was
     /// recorded first, that one is released and ours is discarded.
-    pub(super) fn decide(self, committed: Committed) -> Result<ReleaseDecision, CommitError> {
+    pub(super) async fn decide(self, committed: Committed) -> Result<ReleaseDecision, CommitError> {
         let Grant {
             key,
             consensus,
@@ -396,7 +399,9 @@ impl Signed {
                 Ok(ReleaseDecision::Released(Released { signature, ticket }))
             }
             ApplyOutcome::Recorded { digest, signature } if digest == consensus.digest() => {
-                release_recorded(&key, &consensus, signature, ticket).map(ReleaseDecision::Released)
+                release_recorded(key, consensus, signature, ticket)
+                    .await
+                    .map(ReleaseDecision::Released)
             }
             ApplyOutcome::Refused(refusal) => Ok(ReleaseDecision::Refused(refusal)),
             other => Err(unexpected_outcome(committed.entry, &other)),
@@ -418,13 +423,13 @@ impl Released {
 
 /// Releases a signature from the replicated state. Only valid signatures are recorded, so a
 /// verification failure means that the state is corrupt.
-fn release_recorded(
-    key: &PublicKey,
-    consensus: &ConsensusMessage,
+async fn release_recorded(
+    key: PublicKey,
+    consensus: ConsensusMessage,
     signature: Signature,
     ticket: Ticket,
 ) -> Result<Released, CommitError> {
-    match key.verify(consensus.bytes(), &signature) {
+    compute(move || match key.verify(consensus.bytes(), &signature) {
         Ok(_verified) => Ok(Released { signature, ticket }),
         Err(error) => Err(CommitError::Stopped {
             reason: format!(
@@ -432,7 +437,8 @@ fn release_recorded(
                 key.hash()
             ),
         }),
-    }
+    })
+    .await
 }
 
 fn unexpected_outcome(entry: EntryId, outcome: &ApplyOutcome) -> CommitError {
