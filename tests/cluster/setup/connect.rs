@@ -369,6 +369,8 @@ fn a_slow_node_is_demoted_even_after_a_failed_reload() {
     site.script(5, "connect --follow >follow.log 2>&1 &")
         .unwrap();
 
+    site.wait_for_problem(5, "check", "config_invalid", "won't start again");
+
     let request = "curl --noproxy '*' -fsi http://10.0.0.10:6732/authorized_keys";
     let served_by = |node: u8| format!("{request} | grep 'x-quorate-node: n{node}'");
     let first = (1..=3)

@@ -107,6 +107,13 @@ pub(super) async fn check(
         failed_reload.or_else(|| outdated(&unknown)),
     );
 
+    if connection.config.is_some() {
+        report.record(
+            "HAProxy can load its configuration",
+            unusable_config(machine, connection),
+        );
+    }
+
     let stopped = if services::uses_systemd(machine) {
         report.record(
             "the load balancer starts at boot",
@@ -118,6 +125,17 @@ pub(super) async fn check(
     };
     report.record("the load balancer is updated automatically", stopped);
     known
+}
+
+fn unusable_config(machine: &Machine, connection: &Connection) -> Option<Finding> {
+    let error = services::check_can_reload(machine, &connection.slot).err()?;
+    let diagnosis = "The load balancer won't start again with its current configuration";
+    Some(
+        Finding::new(LocalCode::ConfigInvalid, Severity::Soon, diagnosis).with_command(
+            format!("{error}\nFix that, and then run"),
+            "quorate connect",
+        ),
+    )
 }
 
 fn failed_reload(connection: &Connection) -> Option<Finding> {

@@ -111,7 +111,7 @@ impl Follower<'_> {
             };
             let names = join_with_and(servers.iter().map(|server| &server.name));
             self.log(&format!(
-                "response times have changed, so the order is now {names}"
+                "response times have changed; reordering the nodes to {names}"
             ));
             if let Err(error) = self.apply(&before, &after) {
                 self.log(&error.message);
