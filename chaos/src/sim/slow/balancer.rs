@@ -22,7 +22,7 @@ use crate::sim::world::World;
 pub(super) const BAKER_HOST: Machine = Machine(99);
 
 const CONNECT_TIMEOUT: Duration = ms(400);
-const CHECK_TIMEOUT: Duration = ms(1_000);
+const CHECK_TIMEOUT: Duration = ms(600);
 const CHECK_INTERVAL: Duration = ms(400);
 /// Both `fastinter` and `downinter`.
 const FAST_CHECK_INTERVAL: Duration = ms(100);
