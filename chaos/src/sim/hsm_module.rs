@@ -1,7 +1,7 @@
 //! Models how a node supervises its PKCS#11 module (`hsm/src/parent/supervisor.rs`).
 //!
 //! If a signature or a health check exceeds `sign_timeout`, the keys are unavailable until the
-//! token has been reopened.
+//! token has been reopened and has passed a health check.
 
 use std::time::Duration;
 
@@ -67,7 +67,8 @@ impl HsmModule {
             for _ in 0..CALLS_TO_OPEN {
                 self.round_trip().await;
             }
-            self.is_open.send_replace(true);
+            let check = timeout(Times::default().sign_timeout, self.round_trip()).await;
+            self.is_open.send_replace(check.is_ok());
         }
     }
 

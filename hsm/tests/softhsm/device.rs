@@ -153,6 +153,26 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
+async fn a_token_that_connects_but_is_too_slow_stays_unavailable_r30() {
+    let token = Token::new();
+    let module = token.ready().await;
+    let key = key(&module, Curve::Secp256k1);
+    let slow = FaultRule::new("C_GetSessionInfo", FaultAction::DelayMs(60_000));
+    token.faults.add("slow", &slow);
+
+    wait_for("a check after the reconnect", WAIT_TIMEOUT, async || {
+        token.faults.used("slow") >= 2
+    })
+    .await
+    .unwrap();
+    assert!(module.status().borrow().keys.is_empty());
+
+    token.faults.remove("slow");
+    wait_until_signing(&module, key).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
     for function in [
         "C_Initialize",
