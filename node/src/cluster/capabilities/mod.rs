@@ -160,12 +160,16 @@ impl Capabilities {
     /// Returns a sort key that puts the most capable node first. It leaves out measurements, so
     /// that all nodes arrive at the same order in an election.
     pub(super) fn rank(&self, id: NodeId) -> impl Ord + use<> {
+        (self.health_rank(), id)
+    }
+
+    /// Like [`Self::rank`], but without breaking ties.
+    pub(super) fn health_rank(&self) -> impl Ord + use<> {
         (
             Reverse(self.usable_keys().len()),
             self.is_voting_only,
             self.draining,
             Reverse(self.preferences().len()),
-            id,
         )
     }
 

@@ -169,8 +169,11 @@ impl Situation {
                 Reverse(requested),
                 !node.is_useful_leader(),
                 latency_if_slow,
-                // Most usable keys, then having a keystore, most preferences, and the lowest ID.
-                node.rank(id),
+                // Most usable keys, then having a keystore, and most preferences.
+                node.health_rank(),
+                // Leadership would otherwise follow the requests in a second move.
+                !self.entry_nodes.contains(&id),
+                id,
             )
         });
         ranked.into_iter().map(|(id, _)| *id).collect()

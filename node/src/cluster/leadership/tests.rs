@@ -275,6 +275,11 @@ fn a_slow_leader_steps_down_only_for_a_clearly_faster_node() {
             healthy().uplink(1, 1_000).via(&[2]),
             to(2, Slow),
         ),
+        (
+            "requests arrive at the higher ID",
+            healthy().uplink(1, 1_000).via(&[3]),
+            to(3, Slow),
+        ),
         ("congested follower", healthy().uplink(2, 1_000), STAY),
         ("all links slow", healthy().wan(1_000), STAY),
         (
