@@ -5,6 +5,7 @@
 //! The seed selects the drill.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -22,6 +23,9 @@ use super::script::{ScriptResult, ensure};
 use super::theme::{DRILL_COUNT, KEYSTORE_CHANGES};
 use super::time::ms;
 use super::world::World;
+
+/// A leader notices a stalled disk after 1.1 s, and then gives it 10 s to recover.
+const LASTING_STALL: Duration = ms(11_500);
 
 /// A cluster, with the roles that its nodes had when the drill began.
 struct Drill {
@@ -168,17 +172,16 @@ impl Drill {
         let leader = self.leader.machine;
         let began = Instant::now();
         PartialFailure::Disk(leader).start(&self.world);
-        ensure(
-            self.sign_next_level(leader, 100).await,
-            "signing waited for the leader's hanging disk",
-        )?;
-
         while !self.followers.iter().any(|host| host.is_leader()) {
             ensure(
-                began.elapsed() < ms(1_500),
-                "a leader with a hanging disk did not step down within 1.5 s",
+                began.elapsed() < LASTING_STALL,
+                "a leader with a hanging disk did not step down",
             )?;
-            sleep(ms(1)).await;
+            ensure(
+                self.sign_next_level(leader, 100).await,
+                "signing waited for the leader's hanging disk",
+            )?;
+            sleep(ms(500)).await;
         }
 
         ensure(
@@ -350,7 +353,7 @@ impl Drill {
             let failure = PartialFailure::Disk(first);
             let fault = failure.start(&self.world);
             self.sign_next_level(first, 500).await;
-            sleep(ms(1_400)).await;
+            sleep(LASTING_STALL).await;
             failure.end(&self.world);
             self.world.history.record_fault_end(fault);
 

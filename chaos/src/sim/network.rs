@@ -200,6 +200,12 @@ impl Network {
         self.0.lock().distances_us.insert(machine, quarter_us);
     }
 
+    /// Returns the round-trip time between a machine and the middle of the network.
+    pub fn distance(&self, machine: Machine) -> Duration {
+        let one_way_us = self.0.lock().distances_us.get(&machine).copied();
+        Duration::from_micros(one_way_us.unwrap_or_default()).saturating_mul(2)
+    }
+
     /// Sets how much longer than usual a round trip between two machines takes.
     pub fn set_congestion(&self, machine: Machine, other: Machine, round_trip: Duration) {
         let one_way = round_trip.checked_div(2).unwrap_or_default();

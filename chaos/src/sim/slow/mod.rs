@@ -115,7 +115,11 @@ impl Trial {
         // A follower that has been receiving all requests would attract leadership and hide the
         // congestion.
         if !case::LEADER_IS_FIRST.contains(&world.plan.seed) {
-            servers.sort_by_cached_key(|_| rng.between(0, u64::MAX));
+            // As with `quorate connect`, the nearest node comes first, give or take a little.
+            servers.sort_by_cached_key(|server| {
+                let distance = world.network.distance(*server);
+                (distance.as_millis() / 20, rng.between(0, u64::MAX))
+            });
         }
         let mut baker =
             Baker::new(world, Balancer::start(world, &servers)).ok_or("the plan has no key")?;
