@@ -70,41 +70,54 @@ fn extend_log(directory: &Path) {
 
 #[tokio::test]
 #[ignore = "needs FUSE"]
-async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
+async fn power_cut_that_drops_writes_loses_nothing_acknowledged_r5() {
+    cut_at_every_operation(Survival::Drop).await;
+}
+
+#[tokio::test]
+#[ignore = "needs FUSE"]
+async fn power_cut_that_keeps_random_writes_loses_nothing_acknowledged_r5() {
+    cut_at_every_operation(Survival::Random).await;
+}
+
+#[tokio::test]
+#[ignore = "needs FUSE"]
+async fn power_cut_that_tears_a_write_loses_nothing_acknowledged_r5() {
+    cut_at_every_operation(Survival::Torn).await;
+}
+
+async fn cut_at_every_operation(survival: Survival) {
     let _serial = SERIAL.lock().await;
-    for survival in [Survival::Drop, Survival::Random, Survival::Torn] {
-        // The first operation is the one that resumes the child.
-        for operation in 2.. {
-            let machine = Machine::start(Options::default());
-            let path = machine.path();
-            DataDir::create(&path).unwrap();
-            let running = StoreProcess::start(&path, "rotate");
-            wait_for_blocking("the first log to fill up", TIMEOUT, || {
-                path.join(PAUSED).exists()
-            })
-            .unwrap();
-            extend_log(&path);
-            machine.control.cut_at_op(operation);
-            // The guard's writes are operations too, so the power can already be off.
-            fs::remove_file(path.join(PAUSED)).ok();
+    // The first operation is the one that resumes the child.
+    for operation in 2.. {
+        let machine = Machine::start(Options::default());
+        let path = machine.path();
+        DataDir::create(&path).unwrap();
+        let running = StoreProcess::start(&path, "rotate");
+        wait_for_blocking("the first log to fill up", TIMEOUT, || {
+            path.join(PAUSED).exists()
+        })
+        .unwrap();
+        extend_log(&path);
+        machine.control.cut_at_op(operation);
+        // The guard's writes are operations too, so the power can already be off.
+        fs::remove_file(path.join(PAUSED)).ok();
 
-            let (status, acknowledged) = running.wait();
-            let case = format!("operation {operation}, {survival}, {acknowledged:?}");
-            if machine.control.power_cut().is_none() {
-                assert!(status.success() && operation > 30, "{case}: {status}");
-                break;
-            }
-            machine.control.reboot(survival, operation);
-
-            let opened =
-                DataDir::open(&path, None).unwrap_or_else(|error| panic!("{case}: {error}"));
-            let mut log = opened
-                .open_store(&Auditor::default())
-                .unwrap_or_else(|error| panic!("{case}: {error}"));
-            assert!(
-                indexes(&mut log).await.pop() >= acknowledged.entry,
-                "{case}"
-            );
+        let (status, acknowledged) = running.wait();
+        let case = format!("operation {operation}, {survival}, {acknowledged:?}");
+        if machine.control.power_cut().is_none() {
+            assert!(status.success() && operation > 30, "{case}: {status}");
+            break;
         }
+        machine.control.reboot(survival, operation);
+
+        let opened = DataDir::open(&path, None).unwrap_or_else(|error| panic!("{case}: {error}"));
+        let mut log = opened
+            .open_store(&Auditor::default())
+            .unwrap_or_else(|error| panic!("{case}: {error}"));
+        assert!(
+            indexes(&mut log).await.pop() >= acknowledged.entry,
+            "{case}"
+        );
     }
 }
