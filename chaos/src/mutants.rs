@@ -240,20 +240,20 @@ fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
 const fn first_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::ElectionIgnoresDisks => 2,
-        Mutant::LeaderGivesUpKeys => 3,
         Mutant::ElectionInterrupted => 4,
         Mutant::SlowDeviceIsBroken => 7,
         Mutant::RotationSkipsSlowDisk => 8,
         Mutant::UnusedKeysCounted => 9,
         Mutant::SearchNotEnded | Mutant::SearchEndedOnlyForVoters => 10,
         Mutant::NoBackoff | Mutant::AskerNotReset => 11,
-        Mutant::SearchConfirmsLeader => 12,
         Mutant::SlowLeaderStays => 13,
         Mutant::NoTrial => 14,
         Mutant::LastEntryDecidesMode | Mutant::KeystoreDecidesMode | Mutant::AnyKeystoreSigns => {
             crate::sim::theme::KEYSTORE_CHANGES
         }
         Mutant::NoCommitDelay | Mutant::RetryStartsOver => 15,
+        Mutant::LeaderGivesUpKeys => 20,
+        Mutant::SearchConfirmsLeader => 24,
         // Only one random schedule in twenty exposes this, so start at one that is known to.
         Mutant::LaterLevelIgnored => 53,
         _ => 1,

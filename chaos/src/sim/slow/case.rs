@@ -165,9 +165,10 @@ impl Case {
             TWO_BAKERS_ON_SLOW_DISK => (
                 Features {
                     redundant_bakers: true,
+                    signatures: SignatureMode::Recorded,
                     ..files
                 },
-                Script::Fixed(vec![slow_disk(Standby, 1_100), kill_leader]),
+                Script::Fixed(vec![slow_disk(Standby, 900), kill_leader]),
             ),
             DISTANT_FIRST_NODE => (files, Script::Fixed(vec![Fault::slow(Leader, Uplink, 350)])),
             STARVED_FIRST_NODE => (
@@ -185,6 +186,13 @@ impl Case {
                 let flapping = Fault::intermittent(Leader, LinkTo(Standby), 2_500, 1_000);
                 (devices, Script::Fixed(vec![flapping]))
             }
+            20 => (
+                devices,
+                Script::Fixed(vec![
+                    unplug(Standby),
+                    slow_disk(Leader, 1_300).after_seconds(36),
+                ]),
+            ),
             _ => return None,
         };
 
