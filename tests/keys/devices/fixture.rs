@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use cli::dev::config::Plan;
 use raft_store::disk::write_atomically;
+use status::Code;
 use tempfile::TempDir;
 use test_kit::device::{Device, DeviceFault, Model};
 use test_kit::wait_for;
@@ -121,7 +122,13 @@ impl DeviceCluster {
                     .nodes
                     .iter()
                     .all(|node| node.can_sign.values().all(|can| *can == works(node.id.0)));
+                // Faults are published on their own schedule, so they can lag behind `can_sign`.
+                // Those of a device that can't sign have a different code.
+                let has_outdated_fault = status.problems().iter().any(|problem| {
+                    problem.code == Code::Setting && problem.diagnosis.contains(", the signer at")
+                });
                 is_accurate
+                    && !has_outdated_fault
                     && !status.settling
                     && status.leader.is_some_and(|leader| works(leader.0))
             };
