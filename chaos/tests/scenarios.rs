@@ -35,7 +35,7 @@ const SLOW: &str = "slow, so only `make test-all` runs it";
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
-const OPERATOR_RUNS: [(&str, &str); 8] = [
+const OPERATOR_RUNS: [(&str, &str); 9] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",
         "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
@@ -47,6 +47,10 @@ const OPERATOR_RUNS: [(&str, &str); 8] = [
     (
         "a restored node meets the cluster that has recovered it",
         "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
+    ),
+    (
+        "the only remaining node has been fenced",
+        "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 on 1; 6 wait 2; 7 reinstall 2",
     ),
     (
         "a reinstalled node runs the script again",

@@ -25,6 +25,7 @@ pub(super) enum Advice {
     Invite(Option<u8>),
     SwitchOff(u8),
     Forget,
+    Erase,
 }
 
 /// The first match wins, so each phrase must come before any that is a prefix of it.
@@ -78,6 +79,7 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
         // This quotes the reply to a past request, whose advice may be outdated.
         "not_signed" => Vec::new(),
         "old_signer" => vec![Advice::StopOldSigner],
+        "removed" if list(finding, "/commands") == ["quorate erase"] => vec![Advice::Erase],
         // An old node that isn't running has the same code, but comes with a command to forget it.
         "old_node" if list(finding, "/commands").is_empty() => {
             let machine = machines_named_in(text(finding, "/what")).next();

@@ -79,6 +79,7 @@ impl Operator<'_> {
             Advice::SetupBackup => return self.setup_from(machine, &backup),
             Advice::Invite(there) => return self.invite_missing(machine, there),
             Advice::Forget => return self.forget(machine),
+            Advice::Erase => return self.erase(machine),
             Advice::SendKey => "key send".to_owned(),
             Advice::Enable => format!("key enable {key}"),
             Advice::AddKey => format!("key add --baker {key} {}", lab.key_option()),
