@@ -9,6 +9,9 @@ use rules::NodeId;
 
 use crate::hello::Latency;
 
+/// A measurement that changes by less than this is considered unchanged.
+const JITTER: Duration = Duration::from_millis(4);
+
 /// The measurements of the voters that are running, including this node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Latencies {
@@ -18,6 +21,27 @@ pub(super) struct Latencies {
 }
 
 impl Latencies {
+    /// Adopts new measurements, unless they differ only by jitter. A steady latency right at one of
+    /// the policy's thresholds would otherwise cross it at some random moment.
+    pub(super) fn update(&mut self, new: Self) {
+        let is_close = |old: Duration, new: Duration| old.abs_diff(new) < JITTER;
+        let is_steady = |&node: &NodeId| {
+            let has_steady_keystore = match (self.keystore(node), new.keystore(node)) {
+                (Some(old), Some(new)) => is_close(old, new),
+                (old, new) => old == new,
+            };
+            let mut peers = self.nodes.keys();
+            has_steady_keystore
+                && is_close(self.disk(node), new.disk(node))
+                && peers.all(|&peer| is_close(self.rtt(node, peer), new.rtt(node, peer)))
+        };
+
+        let has_same_voters = self.quorum == new.quorum && self.nodes.keys().eq(new.nodes.keys());
+        if !has_same_voters || !self.nodes.keys().all(is_steady) {
+            *self = new;
+        }
+    }
+
     pub(super) fn disk(&self, node: NodeId) -> Duration {
         self.nodes
             .get(&node)
@@ -93,6 +117,24 @@ impl Latencies {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn jitter_is_ignored_but_a_gradual_change_is_not() {
+        let mut latencies = Latencies::default();
+        for (measured_ms, expected_ms) in
+            [(499, 499), (501, 499), (497, 499), (502, 499), (503, 503)]
+        {
+            let latency = Latency {
+                disk: Duration::from_millis(measured_ms),
+                ..Latency::default()
+            };
+            latencies.update(Latencies {
+                nodes: [(NodeId(1), latency)].into(),
+                quorum: 1,
+            });
+            assert_eq!(latencies.disk(NodeId(1)).as_millis(), expected_ms);
+        }
+    }
 
     #[test]
     fn an_election_allows_for_slow_writes_but_not_for_hung_ones() {

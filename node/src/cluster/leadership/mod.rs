@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout_at};
 use self::backoff::Backoff;
 use self::demand::Demand;
 use self::policy::{Decision, Reason, Situation};
+use super::latency::Latencies;
 use super::leader_watch::ElectionCause;
 use super::log_format::activate_pending_format;
 use super::raft_node::RaftNode;
@@ -69,6 +70,7 @@ struct State {
     /// The last moment at which this node wasn't leading.
     tenure_start: Instant,
     demand: Demand,
+    latencies: Latencies,
     /// The policy's current decision, and since when it has been the same.
     pending: Option<(Decision, Instant)>,
     transfer: Option<Transfer>,
@@ -117,6 +119,7 @@ impl Leadership {
         let state = State {
             tenure_start: Instant::now(),
             demand: Demand::default(),
+            latencies: Latencies::default(),
             pending: None,
             transfer: None,
             backoff: Backoff::default(),
@@ -173,6 +176,7 @@ impl Leadership {
             .last_signature
             .filter(|sample| sample.finished >= state.tenure_start);
         latencies.nodes.entry(leader).or_default().keystore = sample.map(|sample| sample.duration);
+        state.latencies.update(latencies);
 
         // By this long after a request, its level is finished and the next one hasn't begun.
         let pause = times.deadline..times.deadline.saturating_mul(2);
@@ -181,7 +185,7 @@ impl Leadership {
             leader,
             successors: view.successors(times, own.draining),
             own,
-            latencies,
+            latencies: state.latencies.clone(),
             requested_keys: state.demand.keys(),
             entry_nodes: state.demand.entry_nodes(),
             apply_delay: view.apply_delay,
