@@ -19,7 +19,7 @@ mod problem;
 mod report;
 mod rivals;
 mod screen;
-mod text;
+pub mod text;
 
 pub use alerting::AlertState;
 pub use diagnose::bakers::LAG_LEVELS_MAX;
@@ -35,9 +35,8 @@ pub use labels::{Code, Reason, Severity};
 pub use node_diagnostics::{
     DrillHistory, Fault, NodeDiagnostics, RejectedRequest, RejectionStats, SigningLatency,
 };
-pub use overview::{Overview, severity};
+pub use overview::Overview;
 pub use page::page;
 pub use problem::{Problem, numbered_list};
 pub use report::{KeyCycleStats, Status};
 pub use rivals::{OldNode, OtherSignerProof, RemovalReport, Rival, Verdict};
-pub use text::TextOptions;

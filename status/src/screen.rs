@@ -4,13 +4,12 @@
 //!
 //! A node's *member string* is its `address#fingerprint`, by which it is added to a cluster.
 
-use anstyle::Style;
 use rules::health::Power;
 use rules::state::NodeStatus;
 
 use crate::overview::NodeRow;
 use crate::phrasing::{capitalize, duration};
-use crate::text::layout::{Span, align};
+use crate::text::{Table, Text};
 use crate::{Code, NodeReport, Status, numbered_list};
 
 impl Status {
@@ -26,9 +25,12 @@ impl Status {
             sections.push(vec![capitalize(&self.signing.to_string())]);
         }
 
-        let rows: Vec<_> = self.nodes.iter().map(node_row).collect();
-        let header = ["NODE", "ID", "ADDRESS", "STATE", "KEYS", "VERSION", ""];
-        sections.push(align(&header, Style::new(), &rows));
+        let mut table = Table::default();
+        table.row(["NODE", "ID", "ADDRESS", "STATE", "KEYS", "VERSION", ""].map(Text::plain));
+        for node in &self.nodes {
+            table.row(node_row(node));
+        }
+        sections.push(table.render().lines().map(str::to_owned).collect());
         sections.push(
             self.keys
                 .iter()
@@ -114,7 +116,7 @@ impl Status {
     }
 }
 
-fn node_row(node: &NodeReport) -> Vec<Span> {
+fn node_row(node: &NodeReport) -> Vec<Text> {
     let row = NodeRow::new(node);
 
     let mut remarks = Vec::new();
@@ -132,12 +134,12 @@ fn node_row(node: &NodeReport) -> Vec<Span> {
     remarks.retain(|remark| *remark != row.state);
 
     vec![
-        Span::plain(&row.name),
-        Span::plain(&node.id.to_string()),
-        Span::plain(&node.address.to_string()),
-        Span::plain(&row.state_with_downtime()),
-        Span::plain(&row.keys),
-        Span::plain(node.version.as_deref().unwrap_or("-")),
-        Span::plain(&remarks.join(", ")),
+        Text::plain(&row.name),
+        Text::plain(node.id.to_string()),
+        Text::plain(node.address.to_string()),
+        Text::plain(row.state_with_downtime()),
+        Text::plain(&row.keys),
+        Text::plain(node.version.as_deref().unwrap_or("-")),
+        Text::plain(remarks.join(", ")),
     ]
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::Result;
 use crate::operations::check;
 use crate::operations::check::report::{PassedChecks, Report};
-use crate::ui::{Screen, Style, Text, output};
+use crate::ui::{Style, Text, output, screen};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -59,7 +59,7 @@ impl CheckArgs {
             PassedChecks::Counted
         };
 
-        let mut screen = Screen::new();
+        let mut screen = screen::new();
         for report in reports {
             if reports.len() > 1
                 && let Some(url) = &report.signer_url
@@ -69,6 +69,6 @@ impl CheckArgs {
             }
             report.render(&mut screen, passed);
         }
-        screen.print();
+        screen::print(screen);
     }
 }

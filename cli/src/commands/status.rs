@@ -17,7 +17,7 @@ use crate::operations::check::outage;
 use crate::operations::status::{
     ClusterStatus, HostStatus, Mode, NodeStatus, wait_for_settled_status,
 };
-use crate::ui::{LiveView, Progress, Screen, Style, Table, Text, output};
+use crate::ui::{LiveView, Progress, Screen, Style, Table, Text, output, screen};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -38,7 +38,7 @@ pub(super) struct StatusArgs {
     /// Refresh every two seconds until interrupted
     #[arg(long, short)]
     watch: bool,
-    /// Also show fsync times and, on a node, Raft details and the member string
+    /// Also show latency, fsync times and older refusals and, on a node, Raft details and the member string
     #[arg(long, short)]
     verbose: bool,
     /// Print the local node's status as JSON
@@ -65,7 +65,7 @@ impl StatusArgs {
             return runtime.block_on(self.watch(&machine, status));
         }
         let is_available = status.is_available();
-        self.render(status).print();
+        screen::print(self.render(status));
         if is_available {
             Ok(())
         } else {
@@ -77,7 +77,7 @@ impl StatusArgs {
     async fn watch(&self, machine: &Machine, mut status: HostStatus) -> Result<()> {
         let mut view = LiveView::default();
         loop {
-            let Ok(()) = view.show(&self.render(status)) else {
+            let Ok(()) = view.show(self.render(status)) else {
                 return Ok(());
             };
             sleep(WATCH_INTERVAL).await;
@@ -86,9 +86,9 @@ impl StatusArgs {
     }
 
     fn render(&self, status: HostStatus) -> Screen {
-        let mut screen = Screen::new();
+        let mut screen = screen::new();
         match &status.node {
-            Some(NodeStatus::Running(overview)) => screen.overview(overview, self.verbose),
+            Some(NodeStatus::Running(overview)) => overview.render(&mut screen, self.verbose),
             Some(NodeStatus::Down(problem)) => {
                 screen.headline(&outage::headline(), None);
                 screen.problems([problem]);
@@ -124,7 +124,7 @@ impl StatusArgs {
                 for problem in cluster.problems {
                     overview.add_problem(problem);
                 }
-                screen.overview(&overview, self.verbose);
+                overview.render(screen, self.verbose);
             }
             View::Legacy(legacy) => {
                 let mut headline = legacy.headline();

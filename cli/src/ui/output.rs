@@ -4,12 +4,12 @@
 use std::io::{self, Write as _};
 
 use node::exit::ExitError;
+use node::input::without_secrets;
 use serde::Serialize;
+use status::text::{Style, Table, Text};
 
 use super::progress::suspend;
 use super::stream::{self, Stream};
-use super::table::Table;
-use super::text::{Style, Text};
 use crate::Result;
 
 /// Prints a result without styling or wrapping it.
@@ -73,7 +73,7 @@ pub fn note(text: &str) {
 
 /// Prints to standard error, styled and wrapped on a terminal.
 pub fn eprint(text: &Text) {
-    write_line(Stream::Stderr, &text.redacted());
+    write_line(Stream::Stderr, &text.map(without_secrets));
 }
 
 /// Prints prose to standard error, wrapped on a terminal.

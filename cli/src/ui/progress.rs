@@ -6,10 +6,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use node::input::without_secrets;
 use parking_lot::Mutex;
+use status::text::Text;
 
 use super::stream::Stream;
-use super::text::Text;
 
 /// Shorter waits aren't worth mentioning.
 const DELAY: Duration = Duration::from_secs(2);
@@ -128,7 +129,7 @@ impl Wait {
     fn new(message: &str, remaining: Option<Duration>) -> Self {
         Self {
             message: Text::plain(message.replace('\n', " "))
-                .redacted()
+                .map(without_secrets)
                 .render(None),
             end: remaining.and_then(|remaining| Instant::now().checked_add(remaining)),
         }

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use node::exit::{Exit, ExitError};
 use node::input;
 use node::keys::password::Password;
+use status::text::{Style, Text};
 use tezos::user_input::trim;
 use zeroize::Zeroizing;
 
 use super::progress::suspend;
 use super::stream::Stream;
-use super::text::{Style, Text};
 use super::{output, terminal};
 use crate::Result;
 

@@ -54,5 +54,8 @@ pub(super) fn record(written: io::Result<()>) {
 /// Flushes standard output, and returns the first error that it has had.
 pub(super) fn flush() -> Result<(), &'static io::Error> {
     record(io::stdout().flush());
-    STDOUT_ERROR.get().map_or(Ok(()), Err)
+    match STDOUT_ERROR.get() {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }

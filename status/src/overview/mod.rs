@@ -154,7 +154,7 @@ impl Overview {
 }
 
 /// Returns how a problem should look, and a label that says the same without color.
-pub fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
+pub(crate) fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
     match problem.display_severity() {
         Severity::Stake => (Some(Outlook::Bad), "slashing risk"),
         Severity::Now

@@ -1,28 +1,23 @@
 //! Tests the layout of the text and HTML overviews, and what each audience gets to see.
 
-use status::{
-    Code, Headline, Outlook, Overview, Problem, Reason, Severity, Status, TextOptions, page,
-};
+use status::text::Screen;
+use status::{Code, Headline, Outlook, Overview, Problem, Reason, Severity, Status, page};
 
 use crate::cluster::{dead, key, refuse, silent, the_key};
 use crate::facts;
 use crate::situations::SITUATIONS;
 
-const TERMINAL: TextOptions = TextOptions {
-    width: 80,
-    verbose: false,
-    piped: false,
-};
+fn render(overview: &Overview, width: Option<usize>, verbose: bool) -> Screen {
+    let mut screen = Screen::new(width);
+    overview.render(&mut screen, verbose);
+    screen
+}
 
 /// Renders a status as the CLI does, including the trip through JSON, but without styles.
 pub(crate) fn plain_text(status: &Status, width: usize, verbose: bool) -> String {
     let json = serde_json::to_string(&Overview::for_admin(status)).unwrap();
     let overview: Overview = serde_json::from_str(&json).unwrap();
-    let styled = overview.to_text(TextOptions {
-        width,
-        verbose,
-        ..TERMINAL
-    });
+    let styled = render(&overview, Some(width), verbose).to_string();
 
     let mut parts = styled.split("\x1b[");
     let mut plain = parts.next().unwrap().to_owned();
@@ -43,16 +38,18 @@ fn every_screen_fits_80_columns_even_with_long_names() {
 
         for facts in [facts(name), long_names] {
             for line in plain_text(&Status::new(facts), 80, true).lines() {
-                // A command's argument can't be broken.
-                let is_one_word = !line.trim_matches([' ', '\\']).contains(' ');
-                assert!(line.chars().count() <= 80 || is_one_word, "{name}: {line}");
+                // Commands and words stay whole, so that they can be copied.
+                let is_whole = line.starts_with("     ")
+                    || line.trim_start().starts_with('`')
+                    || !line.trim_start().contains(' ');
+                assert!(line.chars().count() <= 80 || is_whole, "{name}: {line}");
             }
         }
     }
 }
 
 #[test]
-fn a_command_in_backticks_wraps_only_if_it_cannot_fit_on_a_line() {
+fn a_command_in_backticks_is_never_broken() {
     let command = "`quorate key edit KEY --kind block,attestation`,";
     let mut facts = facts("healthy");
     silent(&mut facts, 360);
@@ -65,10 +62,7 @@ fn a_command_in_backticks_wraps_only_if_it_cannot_fit_on_a_line() {
         let (_, fix) = text.split_once("The last reply was:").unwrap();
         let (fix, _) = fix.split_once("retry").unwrap();
 
-        let fits = "1. ".len() + command.len() <= width;
-        assert_eq!(fix.contains(command), fits, "{width}: {fix}");
-        let words: Vec<_> = fix.split_whitespace().collect();
-        assert!(words.join(" ").contains(command), "{width}: {fix}");
+        assert!(fix.contains(command), "{width}: {fix}");
     }
 }
 
@@ -93,10 +87,7 @@ fn control_characters_from_outside_are_escaped() {
 #[test]
 fn raft_internals_require_verbose_output_and_the_admin_socket() {
     let status = Status::new(facts("healthy"));
-    let public = Overview::new(&status).to_text(TextOptions {
-        verbose: true,
-        ..TERMINAL
-    });
+    let public = render(&Overview::new(&status), Some(80), true).to_string();
 
     for internal in ["term 4", "log format 2", "APPLIED", &status.member] {
         assert!(plain_text(&status, 80, true).contains(internal));
@@ -110,10 +101,7 @@ fn piped_output_keeps_the_member_line_even_for_an_older_node() {
     let json = serde_json::to_string(&Status::new(facts("healthy"))).unwrap();
     let status: Status = serde_json::from_str(&json).unwrap();
 
-    let text = Overview::for_admin(&status).to_text(TextOptions {
-        piped: true,
-        ..TERMINAL
-    });
+    let text = render(&Overview::for_admin(&status), None, false).to_string();
     assert!(text.contains("\nmember: 10.0.0.2:7101#0202\n"), "{text}");
     assert!(text.contains("9812 attestations"), "{text}");
 }
@@ -124,7 +112,7 @@ fn a_baker_host_does_not_repeat_commands_from_a_node() {
     dead(&mut facts, 3);
     let overview = Overview::new(&Status::new(facts)).for_baker_host("http://paris/".to_owned());
 
-    let text = overview.to_text(TERMINAL);
+    let text = render(&overview, Some(80), false).to_string();
     assert!(
         !text.contains("--kind") && !text.contains("invite"),
         "{text}"
@@ -242,11 +230,43 @@ fn a_baker_host_is_named_together_with_its_address() {
     facts.nodes[0].facts.diagnostics.host_names = [(address, "oven".parse().unwrap())].into();
     facts.nodes[1].facts.diagnostics.health_checks.clear();
 
-    let text = plain_text(&Status::new(facts), 200, false);
+    let text = plain_text(&Status::new(facts), 200, true);
     for context in ["The load balancer on", "Baker host:"] {
         assert!(
             text.contains(&format!("{context} oven ({address})")),
             "{text}"
         );
     }
+}
+
+#[test]
+fn a_dead_node_is_visible_on_a_small_terminal_with_any_number_of_keys() {
+    for key_count in [1, 3, 1000] {
+        let mut facts = facts("dead node");
+        facts
+            .enrolled
+            .extend((1..key_count).map(key).map(|key| (key.hash, key)));
+        let overview = Overview::new(&Status::new(facts));
+
+        let mut screen = render(&overview, Some(80), false);
+        screen.keep_verdict_within(23);
+
+        let visible = screen.lines().rchunks(23).next().unwrap().join("\n");
+        assert!(
+            visible
+                .to_lowercase()
+                .contains(&overview.headline.title.to_lowercase()),
+            "{visible}"
+        );
+        assert!(
+            visible.contains(&overview.problems[0].diagnosis),
+            "{visible}"
+        );
+    }
+}
+
+#[test]
+fn keys_that_have_never_signed_get_no_strip() {
+    let text = plain_text(&Status::new(facts("new keys registered")), 80, false);
+    assert_eq!(text.matches("levels up to").count(), 1, "{text}");
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use cli::dev::message::consensus;
 use serde_json::Value;
-use status::{Code, Outlook, Overview, Status, TextOptions};
+use status::text::Screen;
+use status::{Code, Outlook, Overview, Status};
 use tezos::{ChainId, Curve, Kind};
 
 use super::bakery::Bakery;
@@ -68,11 +69,9 @@ async fn every_node_reports_the_first_right_that_passes_without_a_request() {
     let json: Value = serde_json::from_str(&bakery.get(2, "/overview").await.body).unwrap();
     assert!(json["internals"].is_null(), "{json}");
     let overview: Overview = serde_json::from_value(json).unwrap();
-    let text = overview.to_text(TextOptions {
-        width: 80,
-        verbose: false,
-        piped: false,
-    });
+    let mut screen = Screen::new(Some(80));
+    overview.render(&mut screen, false);
+    let text = screen.to_string();
     assert!(text.contains("levels up to 105"), "{text}");
     assert!(
         bakery

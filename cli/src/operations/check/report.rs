@@ -264,9 +264,9 @@ mod tests {
         advisory.is_advisory = true;
         report.add(advisory);
 
-        let mut screen = Screen::new();
+        let mut screen = Screen::new(None);
         report.render(&mut screen, PassedChecks::Counted);
-        assert!(!screen.last_line().contains("failed"));
+        assert!(!screen.lines().last().unwrap().contains("failed"));
 
         report.add(Finding::new(
             LocalCode::BakerDisabled,
@@ -274,6 +274,12 @@ mod tests {
             "A problem",
         ));
         report.render(&mut screen, PassedChecks::Counted);
-        assert!(screen.last_line().contains("failed because of problem 2."));
+        assert!(
+            screen
+                .lines()
+                .last()
+                .unwrap()
+                .contains("failed because of problem 2.")
+        );
     }
 }

@@ -48,7 +48,7 @@ use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
 use crate::local::shell_command::ShellCommand;
 use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, SigningMethod, real_path};
-use crate::ui::{Progress, Prompt, Screen, Style, Text, output};
+use crate::ui::{Progress, Prompt, Style, Text, output, screen};
 
 /// What to connect. Anything that is left out is discovered on this host.
 pub(crate) struct Connect {
@@ -316,9 +316,15 @@ impl Connect {
         .await;
 
         output::note("");
-        let mut screen = Screen::new();
-        report.render(&mut screen, PassedChecks::Listed);
-        screen.print();
+        let mut screen = screen::new();
+        // On a terminal, the whole list would push the findings out of sight.
+        let passed = if screen.is_piped() {
+            PassedChecks::Listed
+        } else {
+            PassedChecks::Counted
+        };
+        report.render(&mut screen, passed);
+        screen::print(screen);
         report.outcome()?;
 
         if roster.nodes.len() > 1 {

@@ -1,9 +1,10 @@
 //! Text with semantic styles, and how it is escaped and wrapped.
 
 use anstyle::AnsiColor;
-use node::input::without_secrets;
 use textwrap::{Options, WordSeparator, WordSplitter};
 use tezos::sanitize::escape_invisible;
+
+use crate::Outlook;
 
 /// Stands in for a space at which a line must not break. Escaped text never contains it.
 const GLUE: &str = "\u{a0}";
@@ -26,6 +27,7 @@ pub enum Style {
     Error,
     Heading,
     Dim,
+    Highlight,
     /// A command to copy. It is never wrapped.
     Command,
     /// A key, a path or anything that a script reads. It is neither colored nor wrapped.
@@ -41,7 +43,18 @@ impl Style {
             Self::Error => AnsiColor::Red.on_default().bold(),
             Self::Heading => anstyle::Style::new().bold(),
             Self::Dim => anstyle::Style::new().dimmed(),
+            Self::Highlight => AnsiColor::Blue.on_default(),
             Self::Command => AnsiColor::Cyan.on_default(),
+        }
+    }
+}
+
+impl From<Outlook> for Style {
+    fn from(outlook: Outlook) -> Self {
+        match outlook {
+            Outlook::Good => Self::Success,
+            Outlook::Warning => Self::Warning,
+            Outlook::Bad => Self::Error,
         }
     }
 }
@@ -71,19 +84,20 @@ impl Text {
         self
     }
 
-    /// Hides secret keys and the passwords in URLs.
-    pub(super) fn redacted(&self) -> Self {
+    /// Rewrites each string, and keeps its style.
+    #[must_use]
+    pub fn map(&self, rewrite: impl Fn(&str) -> String) -> Self {
         let spans = self
             .spans
             .iter()
-            .map(|(style, text)| (*style, without_secrets(text)));
+            .map(|(style, text)| (*style, rewrite(text)));
         Self {
             spans: spans.collect(),
         }
     }
 
     /// Escapes and styles the text, and wraps it if there is a `width`.
-    pub(super) fn render(&self, width: Option<usize>) -> String {
+    pub fn render(&self, width: Option<usize>) -> String {
         let mut rendered = String::new();
         for (style, text) in &self.spans {
             let escaped = escape_invisible(text);
@@ -152,46 +166,4 @@ fn wrap(line: &str, width: usize) -> String {
 
 fn indentation(line: &str) -> &str {
     line.strip_suffix(line.trim_start()).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use anstream::adapter::strip_str;
-
-    use super::*;
-
-    #[test]
-    fn only_styles_emit_terminal_codes() {
-        let text = Text::new(Style::Success, "a\x1b[2J\r\u{9b}\u{a0}b");
-        assert_eq!(
-            text.render(Some(80)),
-            "\x1b[32ma\\u{1b}[2J\\u{d}\\u{9b}\\u{a0}b\x1b[0m"
-        );
-    }
-
-    #[test]
-    fn prose_wraps_only_on_a_terminal_and_keeps_its_indentation() {
-        let prose = "\n  one two three four\n";
-        assert_eq!(Text::plain(prose).render(None), prose);
-        assert_eq!(
-            Text::plain(prose).render(Some(12)),
-            "\n  one two\n  three four\n"
-        );
-    }
-
-    #[test]
-    fn commands_and_keys_are_never_broken() {
-        for (style, whole) in [
-            (Style::Command, "ufw allow from 10.0.0.1"),
-            (Style::Verbatim, "  /a path/with spaces "),
-            (Style::Plain, "`ufw allow from 10.0.0.1`,"),
-            (Style::Plain, "    ufw allow from 10.0.0.1"),
-            (Style::Plain, "run: timedatectl set-ntp true"),
-            (Style::Plain, "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"),
-            (Style::Plain, "--secret-key-file"),
-        ] {
-            let rendered = Text::new(style, whole).render(Some(8));
-            assert_eq!(strip_str(&rendered).to_string(), whole);
-        }
-    }
 }

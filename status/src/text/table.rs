@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use tabwriter::TabWriter;
 
-use super::text::{Style, Text};
+use super::styled::{Style, Text};
 
 /// Rows of cells, which are never wrapped or truncated. The default table has no header.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +33,7 @@ impl Table {
         self.rows.push(cells.into_iter().collect());
     }
 
-    pub(super) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         // Writing to a vector can't fail.
         let mut writer = TabWriter::new(Vec::new()).minwidth(0).padding(2).ansi(true);
         for row in &self.rows {
@@ -50,22 +50,5 @@ impl Table {
             .lines()
             .flat_map(|line| [&indent, line.trim_end(), "\n"])
             .collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use anstream::adapter::strip_str;
-
-    use super::*;
-
-    #[test]
-    fn columns_line_up_whatever_the_cells_contain() {
-        let mut table = Table::with_header(["NODE", "STATE"]);
-        table.row([Text::new(Style::Error, "zürich"), Text::plain("is\ndown")]);
-        table.row([Text::plain("a\tb"), Text::default()]);
-
-        let plain = strip_str(&table.render()).to_string();
-        assert_eq!(plain, "NODE     STATE\nzürich   is down\na\\u{9}b\n");
     }
 }
