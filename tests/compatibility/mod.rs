@@ -4,6 +4,7 @@ pub(crate) mod builds;
 mod downgrade;
 mod earlier_data;
 mod invocations;
+mod json_values;
 mod released;
 pub(crate) mod rolling;
 mod safety_stops;

@@ -141,7 +141,14 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
             .await
             .ok();
     }
-    Json(key_reports::collect(&admin))
+
+    let mut reports = key_reports::collect(&admin);
+    for key in &mut reports.keys {
+        if let Some(enrolled) = &mut key.enrolled {
+            enrolled.add_remembered_signatures(key.public_key_hash, &admin.cluster);
+        }
+    }
+    Json(reports)
 }
 
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {

@@ -11,6 +11,7 @@ use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkS
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 
+use crate::cluster::Cluster;
 use crate::keys::share::HeldShares;
 
 /// `POST /cluster/address`: overrides a peer's address until that peer reports a new one.
@@ -175,6 +176,23 @@ impl KeyPolicyReport {
         }
     }
 
+    /// Fills in the signatures that an automatic key hasn't recorded. Its JSON says `recorded`, so
+    /// scripts expect them.
+    pub(super) fn add_remembered_signatures(&mut self, key: PublicKeyHash, cluster: &Cluster) {
+        if self.policy.signatures != SignatureMode::Auto {
+            return;
+        }
+
+        for watermark in &mut self.watermarks {
+            if let Some(digest) = watermark.digest
+                && watermark.signature.is_none()
+            {
+                watermark.signature =
+                    cluster.remembered_signature(key, watermark.chain, watermark.kind, digest);
+            }
+        }
+    }
+
     /// Reconstructs the enrolled key for a dry run of a command. Reports carry no timestamps, so
     /// the result must never be used to authorize a signature.
     pub fn to_key(&self, public_key: PublicKey) -> EnrolledKey {
@@ -267,7 +285,7 @@ pub struct WatermarkReport {
     pub closed: bool,
     /// The BLAKE2b-256 digest of the one message that was granted; `None` if closed.
     pub digest: Option<Digest>,
-    /// The signature of that message, if it is recorded.
+    /// The signature of that message, if it is recorded or this node remembers it.
     pub signature: Option<Signature>,
 }
 

@@ -188,7 +188,11 @@ impl WatermarkExport {
 impl Admin {
     /// Exports the state of this node, if it is in a cluster.
     pub(super) fn export(&self, confirmed: bool) -> Option<WatermarkExport> {
-        let export = WatermarkExport::from_cluster(&self.cluster, confirmed)?;
+        let mut export = WatermarkExport::from_cluster(&self.cluster, confirmed)?;
+        for key in &mut export.keys {
+            key.enrolled
+                .add_remembered_signatures(key.public_key_hash, &self.cluster);
+        }
         Some(export.with_threshold_records(&self.keyring.trust_state()))
     }
 }

@@ -37,7 +37,8 @@ use std::time::Duration;
 use raft_store::data_dir::DataDir;
 use raft_store::runtime::run_blocking;
 use rules::member::Member;
-use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
+use tezos::message::SignableMessage;
+use tezos::{ChainId, Digest, Kind, LevelRound, PublicKeyHash, Signature};
 use tokio::time::Instant;
 
 use super::Rivals;
@@ -56,6 +57,9 @@ const PROBE_MINUTES: u32 = 30 * 24 * 60;
 pub(super) struct History {
     signatures: BTreeMap<(PublicKeyHash, ChainId), LatestSignature>,
     probed_minutes: BTreeMap<Member, u32>,
+    /// The last signature of each kind that has passed through this node. These are only for key
+    /// listings and exports, so they are neither shared nor saved.
+    returned: BTreeMap<(PublicKeyHash, ChainId, Kind), LastSigned>,
 }
 
 #[derive(Debug)]
@@ -107,6 +111,14 @@ impl History {
         self.signatures
             .insert(key_and_chain, LatestSignature { position, record });
         starts_era
+    }
+
+    fn note_returned(&mut self, last: &LastSigned) {
+        let decoded = SignableMessage::decode(last.key.curve(), last.bytes.clone());
+        if let Ok(SignableMessage::Consensus(message)) = decoded {
+            self.returned
+                .insert((last.key, message.chain(), message.kind()), last.clone());
+        }
     }
 
     pub(super) fn attach_signatures(&self, claims: &mut [Claim]) {
@@ -230,10 +242,34 @@ impl Cluster {
         let rivals = &self.0.rivals;
         // The signature is worth keeping even if its era is unknown.
         let era = self.current_era(&last.key).unwrap_or_default();
-        let starts_era = rivals.history.lock().insert(SignatureRecord { last, era });
+        let mut history = rivals.history.lock();
+        history.note_returned(&last);
+        let starts_era = history.insert(SignatureRecord { last, era });
         if starts_era {
             rivals.urgent_update.notify_one();
         }
+    }
+
+    /// Returns the signature of the message with this digest, if this node still remembers it.
+    pub(crate) fn remembered_signature(
+        &self,
+        key: PublicKeyHash,
+        chain: ChainId,
+        kind: Kind,
+        digest: Digest,
+    ) -> Option<Signature> {
+        let history = self.0.rivals.history.lock();
+        let returned = history.returned.get(&(key, chain, kind));
+        let shared = history
+            .signatures
+            .get(&(key, chain))
+            .map(|latest| &latest.record.last);
+
+        returned
+            .into_iter()
+            .chain(shared)
+            .find(|last| Digest::of(&last.bytes) == digest)
+            .map(|last| last.signature.clone())
     }
 
     /// Returns a number that increases whenever `key` is changed or a node is added. Neither term
