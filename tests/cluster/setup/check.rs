@@ -42,8 +42,6 @@ fn check_lists_the_most_severe_problem_first_r24() {
     }
 
     send_health_checks("[1-3]");
-    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
-        .unwrap();
 
     // On a busy machine, a slow disk write causes a warning that lasts until the next write.
     let is_fine = |level| site.signs(1, level) && site.script(1, "check").is_ok();

@@ -71,7 +71,7 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
     // Only the record links the stopped unit to its wallet.
     host.paste("systemctl disable --now tezos");
     host.check_fails_with("baker_stopped", &["tezos.service"]);
-    host.check_fails_with("baker_disabled", &["tezos.service"]);
+    assert_contains_all(&host.check(), &["tezos.service won't start after a reboot"]);
 }
 
 #[tokio::test]
@@ -317,7 +317,7 @@ async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
     assert_contains_all(&host.check_baker().unwrap(), &["Connected: "]);
 
     host.paste("systemctl disable $BAKER octez-agnostic-baker");
-    let output = host.check_baker().unwrap_err();
+    let output = host.check_baker().unwrap();
     assert_contains_all(&output, &["won't start after a reboot"]);
 }
 

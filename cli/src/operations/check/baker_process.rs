@@ -79,12 +79,13 @@ pub(super) fn check_starts_at_boot(report: &mut Report, client: &WalletClient<'_
         return;
     };
 
-    // This fails `quorate check`, but is only a hint at the end of `quorate connect`.
+    // Some operators start their baker manually on purpose, so this never fails the check.
     let severity = report.unless_connecting(Severity::Later);
     let diagnosis = format!("Your baker {} won't start after a reboot", baker.name());
     report.add(
         Finding::new(LocalCode::BakerDisabled, severity, diagnosis)
-            .with_command("Once its wallet uses Quorate, run", command),
+            .with_command("Once its wallet uses Quorate, run", command)
+            .advisory(),
     );
 }
 

@@ -148,6 +148,12 @@ impl Finding {
         self.with_fix(format!("{fix}:"))
     }
 
+    /// Lets the check pass despite this finding.
+    pub(super) const fn advisory(mut self) -> Self {
+        self.is_advisory = true;
+        self
+    }
+
     pub(super) fn fails_check(&self) -> bool {
         self.problem.severity != Severity::Nothing && !self.is_advisory
     }
@@ -175,8 +181,9 @@ impl From<Problem> for Finding {
     fn from(problem: Problem) -> Self {
         Self {
             local_code: None,
+            // An operator may well prefer to keep operations away from an online key.
+            is_advisory: problem.code == Code::CannotVote,
             problem,
-            is_advisory: false,
         }
     }
 }
