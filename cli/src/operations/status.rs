@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::check::finding::{Finding, LocalCode};
 use super::check::host::Host;
 use super::check::load_balancer::{self, ManagedBy};
-use super::check::outage;
+use super::check::{outage, restart};
 use crate::Result;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::health::Health;
@@ -168,7 +168,12 @@ async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<N
     };
 
     match response {
-        Some(Ok(overview)) => Ok(NodeStatus::Running(Box::new(overview))),
+        Some(Ok(mut overview)) => {
+            if let Some(finding) = restart::pending(machine) {
+                overview.add_problem(finding.problem);
+            }
+            Ok(NodeStatus::Running(Box::new(overview)))
+        }
         // Without access to the socket, we can't tell whether the node is down.
         Some(Err(error)) if is_access_denied(config) => Err(error),
         Some(Err(_)) | None => Ok(NodeStatus::Down(outage::diagnose(machine, config).problem)),

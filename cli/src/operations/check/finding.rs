@@ -28,6 +28,7 @@ pub(crate) enum LocalCode {
     NodeDowngraded,
     NodeStopped,
     NodeUnresponsive,
+    RestartPending,
     SecretsUnreadable,
     ServiceLimit,
 

@@ -5,8 +5,8 @@ use node::keys::{Keyring, credential};
 use status::{Severity, Status};
 
 use super::finding::{Finding, LocalCode};
-use super::outage;
 use super::report::Report;
+use super::{outage, restart};
 use crate::Result;
 use crate::local::machine::{Machine, service_property, systemctl};
 use crate::local::user;
@@ -58,6 +58,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 
     if status.is_some() {
         report.record("this node is running", None);
+        report.extend(restart::pending(machine));
     } else {
         report.add(outage::diagnose(machine, &config));
     }

@@ -21,6 +21,7 @@ pub(crate) mod outage;
 pub(crate) mod ports;
 mod remote_cluster;
 pub(crate) mod report;
+pub(crate) mod restart;
 pub(crate) mod signers;
 mod wallets;
 
