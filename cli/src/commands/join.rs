@@ -1,8 +1,9 @@
 //! `quorate join`: creates this machine's node, and introduces it to the node that invited it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::shared::onboarding::HostArgs;
+use super::shared::{path, secret_file};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::join::Join;
@@ -16,6 +17,9 @@ Examples:
 
   # Choose the node's name and address
   quorate join 10.0.0.1 CODE --name paris --address 10.0.0.2
+
+  # Keep the code off the command line
+  quorate join --code-file join-command
 
   # Join as a voting-only node
   quorate join 10.0.0.1 CODE --signer none";
@@ -31,10 +35,15 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(super) struct JoinArgs {
     /// Address of the inviting node
-    #[arg(value_name = "ADDRESS")]
-    inviter: String,
+    #[arg(value_name = "ADDRESS", required_unless_present = "code_file")]
+    inviter: Option<String>,
     /// Invitation code
     code: Vec<String>,
+    /// Read the code from this file, or from standard input if it is `-`
+    ///
+    /// The file can also contain the whole join command, whose address is then used.
+    #[arg(long, value_name = "FILE", value_parser = path::parser(), conflicts_with = "code")]
+    code_file: Option<PathBuf>,
     #[command(flatten)]
     host: HostArgs,
     /// Address of this machine's hardware signer, such as `http://127.0.0.1:20190`, or `none` for a
@@ -48,9 +57,12 @@ pub(super) struct JoinArgs {
 
 impl JoinArgs {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let code = match &self.code_file {
+            Some(file) => secret_file::read("--code-file", file)?,
+            None => self.code.join(" "),
+        };
         let join = Join {
-            inviter: self.inviter,
-            code: self.code,
+            pasted: format!("{} {code}", self.inviter.unwrap_or_default()),
             host: self.host.into(),
             signer: self.signer,
             prompt: Prompt::new(self.yes),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::shared::onboarding::{AddArgs, HostArgs};
+use super::shared::onboarding::{AddArgs, HostArgs, PingArgs};
 use super::shared::path;
 use crate::Result;
 use crate::local::machine::Machine;
@@ -38,9 +38,8 @@ pub(super) struct RecoverArgs {
     add: AddArgs,
     #[command(flatten)]
     host: HostArgs,
-    /// Send a monitoring ping to this URL once a minute while the cluster is healthy
-    #[arg(long, value_name = "URL")]
-    heartbeat_url: Option<String>,
+    #[command(flatten)]
+    ping: PingArgs,
 }
 
 impl RecoverArgs {
@@ -49,7 +48,7 @@ impl RecoverArgs {
             goal: Goal::Recovery,
             add: self.add.into(),
             host: self.host.into(),
-            heartbeat_url: self.heartbeat_url,
+            heartbeat_url: self.ping.url()?,
             no_key: false,
             backups: self.backup,
         };

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::shared::onboarding::{AddArgs, HostArgs};
+use super::shared::onboarding::{AddArgs, HostArgs, PingArgs};
 use super::shared::path;
 use crate::Result;
 use crate::local::machine::Machine;
@@ -50,11 +50,8 @@ pub(super) struct SetupArgs {
     add: AddArgs,
     #[command(flatten)]
     host: HostArgs,
-    /// Send a monitoring ping to this URL once a minute while the cluster is healthy
-    ///
-    /// Nodes that join later inherit this setting.
-    #[arg(long, value_name = "URL")]
-    heartbeat_url: Option<String>,
+    #[command(flatten)]
+    ping: PingArgs,
     /// Create the cluster without enrolling a key
     ///
     /// Use this if you plan to generate new keys, or to migrate a key with its watermarks.
@@ -77,7 +74,7 @@ impl SetupArgs {
             goal,
             add: self.add.into(),
             host: self.host.into(),
-            heartbeat_url: self.heartbeat_url,
+            heartbeat_url: self.ping.url()?,
             no_key: self.no_key,
             backups: self.backup,
         };

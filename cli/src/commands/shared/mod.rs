@@ -6,3 +6,4 @@ pub(super) mod key_change;
 pub(super) mod keystore;
 pub(super) mod onboarding;
 pub(super) mod path;
+pub(super) mod secret_file;

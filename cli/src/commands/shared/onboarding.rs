@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use rules::names::NodeName;
 use tezos::{PublicKey, PublicKeyHash};
 
-use super::path;
+use super::{path, secret_file};
+use crate::Result;
 use crate::operations::host::{HostOptions, parse_local_address};
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::device::SignerChoice;
@@ -93,6 +94,28 @@ impl From<HostArgs> for HostOptions {
         Self {
             address: args.address,
             name: args.name,
+        }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct PingArgs {
+    /// Send a monitoring ping to this URL once a minute while the cluster is healthy
+    ///
+    /// Nodes that join later inherit this setting.
+    #[arg(long, value_name = "URL")]
+    heartbeat_url: Option<String>,
+    /// Read the URL for monitoring pings from this file, or from standard input if it is `-`
+    #[arg(long, value_name = "FILE", value_parser = path::parser())]
+    #[arg(conflicts_with = "heartbeat_url")]
+    heartbeat_url_file: Option<PathBuf>,
+}
+
+impl PingArgs {
+    pub(in crate::commands) fn url(self) -> Result<Option<String>> {
+        match &self.heartbeat_url_file {
+            Some(file) => secret_file::read("--heartbeat-url-file", file).map(Some),
+            None => Ok(self.heartbeat_url),
         }
     }
 }

@@ -31,6 +31,9 @@ impl InviterClient {
     /// Parses `ADDRESS CODE`, even if it was pasted along with a shell prompt and `quorate join`.
     pub(super) fn parse(pasted: &str) -> Result<Self> {
         let arguments = pasted.rsplit("quorate join ").next().unwrap_or(pasted);
+        if arguments.trim().parse::<InvitationCode>().is_ok() {
+            return Err(invalid_command("the inviting node's address is missing"));
+        }
         let mut words = arguments.split_whitespace();
 
         let address = Address::parse_user_input(words.next().unwrap_or_default(), PEERS_PORT)

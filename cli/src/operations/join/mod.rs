@@ -32,8 +32,8 @@ const CLOCK_SKEW_MAX_S: u64 = 10;
 
 /// The join command as it was pasted, and the choices for this machine.
 pub(crate) struct Join {
-    pub(crate) inviter: String,
-    pub(crate) code: Vec<String>,
+    /// The inviter's address and the invitation code.
+    pub(crate) pasted: String,
     pub(crate) host: HostOptions,
     pub(crate) signer: Option<SignerChoice>,
     pub(crate) prompt: Prompt,
@@ -59,7 +59,7 @@ impl Join {
     /// A repeated command must not retire the node that the first one created. We recognize that
     /// node by its registration while the invitation is valid, and by its membership afterward.
     async fn join(&self, machine: &Machine) -> Result<()> {
-        let inviter = InviterClient::parse(&format!("{} {}", self.inviter, self.code.join(" ")))?;
+        let inviter = InviterClient::parse(&self.pasted)?;
         let source_ip = inviter.source_ip().await?;
         let ip = self.host.address.unwrap_or(source_ip);
 
