@@ -103,6 +103,12 @@ impl Status {
         urgent.chain(warnings).collect()
     }
 
+    /// Returns whether an urgent problem has suspended the monitoring pings of a cluster that has
+    /// finished its setup.
+    pub const fn has_outage(&self) -> bool {
+        self.not_baking.is_some() && !self.keys.is_empty()
+    }
+
     /// Returns whether this cluster has no enabled key because it deferred to another signer.
     pub fn has_deferred_to_other_signer(&self) -> bool {
         let is_ours = |key| self.keys.is_empty() || self.keys.iter().any(|stats| stats.key == key);

@@ -22,7 +22,7 @@ use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
 use rules::state::NodeStatus;
-use status::{Facts, NodeReport};
+use status::{NodeReport, Status};
 use tokio::sync::broadcast::Receiver;
 
 use super::Admin;
@@ -144,7 +144,7 @@ impl Admin {
         preferred_name: Option<NodeName>,
         fingerprint: Option<Fingerprint>,
     ) -> Result<JoinResponse, String> {
-        let facts = self.observer.facts();
+        let status = self.observer.status();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut state = lock_blocking(&self.invitation);
         let mut invitation = state
@@ -152,7 +152,7 @@ impl Admin {
             .filter(|invitation| invitation.code == *code && !invitation.is_used())
             .ok_or("the invitation is no longer valid; create a new one with `quorate invite`")?;
 
-        let staying: Vec<_> = facts
+        let staying: Vec<_> = status
             .nodes
             .iter()
             .filter(|node| !invitation.replaces.contains(&node.id))
@@ -183,7 +183,7 @@ impl Admin {
             state.reserved_names.insert(address, name.clone());
         }
 
-        self.join_response(name, invitation, &staying, &facts)
+        self.join_response(name, invitation, &staying, &status)
     }
 
     /// Describes the cluster and its settings to the machine that will be called `name`.
@@ -193,7 +193,7 @@ impl Admin {
         name: NodeName,
         invitation: Invitation,
         staying: &[&NodeReport],
-        facts: &Facts,
+        status: &Status,
     ) -> Result<JoinResponse, String> {
         let members = staying.iter().map(|node| Member {
             address: node.address.clone(),
@@ -202,14 +202,14 @@ impl Admin {
         // An octez-node URL that may contain a password isn't passed on.
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
-        let device_keys = facts
+        let device_keys = status
             .nodes
             .iter()
             .flat_map(|node| &node.device_keys)
             .copied()
-            .filter(|key| facts.enrolled.get(key).is_none_or(|key| key.enabled));
+            .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled));
         Ok(JoinResponse {
-            host: facts.own_name().parse()?,
+            host: status.own_name().parse()?,
             name,
             version: Version::current(),
             now_s: system_clock()().as_secs(),
@@ -221,10 +221,11 @@ impl Admin {
             has_secret_octez_node: is_secret,
             times: self.config.times.non_default_settings(),
             heartbeat_url: self.config.heartbeat_url.clone(),
+            has_outage: status.has_outage(),
             settings: self.config.common_settings(),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
-            has_shares: !facts.shared_keys.is_empty(),
+            has_shares: !status.shared_keys.is_empty(),
             device_keys: device_keys.collect(),
         })
     }

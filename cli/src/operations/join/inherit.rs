@@ -58,7 +58,9 @@ pub(super) async fn warn_about_settings(config: &Config, response: &JoinResponse
         ));
     }
 
-    if let Some(url) = &config.heartbeat_url {
+    if let Some(url) = &config.heartbeat_url
+        && !response.has_outage
+    {
         let _progress = Progress::start("Sending a test ping");
         if let Err(error) = heartbeat_url::request(url).await {
             output::warning(&format!(

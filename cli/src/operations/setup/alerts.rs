@@ -3,6 +3,7 @@
 use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
 use node::ops::heartbeat_url;
+use status::Status;
 
 use crate::Result;
 use crate::operations::with_progress;
@@ -28,14 +29,48 @@ pub(super) async fn ping_url(given: Option<&str>, prompt: Prompt) -> Result<Opti
     prompt::ask("Ping URL", default, "--heartbeat-url URL", parse_and_test).await
 }
 
+/// Returns the URL to save on an existing node. A test ping says that all is well, so none is sent
+/// for the `current` URL or during an outage, where it would resolve the alert.
+pub(super) async fn changed_ping_url(
+    text: &str,
+    current: Option<&HeartbeatUrl>,
+    status: Option<&Status>,
+) -> Result<Option<HeartbeatUrl>> {
+    let Some(url) = parse(text)? else {
+        return Ok(None);
+    };
+    if current.is_some_and(|current| current.secret() == url.secret()) {
+        return Ok(None);
+    }
+
+    if status.is_none_or(Status::has_outage) {
+        prompt::remark("No test ping was sent, because it could hide an outage.");
+    } else {
+        test(&url).await?;
+    }
+    Ok(Some(url))
+}
+
 async fn parse_and_test(text: &str) -> Result<Option<HeartbeatUrl>> {
+    let url = parse(text)?;
+    if let Some(url) = &url {
+        test(url).await?;
+    }
+    Ok(url)
+}
+
+fn parse(text: &str) -> Result<Option<HeartbeatUrl>> {
     if text == LATER {
         return Ok(None);
     }
 
-    let url = HeartbeatUrl::try_from(text.to_owned())
-        .map_err(|error| ExitError::new(Exit::Config, error))?;
-    with_progress("Sending a test ping", heartbeat_url::request(&url))
+    HeartbeatUrl::try_from(text.to_owned())
+        .map(Some)
+        .map_err(|error| ExitError::new(Exit::Config, error))
+}
+
+async fn test(url: &HeartbeatUrl) -> Result<()> {
+    with_progress("Sending a test ping", heartbeat_url::request(url))
         .await
         .map_err(ExitError::failed)?;
 
@@ -43,5 +78,5 @@ async fn parse_and_test(text: &str) -> Result<Option<HeartbeatUrl>> {
         "Sent a test ping to {url}. Your check should now be green.\n\
          Expect one alert if your key is not enrolled within five minutes."
     ));
-    Ok(Some(url))
+    Ok(())
 }

@@ -37,8 +37,12 @@ pub(super) async fn apply(machine: &Machine, setup: &Setup) -> Result<()> {
     {
         check_baker(machine, octez_node, baker).await?;
     }
-    // `AssumeYes` tests a given URL without asking for a missing one, as only the first run asks.
-    let ping_url = alerts::ping_url(setup.heartbeat_url.as_deref(), Prompt::AssumeYes).await?;
+    let ping_url = match &setup.heartbeat_url {
+        Some(text) => {
+            alerts::changed_ping_url(text, config.heartbeat_url.as_ref(), status.as_ref()).await?
+        }
+        None => None,
+    };
 
     let settings = [
         Setting {

@@ -147,6 +147,9 @@ pub struct JoinResponse {
     pub times: BTreeMap<String, u64>,
     /// The `heartbeat_url` setting to adopt.
     pub heartbeat_url: Option<HeartbeatUrl>,
+    /// Whether a test ping would resolve an alert.
+    #[serde(default)]
+    pub has_outage: bool,
     /// Fingerprints of the [settings](crate::config::Config::common_settings) that must match on
     /// every node.
     #[serde(default)]
