@@ -99,6 +99,7 @@ labels! {
         NotAsked = "not_asked",
         CannotVote = "cannot_vote",
         NoBackup = "no_backup",
+        OpenInvitation = "open_invitation",
         NoAlert = "no_alert",
     }
 }

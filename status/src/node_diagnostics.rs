@@ -60,6 +60,16 @@ pub struct NodeDiagnostics {
     /// Threshold keys whose share trusts a client key that the policy doesn't authorize.
     #[serde(rename = "extra_bakers")]
     pub extra_authorized_keys: Vec<(PublicKeyHash, PublicKey)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<OpenInvitation>,
+}
+
+/// An invitation whose join command can still be used.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct OpenInvitation {
+    pub minutes_left: u64,
+    /// Whether a machine that uses it is added without a question.
+    pub is_confirmed: bool,
 }
 
 /// The results of `quorate drill` on one node.

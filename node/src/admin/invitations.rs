@@ -129,6 +129,7 @@ impl Admin {
             &(dir.fingerprint(), &new),
         )
         .map_err(|error| error.to_string())?;
+        self.observer.diagnostics.lock().invitation.clone_from(&new);
         state.invitation = new;
         Ok(())
     }

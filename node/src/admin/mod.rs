@@ -62,6 +62,8 @@ impl Admin {
             observer,
         });
 
+        admin.observer.diagnostics.lock().invitation = admin.invitation();
+
         let receiver: Weak<Self> = Arc::downgrade(&admin);
         admin.cluster.set_key_receiver(receiver);
         admin

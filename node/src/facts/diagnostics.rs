@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{Observer, load, microseconds, milliseconds, store};
 use crate::cluster::View;
 use crate::input::parse_untrusted_json;
+use crate::peers::invitation::Invitation;
 
 /// Stores the members' names, so that an unreachable node keeps its name across our restarts.
 const NAMES_FILE: &str = "names.json";
@@ -46,6 +47,8 @@ pub(crate) struct DiagnosticsState {
     checks: BTreeMap<IpAddr, HealthChecks>,
     /// When Prometheus last scraped the metrics.
     pub(crate) scraped_at: Option<Instant>,
+    /// A copy of the admin socket's invitation.
+    pub(crate) invitation: Option<Invitation>,
     drill: DrillHistory,
 }
 
@@ -68,6 +71,7 @@ impl DiagnosticsState {
             names: load(&dir.join(NAMES_FILE)).unwrap_or_default(),
             checks: BTreeMap::new(),
             scraped_at: None,
+            invitation: None,
             drill,
         }
     }
@@ -231,6 +235,10 @@ impl Observer {
                 .is_some_and(|at| at.elapsed() < SCRAPE_EXPIRY),
             ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
             drill: state.drill,
+            invitation: state
+                .invitation
+                .as_ref()
+                .and_then(|invitation| invitation.if_open(system_clock()().as_secs())),
             faults,
             threshold_keys,
             full_keys,

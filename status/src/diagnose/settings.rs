@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::storage;
-use crate::phrasing::join_with_and;
+use crate::phrasing::{duration, join_with_and};
 use crate::{Code, Facts, Fault, NodeReport, Problem, Severity, StuckReason};
 
 const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
@@ -26,6 +26,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     problems.extend(mixed_versions(facts));
     problems.extend(single_node(facts));
     problems.extend(no_backup(facts));
+    problems.extend(facts.reachable_voters().filter_map(open_invitation));
     problems.extend(no_alerting(facts));
     problems
 }
@@ -203,6 +204,25 @@ fn single_node(facts: &Facts) -> Option<Problem> {
     Some(
         Problem::new(Code::OneNode, Severity::Little, diagnosis)
             .with_command("To add two more machines, run", command),
+    )
+}
+
+fn open_invitation(node: &NodeReport) -> Option<Problem> {
+    let invitation = node.facts.diagnostics.invitation?;
+    let name = &node.name;
+    let time_left = duration(invitation.minutes_left.saturating_mul(60));
+    let risk = if invitation.is_confirmed {
+        "Anyone who has its join command can join the cluster without confirmation."
+    } else {
+        "A machine that uses it still needs your confirmation."
+    };
+
+    let diagnosis = format!("{name} has an open invitation, which expires in {time_left}");
+    Some(
+        Problem::new(Code::OpenInvitation, Severity::Nothing, diagnosis).with_command(
+            format!("{risk} If you no longer need it, run this on {name}"),
+            "quorate invite --cancel",
+        ),
     )
 }
 

@@ -506,6 +506,12 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("upgrade", |facts| {
         facts.nodes[2].version = Some("0.10.0".parse().unwrap())
     }),
+    ("open invitation", |facts| {
+        facts.nodes[0].facts.diagnostics.invitation = Some(status::OpenInvitation {
+            minutes_left: 42,
+            is_confirmed: true,
+        })
+    }),
     ("no backup, no alert", |facts| {
         facts.backup_age_s = None;
         set_all(facts, "heartbeat_url", "")

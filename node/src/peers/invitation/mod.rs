@@ -14,6 +14,7 @@ use rules::NodeId;
 use rules::member::Member;
 use rules::names::{Address, NodeName, Version};
 use serde::{Deserialize, Serialize};
+use status::OpenInvitation;
 use tezos::PublicKeyHash;
 
 pub use self::code::{CodeError, InvitationCode};
@@ -54,6 +55,17 @@ impl Invitation {
     /// Returns whether every node has registered and been confirmed, which invalidates the code.
     pub fn is_used(&self) -> bool {
         self.remaining_slots() == 0 && self.confirmed.is_some()
+    }
+
+    /// Describes the invitation for the status, unless it is used or has expired.
+    pub(crate) fn if_open(&self, now_s: u64) -> Option<OpenInvitation> {
+        if self.is_used() || self.ends_at_s <= now_s {
+            return None;
+        }
+        Some(OpenInvitation {
+            minutes_left: self.ends_at_s.saturating_sub(now_s).div_ceil(60),
+            is_confirmed: self.confirmed.is_some(),
+        })
     }
 
     /// Registers a joining node, or returns the error to show to its operator.
